@@ -58,7 +58,7 @@ def test_the_forecast_outlives_the_peer_that_had_the_samples(tmp_path: Path) -> 
         with browsers() as browser, page_of(browser, f"{world.api_url()}/admin") as page:
             enter(page, "olga")
             until(page, "full in about 170 days", ".said")
-            until(page, "21 MiB now, grows by about 1.0 MiB a day", ".growth")
+            until(page, "21 MiB today, grows by about 1.0 MiB a day", ".growth")
             assert page.locator(".growth li").count() == 21
             assert not (found := violations(page)), found
 

@@ -16,12 +16,14 @@ from playwright.sync_api import Page
 from textual.pilot import Pilot
 
 from peer.client import Event
+from peer.status.placement.partitions import MOVED, MOVING
 from tests.support.api.fake_api import fake_cluster
 from tests.support.cli.runner import Atoll
 from tests.support.console.browser import browsers, page_without_peer
 from tests.support.status.ring_changes import recorded
 from tests.support.terminal.canned import play, screen, tell
 from tui.app import TopApp
+from tui.partitions.heatmap import COLOURS
 
 Facts = dict[str, Any]
 SIZE, SHARE = r"(?:< )?[\d.]+ (?:[KMGT]i)?B", r"[\d.]+ %"
@@ -139,6 +141,9 @@ def of_page(page: Page) -> Facts:
 def check_map(page: Page, legend: Facts) -> None:
     """Each peer colours as much of the map as the legend says, and nothing looks like a fault."""
     assert not page.locator(".band.down, .cells.degraded, .delayed, .arc:is(.dead, .unknown)").count()
+    for word, colour in (("moved", COLOURS[MOVED]), ("moving", COLOURS[MOVING])):
+        for cells in page.locator(f".cells.{word}").all():
+            assert cells.evaluate("one => getComputedStyle(one).getPropertyValue('--health')") == colour
     turns: Counter[str] = Counter()
     for colour, length, path in page.locator(".band").evaluate_all(
         f"all => all.map(one => [{COLOUR}, one.firstChild.getTotalLength(), one.firstChild.getAttribute('d')])"

@@ -141,14 +141,14 @@ def _state(rank: int, table: Ownership, up: int) -> str:
 def _seats(
     holders: Sequence[tuple[str, str] | None], k: int, peers: Mapping[str, Peer], *, unicode: bool
 ) -> Text:
-    """The holder of each fragment by its index, and how many of them live."""
+    """The holder of each fragment in order, and how many of them live."""
     text, living = Text(style="not bold"), 0
-    for index, holder in enumerate(holders):
+    for holder in holders:
         peer = peers.get(holder[0]) if holder else None
         look = peer.look if peer is not None else LOOKS["unknown"]
         living += peer is not None and not peer.standing["down"]
         name = clean(holder[1], unicode=unicode) if holder else "vacant"
-        text.append(f"{index}{look.sign(unicode)}{name} ", style=look.colour)
+        text.append(f"{look.sign(unicode)}{name} ", style=look.colour)
     return text.append(f"({living} of {len(holders)} live, {k} needed)")
 
 

@@ -23,6 +23,7 @@ import { isDown } from "./health/judged.js";
 import { backButtons, dev, lab, watch } from "./lab/lab.js";
 import { log } from "./log/log.js";
 import { objects } from "./ring/objects.js";
+import { isOnlyMoving } from "./ring/owners.js";
 import { overview } from "./overview/overview.js";
 import { peers } from "./peers/peers.js";
 import { people } from "./accounts/people.js";
@@ -83,7 +84,8 @@ addCommands(() =>
 /** The number of problems, shown beside the overview; "" if there are none. */
 function alarms() {
   const cluster = states.value.cluster;
-  return cluster && cluster.verdict !== "healthy" ? String(cluster.reasons.length || "") : "";
+  const isCalm = !cluster || cluster.verdict === "healthy" || isOnlyMoving(cluster);
+  return isCalm ? "" : String(cluster.reasons.length || "");
 }
 
 /** From which peer the figures come, and how old they are. */

@@ -4,6 +4,7 @@ import { h, show } from "../../core/dom.js";
 import { DAY_MS, size } from "../../core/format.js";
 import { derived } from "../../core/signal.js";
 import { states } from "../../link/events.js";
+import { usedSize } from "../health/standing.js";
 
 const DAYS = 30;
 const WEEK = 7;
@@ -22,7 +23,7 @@ function bars(sizes, today) {
   const day = (/** @type {number} */ ago) => date.format((today - ago) * DAY_MS);
   const bar = (/** @type {number} */ bytes, /** @type {number} */ at) => {
     const ago = sizes.length - 1 - at;
-    const words = `${day(ago)}: ${size(bytes)}`;
+    const words = `${day(ago)}: ${usedSize(bytes)}`;
     return h(
       "li",
       { title: words, "aria-label": words, style: { "grid-column": String(DAYS + 1 - ago) } },
@@ -30,7 +31,7 @@ function bars(sizes, today) {
     );
   };
   return [
-    h("div", { class: "ends" }, size(top)),
+    h("div", { class: "ends" }, usedSize(top)),
     h("ol", {}, ...sizes.map(bar)),
     h("div", { class: "ends" }, h("span", {}, day(DAYS)), h("span", {}, day(DAYS / 2)), h("span", {}, "Today")),
   ];
@@ -42,7 +43,7 @@ export function growth() {
   const sizes = () => room().daily_bytes ?? [];
   const today = () => Math.floor(Date.parse(states.value.cluster?.time) / DAY_MS);
   const drawn = derived(() => (sizes().length ? JSON.stringify([sizes(), today()]) : ""));
-  const figures = () => (sizes().length ? `${size(sizes().at(-1))} now, ${trend(room())}` : "");
+  const figures = () => (sizes().length ? `${usedSize(sizes().at(-1))} today, ${trend(room())}` : "");
   const picture = () => {
     if (!drawn.value) return "";
     const [all, day] = JSON.parse(drawn.value);
