@@ -1,4 +1,4 @@
-"""The commands on the first screen of the README work as they are written, on a real terminal."""
+"""The README's commands for the local cluster work from top to bottom as they are written, on a real terminal."""
 
 from __future__ import annotations
 
@@ -11,30 +11,45 @@ from pathlib import Path
 import pytest
 
 from tests import ROOT
-from tests.support.documents import fences
+from tests.support.documents import FENCE
 from tests.support.ports import free_base
 from tests.support.terminal.tmux_screen import Terminal, needs_tmux
 from tests.support.waiting import DEADLINE_S, wait_until
 from tools.dev.layout import peer_environment
 
-README = ROOT / "README.md"
+README = (ROOT / "README.md").read_text()
+LOCAL_CLUSTER = FENCE.findall(README[: README.index("\n## On real machines\n")])
+HELLO = "Hello, Atoll"
+STATUS = "atoll status\n"
+UNTIL_DEAD = "until atoll status | grep 'one peer down' > /dev/null; do sleep 1; done\n"
+"""The README lets the reader wait before it shows the status."""
+
+
+def install(directory: Path) -> Path:
+    """Make `directory` look like a clone after `make run`, with the AWS CLI. Returns the command `atoll`."""
+    (programs := directory / ".venv/bin").mkdir(parents=True)
+    for name, module in (("atoll", "tools.cli"), ("aws", "awscli")):
+        script = f'#!/bin/sh\nPYTHONPATH="{ROOT}" exec "{sys.executable}" -m {module} "$@"\n'
+        (programs / name).write_text(script)
+        (programs / name).chmod(0o755)
+    (directory / "README.md").write_text(README)
+    (directory / "LICENSE").write_text("sent by curl\n")
+    return programs / "atoll"
 
 
 @needs_tmux
 @pytest.mark.skipif(shutil.which("curl") is None, reason="needs curl: make test-deps installs it")
-def test_the_first_screen_of_the_readme(tmp_path: Path) -> None:
-    """Goal: curl reads and stores through any peer, a peer joins through a seed, `atoll top` shows
-    it, and it leaves again. Only the ports differ from the README, and the ring has fewer partitions."""
-    make_run, tour = fences(README, "sh")[:2]
-    (removal,) = re.findall(r"`(atoll node remove \w+)`", README.read_text())
-    assert make_run.startswith("make run") and "$(BIN)/atoll dev\n" in (ROOT / "Makefile").read_text()
+def test_the_commands_for_the_local_cluster(tmp_path: Path) -> None:
+    """Goal: any peer reads and stores, also while one is dead; a peer joins through a seed and leaves; and aws lists
+    it all. Only the ports differ from the README, and the ring has fewer partitions."""
+    make_run, *blocks = (body for language, body in LOCAL_CLUSTER if language == "sh")
+    (status,) = (body for language, body in LOCAL_CLUSTER if language == "text")
+    assert make_run == "make run\n" and "$(BIN)/atoll dev\n" in (ROOT / "Makefile").read_text()
     base = free_base(10)
+    tour = "".join(UNTIL_DEAD + block if block == STATUS else block for block in blocks)
     tour = re.sub(r"\b74(\d\d)\b", lambda port: str(base + int(port[1])), tour)
-    (atoll := tmp_path / ".venv/bin/atoll").parent.mkdir(parents=True)
-    atoll.write_text(f'#!/bin/sh\nPYTHONPATH="{ROOT}" exec "{sys.executable}" -m tools.cli "$@"\n')
-    atoll.chmod(0o755)
-    (tmp_path / "README.md").write_text("sent by curl\n")
-    script = ["set -e", f"cd {tmp_path}", "trap 'kill $(jobs -p) 2>&- || :' EXIT", tour, removal, "wait $!"]
+    atoll = install(tmp_path)
+    script = ["set -e", f"cd {tmp_path}", "trap 'kill $(jobs -p) 2>&- || :' EXIT", tour, "wait $!"]
     environment = peer_environment() | {"ATOLL_CONFIG_HOME": str(tmp_path)}
     log = tmp_path / "dev.log"
     with log.open("wb") as output:
@@ -48,14 +63,25 @@ def test_the_first_screen_of_the_readme(tmp_path: Path) -> None:
     try:
         wait_until(lambda: dev.poll() is not None or "Ctrl-C stops them" in log.read_text())
         assert dev.poll() is None, log.read_text()
-        with Terminal(tmp_path, ["bash", "-c", "\n".join(script)], environment, rows=50) as terminal:
+        with Terminal(tmp_path, ["bash", "-c", "\n".join(script)], environment, rows=100) as terminal:
+            terminal.wait_for("peer-2 killed")
+            screen = terminal.wait_for(*status.splitlines())
+            assert screen.count(HELLO) == 3 and '"key": "LICENSE", "size": 13' in screen
             terminal.wait_for("atoll top", "HEALTHY", "4 of 4", "extra")
+            terminal.press("3")
+            terminal.wait_for("256 partitions")
             terminal.press("q")
             terminal.wait_for("Type extra to remove it")
-            assert terminal.shows(*Path("/etc/hosts").read_text().split()[-1:], '"key": "readme", "size": 13')
             terminal.press("extra", "Enter")
             wait_until(lambda: terminal.exit_code is not None)
             assert terminal.exit_code == 0
+            listed = re.findall(r"^[\d-]{10} [\d:]{8} +\d+ (\S+)$", terminal.screen(), re.MULTILINE)
+            assert listed == ["LICENSE", "README.md", "from-aws.md", "hello.txt"]
     finally:
         dev.terminate()
         dev.wait(DEADLINE_S)
+
+
+def test_code_lines_fit_90_columns() -> None:
+    lines = [line for _, body in FENCE.findall(README) for line in body.splitlines()]
+    assert [line for line in lines if len(line) > 90] == []
