@@ -1,4 +1,4 @@
-"""Goal: docs/settings.md agrees with `atoll peer`: options, variables, defaults, limits, and the example.
+"""Goal: docs/settings.md agrees with `atoll peer`: options, variables, defaults, limits, and the examples.
 
 `python -m tests.repo.test_docs_settings` writes the rows that follow from the declarations.
 """
@@ -8,15 +8,18 @@ from __future__ import annotations
 import re
 import tomllib
 from pathlib import Path
+from types import SimpleNamespace
 from typing import NamedTuple
 
 import click
 import pytest
 
 from peer.errors import Invalid
+from peer.machine.settings import MachineConfig
 from peer.runtime.settings import OPTIONS, PeerConfig, parse_size, parse_time
 from tests import ROOT
 from tests.support.documents import fences
+from tools.cli.machine import serve_command
 from tools.cli.machine.peer_command import Choice
 from tools.cli.root import cli
 
@@ -152,7 +155,7 @@ def test_documented_limits_are_accepted_and_values_beyond_them_refused() -> None
 
 def test_the_example_file_is_accepted_and_its_values_are_used(tmp_path: Path) -> None:
     """Goal: `atoll --config FILE peer` accepts the example and uses its values."""
-    (example,) = fences(PAGE, "toml")
+    _, example = fences(PAGE, "toml")
     file = tmp_path / "peer.toml"
     file.write_text(example)
     with cli.make_context("atoll", ["--config", str(file), "peer"]) as root:
@@ -166,6 +169,25 @@ def test_the_example_file_is_accepted_and_its_values_are_used(tmp_path: Path) ->
     assert config.join == (("10.0.0.1", 7402),) and config.tls == said["tls"]
     assert str(config.cluster_key_file) == said["cluster-key-file"]
     assert config.evict_after_s == parse_time(said["evict-after"])
+
+
+def test_the_example_for_a_machine_is_accepted_and_its_values_are_used(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    example, _ = fences(PAGE, "toml")
+    (file := tmp_path / "atoll.toml").write_text(example)
+    served: list[MachineConfig] = []
+    supervisor = SimpleNamespace(serve=lambda machine, *_: served.append(machine))
+    monkeypatch.setattr(serve_command, "import_server", lambda _: supervisor)
+    cli.main(["serve", "--config", str(file)], "atoll", standalone_mode=False)
+    (machine,), said = served, tomllib.loads(example)["serve"]
+    assert list(map(str, machine.paths)) == said["data"]
+    assert machine.join == tuple((host, 7402) for host in said["join"])
+    assert machine.given == {
+        "cluster_key_file": Path(said["cluster-key-file"]),
+        "tls": said["tls"],
+        "evict_after_s": parse_time(said["evict-after"]),
+    }
 
 
 if __name__ == "__main__":
