@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import random
 import signal
-import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, contextmanager
@@ -28,7 +27,7 @@ from tests.support.storage.spindles import BUCKET, Spindle, spindles
 
 pytestmark = pytest.mark.figures
 Store = Callable[[], AbstractContextManager[Account]]
-FILLING_S, CLIENTS, OBJECT_BYTES = few(5, 600), 32, 30_000
+OBJECTS, CLIENTS, OBJECT_BYTES = few(128, 12_288), 32, 30_000
 FOLDERS, LISTINGS, REQUESTS = 100, 10, few(10, 200)
 
 
@@ -55,29 +54,25 @@ def minio(home: Path, drives: Sequence[Path]) -> Iterator[Account]:
         wait_for(lambda: os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT), "MinIO stops")
 
 
-def fill(stores: Sequence[Store]) -> int:
-    """Give all stores the same objects, as many as the slowest takes, and return their number."""
+def fill(stores: Sequence[Store]) -> None:
     with ExitStack() as running, ThreadPoolExecutor(CLIENTS * len(stores)) as clients:
         accounts = [running.enter_context(store()) for store in stores]
         for account in accounts:
             wait_for(lambda one=account: one.send("PUT", BUCKET).status == 200, "the bucket is made")
-        count, end_s = 0, time.monotonic() + FILLING_S
-        while time.monotonic() < end_s:
-            puts = [clients.submit(put, one, count + at) for one in accounts for at in range(CLIENTS)]
+        for first in range(0, OBJECTS, CLIENTS):
+            puts = [clients.submit(put, one, first + at) for one in accounts for at in range(CLIENTS)]
             for done in puts:
                 done.result()
-            count += CLIENTS
-        return count
 
 
-def costs(store: Store, disks: Sequence[Spindle], meter: Meter, count: int) -> Iterator[tuple[str, str]]:
+def costs(store: Store, disks: Sequence[Spindle], meter: Meter) -> Iterator[tuple[str, str]]:
     def start() -> None:
         with meter.group.entered():
             accounts.append(running.enter_context(store()))
         wait_for(lambda: accounts[0].send("GET", path_of(0)).status == 200, "the store serves")
 
     def get() -> None:
-        for number in random.Random(1).sample(range(count), REQUESTS):
+        for number in random.Random(1).sample(range(OBJECTS), REQUESTS):
             assert accounts[0].do("GET", path_of(number)).body == content(number, OBJECT_BYTES)
 
     def list_folders() -> None:
@@ -85,10 +80,10 @@ def costs(store: Store, disks: Sequence[Spindle], meter: Meter, count: int) -> I
             page = accounts[0].do(
                 "GET", BUCKET, {"list-type": "2", "prefix": f"{folder:02d}/", "delimiter": "/"}
             )
-            assert page.body.count(b"<Key>") == min(1000, len(range(folder, count, FOLDERS)))
+            assert page.body.count(b"<Key>") == min(1000, len(range(folder, OBJECTS, FOLDERS)))
 
     def put_more() -> None:
-        for number in range(count, count + REQUESTS):
+        for number in range(OBJECTS, OBJECTS + REQUESTS):
             put(accounts[0], number)
 
     accounts: list[Account] = []
@@ -122,12 +117,12 @@ def test_seeks_beside_minio_and_garage(
         stack.callback(world.close)
         for disk in chain(*disks.values()):
             disk.bypass_model()
-        record_property("objects", count := fill(list(stores.values())))
+        fill(list(stores.values()))
         database_bytes = sum((disk / "rows" / "atoll.db").stat().st_size for disk in machine.disks)
         record_property("bytes of Atoll's databases", database_bytes)
         for name, store in stores.items():
             for disk in disks[name]:
                 disk.replug()
             with metered(tmp_path, database_bytes // CACHED_PART) as meter:
-                for what, cost in costs(store, disks[name], meter, count):
+                for what, cost in costs(store, disks[name], meter):
                     record_property(f"{name}: {what}", cost)

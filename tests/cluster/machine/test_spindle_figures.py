@@ -1,4 +1,4 @@
-"""What requests and background work cost four modelled hard disks, with the code 2+2."""
+"""What requests and background work cost four modelled hard disks with the code 2+2, and what a power cut takes."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ import pytest
 from tests.support.backup.drills import Target
 from tests.support.cluster.throughput import wait_for
 from tests.support.cluster.tools import MIB, content
+from tests.support.cluster.world import FEW
 from tests.support.effort import few
 from tests.support.importing.other_stores import minio
 from tests.support.s3.comparison import Account
@@ -30,6 +31,7 @@ REQUESTS = {  # method, size, how many, how many at once
     "put 4 KiB, 32 at once": ("PUT", 4096, few(64, 640), 32),
     "get 3 MB, four at once, not cached": ("GET", PHOTO, few(8, 40), 4),
 }
+CUTS, PUTS_BEFORE_CUT, CUT_SIZES = few(1, 4), 10, (4096, 100_000, PHOTO)
 
 
 def send(account: Account, method: str, size: int, number: int, clients: int) -> None:
@@ -61,6 +63,60 @@ def test_requests_beside_minio(tmp_path: Path, record_property: Figure) -> None:
         ours = list(costs(box.account, box.disks))
     rows = (f"\n| {' | '.join(cells)} |" for cells in zip(REQUESTS, ours, theirs, strict=True))
     record_property("Atoll's ms and flushes, MinIO's ms and flushes", "".join(rows))
+
+
+def put_and_cut_power(account: Account, disks: Sequence[Spindle], size: int, *, synced: bool = False) -> None:
+    """Put objects one by one, and cut the power after the last answer. The bucket is on disk before the first."""
+    for disk in disks:
+        disk.sync()
+    send(account, "PUT", size, PUTS_BEFORE_CUT, 1)
+    for disk in disks if synced else ():
+        disk.sync()
+    for disk in disks:
+        disk.cut_power()
+
+
+def lost_puts(account: Account, size: int) -> dict[int, int]:
+    """The HTTP status of each object of `put_and_cut_power` that does not come back, by its number."""
+    replies = {
+        serial: account.send("GET", f"{BUCKET}/{size}-1/{serial}") for serial in range(PUTS_BEFORE_CUT)
+    }
+    return {serial: one.status for serial, one in replies.items() if one.body != content(size + serial, size)}
+
+
+def minio_loses(home: Path, size: int, *, synced: bool = False) -> dict[int, int]:
+    drives = [home / f"drive{number}" for number in range(4)]
+    with spindles(home / "drives", drives) as disks:
+        with minio(home / "minio", *drives) as root:
+            wait_for(lambda: root.send("PUT", BUCKET).status == 200, "MinIO makes a bucket")
+            put_and_cut_power(root, disks, size, synced=synced)
+        for disk in disks:
+            disk.replug()
+        with minio(home / "minio", *drives) as root:
+            wait_for(lambda: root.send("HEAD", BUCKET).status == 200, "MinIO has its bucket")
+            return lost_puts(root, size)
+
+
+def atoll_loses(home: Path, size: int) -> dict[int, int]:
+    with nas(home, *FEW, "--code", "2+2") as box:
+        (machine,) = box.world.machines
+        box.world.wait_healthy()
+        put_and_cut_power(box.account, box.disks, size)
+        machine.kill()
+        for disk in box.disks:
+            disk.replug()
+        machine.start()
+        box.world.wait_healthy()
+        return lost_puts(box.account, size)
+
+
+@pytest.mark.parametrize("size", CUT_SIZES)
+def test_power_cuts_beside_minio(tmp_path: Path, size: int, record_property: Figure) -> None:
+    """Goal: Atoll loses no acknowledged put, nor does MinIO after a sync. Prints what MinIO loses otherwise."""
+    assert not minio_loses(tmp_path / "control", size, synced=True)
+    for cut in range(CUTS):
+        record_property(f"MinIO loses in cut {cut}", minio_loses(tmp_path / f"minio{cut}", size))
+        assert not atoll_loses(tmp_path / f"atoll{cut}", size)
 
 
 @pytest.mark.parametrize("code", ["2+2", "off"])

@@ -1,4 +1,4 @@
-"""Atoll beside MinIO and SeaweedFS, with each feature, and beside an earlier version (docs/benchmarks.md)."""
+"""Atoll beside other stores, with each feature, and beside an earlier version (docs/benchmarks.md)."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.support.cluster.throughput import (
 )
 from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
-from tests.support.importing.other_stores import VERSIONING, minio_cluster, seaweedfs_cluster
+from tests.support.importing.other_stores import VERSIONING, GarageNodes, minio_cluster, seaweedfs_cluster
 from tests.support.released.earlier import BEFORE_SERIALS, earlier_code, runs
 from tests.support.s3.comparison import Account
 from tools.lab.bench.bodies import Bodies
@@ -154,10 +154,12 @@ def test_listings_and_ranges_beside_minio_and_seaweedfs(large_path: Path, record
     record_property("load of the machine", os.getloadavg())
 
 
-def test_three_servers_beside_minio_and_seaweedfs(large_path: Path, record_property: Figure) -> None:
-    """Goal: all three return the objects that they were given. Prints their rates."""
+def test_three_servers_beside_other_stores(large_path: Path, record_property: Figure) -> None:
+    """Goal: all four return the objects that they were given. Prints their rates."""
     rates, by_cpu = [""], [""]
-    with own_network(*HOSTS), three_stores(large_path) as stores:
+    with own_network(*HOSTS), three_stores(large_path) as stores, ExitStack() as running:
+        garage = GarageNodes(running, large_path / "Garage")
+        stores["Garage"] = Servers(garage.accounts[:3], [server.pid for server in garage.servers.values()])
         plan = Plan(seconds=0.6, deadline_s=300, verify=True)
         runners = {store: servers.runner(plan) for store, servers in stores.items()}
         for name, label in OBJECTS.items():
@@ -169,8 +171,8 @@ def test_three_servers_beside_minio_and_seaweedfs(large_path: Path, record_prope
             results, large = measure(stores, runners, name), BY_NAME[name].large
             add(rates, label, [one.mb_s if large else one.ops_s for one in results])
             add(by_cpu, label, [one.mb_per_cpu_s if large else one.ops_per_cpu_s for one in results])
-    record_property("Atoll, MinIO, SeaweedFS: per second", "\n".join(rates))
-    record_property("Atoll, MinIO, SeaweedFS: per CPU-second", "\n".join(by_cpu))
+    record_property(f"{', '.join(stores)}: per second", "\n".join(rates))
+    record_property(f"{', '.join(stores)}: per CPU-second", "\n".join(by_cpu))
     record_property("load of the machine", os.getloadavg())
 
 

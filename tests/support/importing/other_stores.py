@@ -311,9 +311,7 @@ class GarageNodes(_Nodes):
         self._running, self._home = running, home
         self._port, self._secret = free_base(2), secrets.token_hex(32)
         key = f"GK{secrets.token_hex(12)}", secrets.token_hex(32)
-        self.accounts = [
-            Account(f"http://127.0.0.1:{self._port + 2 * node}", *key, "garage") for node in range(4)
-        ]
+        self.accounts = [Account(f"http://127.0.0.1:{self._port + 2 * node}", *key) for node in range(4)]
         self.servers = {}
         self._addresses: dict[int, str] = {}  # ID@HOST:PORT
         self._layouts = 0
@@ -330,7 +328,7 @@ class GarageNodes(_Nodes):
             f'metadata_dir = "{home}/meta"\ndata_dir = "{home}/data"\nreplication_factor = 3\n'
             f'metadata_fsync = true\ndata_fsync = true\nrpc_secret = "{self._secret}"\nrpc_bind_addr = "{rpc}"\n'
             f'rpc_public_addr = "{rpc}"\nbootstrap_peers = {json.dumps(list(self._addresses.values()))}\n'
-            f'[s3_api]\ns3_region = "garage"\napi_bind_addr = "{api}"\n'
+            f'[s3_api]\ns3_region = "{self.accounts[node].region}"\napi_bind_addr = "{api}"\n'
         )
         command = _program("garage"), "-c", home / "garage.toml", "server"
         self.servers[node] = self._running.enter_context(_started(home, *command, RUST_LOG="warn"))
