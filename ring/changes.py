@@ -182,8 +182,8 @@ def with_replicas(base: Epoch, replicas: int) -> Epoch:
     if base.code is not None and not 1 <= tolerated_losses(replicas) <= base.code.m:
         raise ChangeRefused(
             "InvalidRequest",
-            f"the code {base.code} needs from 3 to {_max_replicas(base.code)} replicas, not {replicas};"
-            f" change the code first (`atoll ring set-code`)",
+            f"the erasure code {base.code} needs from 3 to {_max_replicas(base.code)} replicas, not {replicas};"
+            f" change the erasure code first (`atoll ring set-code`)",
         )
     active = _n_active(base.members)
     if replicas > max(active, base.replicas):
@@ -217,7 +217,7 @@ def refuse_code(base: Epoch, code: Code, least_bytes: int = LEAST_BYTES) -> None
     if base.format_level < CODES_LEVEL:
         raise ChangeRefused(
             "InvalidRequest",
-            f"a code needs format level {CODES_LEVEL}, not {base.format_level}; run `atoll ring upgrade` first",
+            f"an erasure code needs format level {CODES_LEVEL}, not {base.format_level}; run `atoll ring upgrade` first",
         )
     if base.chunk_bytes <= least_bytes:
         raise ChangeRefused(
@@ -229,12 +229,12 @@ def refuse_code(base: Epoch, code: Code, least_bytes: int = LEAST_BYTES) -> None
         raise ChangeRefused(
             "TooFewPeers",
             f"{code} needs {code.width} active peers (disks), and the cluster has {active}; add peers"
-            + (", or choose a narrower code" if active >= 3 else " first"),
+            + (", or choose a narrower erasure code" if active >= 3 else " first"),
         )
     if losses < 1:
         raise ChangeRefused(
             "InvalidRequest",
-            f"a code needs at least 3 replicas for heads and small chunks, and the cluster has {base.replicas};"
+            f"an erasure code needs at least 3 replicas for heads and small chunks, and the cluster has {base.replicas};"
             f" run `atoll ring set-replicas 3` first",
         )
     if code.m < losses:
@@ -448,7 +448,7 @@ def _refuse_vacancy(base: Epoch, living: Collection[str], dead: Collection[str] 
         raise ChangeRefused(
             "TooFewPeers",
             f"without {', '.join(names)}, {left} peer{'s' * (left != 1)} would be left for the {base.code.width} fragments"
-            f" of {base.code}; add a peer first, or choose a narrower code or none (`atoll ring set-code`)",
+            f" of {base.code}; add a peer first, or choose a narrower erasure code or none (`atoll ring set-code`)",
         )
 
 

@@ -24,12 +24,12 @@ class Code:
 
     def __post_init__(self) -> None:
         if type(self.k) is not int or not 2 <= self.k <= MAX_DATA:
-            raise ValueError(f"a code has from 2 to {MAX_DATA} data fragments, not {self.k!r}")
+            raise ValueError(f"an erasure code has from 2 to {MAX_DATA} data fragments, not {self.k!r}")
         if type(self.m) is not int or not 1 <= self.m <= MAX_PARITY:
-            raise ValueError(f"a code has from 1 to {MAX_PARITY} parity fragments, not {self.m!r}")
+            raise ValueError(f"an erasure code has from 1 to {MAX_PARITY} parity fragments, not {self.m!r}")
         if self.m > self.k:
             raise ValueError(
-                f"a code has no more parity than data fragments; {self} saves little over copies"
+                f"an erasure code has no more parity than data fragments; {self} saves little over copies"
             )
 
     def __str__(self) -> str:
@@ -43,7 +43,9 @@ class Code:
     def parse(text: str) -> Code:
         match = _TEXT.match(text)
         if match is None:
-            raise ValueError(f"a code is written as data+parity fragments, such as 4+2, not {text[:40]!r}")
+            raise ValueError(
+                f"an erasure code is written as data+parity fragments, such as 4+2, not {text[:40]!r}"
+            )
         return Code(int(match[1]), int(match[2]))
 
 

@@ -25,10 +25,13 @@ def parse_code_choice(text: str) -> str:
         )
     if pair := re.fullmatch(r"([0-9]{1,2})\s*[-,:;/x. ]\s*([0-9]{1,2})", word):
         raise ValueError(
-            f"a code is written as data+parity fragments; if that is what {text.strip()} means, write {pair[1]}+{pair[2]}"
+            f"an erasure code is written as data+parity fragments;"
+            f" if that is what {text.strip()} means, write {pair[1]}+{pair[2]}"
         )
     if "+" not in word:
-        raise ValueError(f"a code is auto, off, or data+parity fragments as in 4+2, not {text[:40]!r}")
+        raise ValueError(
+            f"an erasure code is auto, off, or data+parity fragments as in 4+2, not {text[:40]!r}"
+        )
     return str(Code.parse(word))
 
 

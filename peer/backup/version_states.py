@@ -262,7 +262,7 @@ def _parse_parts(state: VersionState, size: int | None) -> list[Part]:
         for number, length, extra in state.parts or ()
     ]
     if any(bool(part.envelope) != bool(state.envelope) for part in parts):
-        raise _cannot_restore("only some of its parts are encrypted with a key of the client")
+        raise _cannot_restore("only some of its parts are encrypted with SSE-C")
     if parts and sum(part.size for part in parts) != size:
         raise _cannot_restore("its parts do not add up to its size")
     return parts

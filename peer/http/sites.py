@@ -55,7 +55,7 @@ class Sites:
         if _covers(self.s3_domain, self.domain):
             return f"the names below --domain {self.s3_domain} are S3's"
         taken = [name for name in (*self.own, self.s3_domain) if _covers(self.domain, name)]
-        return f"it covers {min(taken)}, a name of the page or of S3" if taken else ""
+        return f"it covers {min(taken)}, a name of the web UI or of S3" if taken else ""
 
     def url_of(self, bucket: str) -> str:
         """The address of a bucket's website; "" if this peer serves none."""
@@ -76,7 +76,7 @@ class Sites:
         ):
             raise Denied(
                 f"names below {self.domain} belong to websites, which the S3 port serves;"
-                " the page and the API have names of their own"
+                " the web UI and the API have names of their own"
             )
 
     def refuse_own(self, request: web.BaseRequest) -> None:
@@ -84,7 +84,7 @@ class Sites:
         for name in map(name_in, forwarded_hosts(request)):
             if name in self.own or _covers(self.s3_domain, name) or not _NAME.fullmatch(name):
                 raise Denied(
-                    "a website is not served at an IP address, or at a name of the page or of S3;"
+                    "a website is not served at an IP address, or at a name of the web UI or of S3;"
                     " give it a name of its own in the proxy"
                 )
 

@@ -140,7 +140,7 @@ def diverged(path: Path, scan: DiskScan) -> Exclusion:
 def io_error(path: Path, scan: DiskScan) -> Exclusion:
     problem, approval = f"its peer {scan.name} has met an I/O error", approval_command(path)
     if scan.rows:
-        problem += f", here or at its rows in {scan.rows.real.parent}"
+        problem += f", here or at its database in {scan.rows.real.parent}"
         remedy = f"see in `dmesg` which disk has failed, and mount it again; then `{approval}`"
     else:
         remedy = f"{_CHECK_DISK}; to go on with it as it is: `{approval}`"
@@ -150,9 +150,9 @@ def io_error(path: Path, scan: DiskScan) -> Exclusion:
 def rows_missing(path: Path, scan: DiskScan, others_have: Literal["all", "some", "none"]) -> Exclusion:
     recovery = {
         "all": f"mount another in its place, and let the peer copy them from the others: `{approval_command(path)}`",
-        "some": 'the other disks may lack some of the rows: see "A lost majority" in docs/troubleshoot.md;'
-        f" once the cluster answers without this disk, mount another for the rows, and run `{approval_command(path)}`",
-        "none": "no other disk has the rows, so no object can be read: restore a backup into a new cluster",
+        "some": 'the other disks may lack some of the metadata: see "A lost majority" in docs/troubleshoot.md;'
+        f" once the cluster answers without this disk, mount another for the database, and run `{approval_command(path)}`",
+        "none": "no other disk has the metadata, so no object can be read: restore a backup into a new cluster",
     }
     remedy = f"mount their disk; if that is lost, {recovery[others_have]}"
     fault: DiskFault = {"approval": approval_command(path)} if others_have == "all" else {}
@@ -251,7 +251,7 @@ def copies_share_disk(other: Path, replicas: int) -> Exclusion:
 
 
 def rows_share_disk(other: Path, replicas: int, rows: Path | None) -> Exclusion:
-    problem = f"its rows would share a disk with {other}, so two copies could be lost at once"
+    problem = f"its database would share a disk with {other}, so two copies could be lost at once"
     if not rows:
         return Exclusion("waiting", problem, _separate_disks_remedy(replicas))
     remedy = (

@@ -85,7 +85,7 @@ _SENTENCES: Final[dict[Action, str]] = {
     "start_empty": "start {machine} with empty disks",
     "restart": "restart `atoll serve` on {machine}",
     "connect": "check the network cable, address and firewall of {machine}",
-    "check_line": "check the internet line and the VPN of {machine}, then its cable, address and firewall",
+    "check_line": "check the internet connection and the VPN of {machine}, then its cable, address and firewall",
     "check_mtu": "compare the MTU of {machine} (`ip link`) with what its switch port or VPN carries",
     "mount": "mount {disk}",
     "remount": "unmount {disk}, check it (`dmesg`, `fsck`), and mount it again",

@@ -37,7 +37,7 @@ async def do_housekeeping(
 
     def look() -> bool:
         if not directory.is_there():
-            end_process(f"the rows or segments in {directory.path} were removed, or their disk is gone")
+            end_process(f"the database or segments in {directory.path} were removed, or their disk is gone")
         if watch.has_changed():
             with suppress(AtollError):
                 rows.commit([], lambda _: None)

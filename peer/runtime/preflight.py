@@ -42,7 +42,7 @@ def _path_problem(config: PeerConfig) -> str:
     if not urlsplit(config.public_url).path.strip("/"):
         return ""
     return (
-        f"--public-url {config.public_url}: the page and share links do not work below a path;"
+        f"--public-url {config.public_url}: the web UI and share links do not work below a path;"
         " give Atoll a host name or a port of its own, as in https://files.example.org"
     )
 

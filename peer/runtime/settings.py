@@ -235,7 +235,7 @@ class PeerConfig:
     )
     """Empty or "off": nobody. It may hold secrets, but is remembered, so that no restart ends the alerts unnoticed."""
     code_hook: str = option.text(
-        "--code-hook", "COMMAND|URL", "Sends sign-in codes by other means than mail, such as SMS."
+        "--code-hook", "COMMAND|URL", "Sends one-time codes by other means than mail, such as SMS."
     )
     registration: str = option.choice(
         "--registration",

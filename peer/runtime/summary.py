@@ -71,7 +71,9 @@ def write(parts: Assembly, database: Path) -> None:
             )  # fmt: skip
             save(database, parts.rows.sequence, FILE, summary)
     except OSError as error:
-        log.warning("cannot write %s, so the next start reads all rows: %s", database.with_name(FILE), error)
+        log.warning(
+            "cannot write %s, so the next start reads the whole database: %s", database.with_name(FILE), error
+        )
 
 
 def take(database: Path, sequence: int) -> Summary | None:

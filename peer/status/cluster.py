@@ -319,7 +319,7 @@ class ClusterView:
         if not (buckets := self.widened_deny_buckets()):
             return notes
         message = (
-            "Since the upgrade, a Deny in the policy of these buckets also binds the API, the page and links:"
+            "Since the upgrade, a Deny in the policy of these buckets also binds the API, the web UI and links:"
             f" {', '.join(buckets)}. Check with `atoll bucket policy NAME`."
         )
         return [*notes, {"code": "deny_widened", "message": message}]

@@ -475,7 +475,8 @@ def too_few_peers(missing: int) -> Reason:
 
 # Here a code is an erasure code. Each of its `width` fragments needs a peer of its own, the holder of that "seat".
 SEATS_VACANT = _code(
-    "seats_vacant", "Add a disk or a machine, or choose a code that fits: `atoll ring set-code auto`."
+    "seats_vacant",
+    "Add a disk or a machine, or choose an erasure code that fits: `atoll ring set-code auto`.",
 )
 
 
@@ -483,12 +484,12 @@ def seats_vacant(
     code: str, width: int, holders: int, add_disks: Step | None, *, another_fits: bool
 ) -> Reason:
     message = (
-        f"the code {code} needs {width} peers, but only {holders}"
+        f"the erasure code {code} needs {width} peers, but only {holders}"
         f" hold fragments: {counted(width - holders, 'more is', 'more are')} needed"
     )
     recode = step(
         "run",
-        purpose="choose a code that fits" if another_fits else "go back to copies",
+        purpose="choose an erasure code that fits" if another_fits else "go back to copies",
         command=f"atoll ring set-code {'auto' if another_fits else 'off'}",
         otherwise="you cannot add a disk",
     )
@@ -852,7 +853,9 @@ def fragments_share_machine(
     crowded: Sequence[str], shared: int, code: str, width: int, parity: int
 ) -> Reason:
     todo = step(
-        "run", purpose="add a machine, or choose a code that fits", command="atoll ring set-code auto"
+        "run",
+        purpose="add a machine, or choose an erasure code that fits",
+        command="atoll ring set-code auto",
     )
     return NO_MACHINE_MAY_FAIL(
         f"up to {shared} of the {width} fragments lie on one machine ({names(crowded)}), and {code} survives the loss"

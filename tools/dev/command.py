@@ -189,7 +189,7 @@ def corrupt(layout: Layout, place: Place, bits: int) -> None:
     flipped = flip_bits(place.directory / "segments", bits, random.Random())
     if not flipped:
         raise DevError(
-            f"{place.name} holds no chunks to damage: objects above 24 KiB are stored as chunks, smaller ones as rows"
+            f"{place.name} holds no chunks to damage: only objects above 24 KiB are stored as chunks"
         )
     words = "1 bit" if flipped == 1 else f"{flipped} bits"
     click.echo(

@@ -50,7 +50,7 @@ class CodeHook:
         except OSError as error:  # TimeoutError is one
             problem = f"{type(error).__name__}: {error}"
         if problem:
-            raise Unavailable(f"the hook for codes failed: {problem}")
+            raise Unavailable(f"the hook for one-time codes failed: {problem}")
 
     async def _post(self, content: bytes) -> str:
         """Return a description of the failure, or "" on success."""

@@ -53,7 +53,7 @@ class SecondFactorRequired(Denied):
     status = 401
 
     def __init__(self, challenge: str, factors: Sequence[str]) -> None:
-        super().__init__(f"a code is needed as well: {' or '.join(factors)}")
+        super().__init__(f"a one-time code is needed as well: {' or '.join(factors)}")
         self.challenge = challenge
         self.factors = tuple(factors)
 
@@ -91,7 +91,7 @@ class Factors:
         """Send a new code for a pending sign-in. It replaces the previous one."""
         proof, user = await self.waiting(ticket)
         if kind == TOTP or kind not in proof.about.split():
-            raise invalid_argument(f"no code can be sent by {kind[:20]!r} here")
+            raise invalid_argument(f"no one-time code can be sent by {kind[:20]!r} here")
         code = await self._new_code(user, origin)
         await self._proofs.change_code(proof, code)
         self._send(user, [kind], code, (proof.until_us - self._env.wall_us()) / SECOND_US)

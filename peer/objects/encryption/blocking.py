@@ -14,6 +14,6 @@ BLOCKED: Final = "sse-c blocked"
 def refuse_if_blocked(bucket: Bucket) -> None:
     if (bucket.more or {}).get(BLOCKED):
         raise Denied(
-            f"bucket {bucket.name!r} blocks new objects that are encrypted with a key of the client (SSE-C); store this"
-            f" one without such a key, or end the block with `atoll bucket setting {bucket.name} sse-c --remove`"
+            f"bucket {bucket.name!r} blocks new objects that are encrypted with SSE-C; store this"
+            f" one without SSE-C, or end the block with `atoll bucket setting {bucket.name} sse-c --remove`"
         )

@@ -184,8 +184,8 @@ def refuse_overfull(base: Epoch, wanted: Epoch, data: Stored) -> None:
         raise ChangeRefused(
             "NoRoom",
             f"the stored data would not fit {f'under {wanted.code}' if wanted.code else 'as copies'}: {name} would be"
-            f" {fill * 100:.0f} % full, and {FULLEST * 100:.0f} % is the most; add disks, choose a code that leaves more"
-            " space, or delete data and wait until its space is free",
+            f" {fill * 100:.0f} % full, and {FULLEST * 100:.0f} % is the most; add disks, choose an erasure code that"
+            " leaves more space, or delete data and wait until its space is free",
         )
 
 

@@ -170,7 +170,7 @@ def unused_space_notes(epoch: Epoch, free: Mapping[str, int]) -> list[Reason]:
         return []
     message = (
         f"The disks have {_format_size(sum(free.values()))} free, but new data lacks a copy when there is no room on"
-        f" {machines}. See what a code would hold: `atoll ring set-code auto --plan`."
+        f" {machines}. See what an erasure code would hold: `atoll ring set-code auto --plan`."
     )
     return [{"code": "room_unused", "message": message}]
 

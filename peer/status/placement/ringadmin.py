@@ -144,7 +144,7 @@ class RingAdmin:
         outlook = answer["outlook"]
         if normalized_code == AUTO and outlook["after"]["code"] is None:
             # "auto" chose copies, because no code would add 10 % of usable space.
-            explanation = "No code that `auto` takes gains a tenth of space on these disks."
+            explanation = "No erasure code that `auto` considers gains 10 % of space on these disks."
             outlook["afterwards"] = f"{explanation} {outlook['afterwards']}".strip()
         return answer
 

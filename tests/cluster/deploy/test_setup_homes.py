@@ -167,7 +167,7 @@ def test_a_cluster_is_filled_on_a_lan_moves_to_three_homes_and_outlives_one(owne
     for server in street.servers:
         server.sh(START_VPN)
     for server in street.servers:
-        assert f"The page: https://{server.address}:7401" in follow(server, READDRESS)
+        assert f"Web UI: https://{server.address}:7401" in follow(server, READDRESS)
     owner.await_health()
     follow(ann, THROTTLE)
 

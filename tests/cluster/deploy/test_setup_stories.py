@@ -44,7 +44,7 @@ def test_a_server_is_reinstalled_drilled_burnt_and_joined(site):
     (mine := spare.home / "my-kit").write_text(kit)
     said = spare.setup("--from", mine, "--drill")
     assert (
-        f"Keep {mine}" in said and "delete" not in said.partition("The page")[2] and names(spare) == {"first"}
+        f"Keep {mine}" in said and "delete" not in said.partition("Web UI")[2] and names(spare) == {"first"}
     )
     drill_kit, status = take_kit(spare, "atoll-kit-drill"), spare.atoll("status")
     assert "kit of a drill" in drill_kit and "This is a drill" in status and "repair resume" not in status

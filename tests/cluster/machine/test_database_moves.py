@@ -47,7 +47,7 @@ def test_crashed_peers_keep_their_ids_and_a_rollback_is_still_noticed(tmp_path: 
         assert machine.stop() == 0
         ssd.rename(tmp_path / "away")
         machine.start()
-        wait_until(lambda: "no other disk has the rows" in machine.log, "the SSD is missed")
+        wait_until(lambda: "no other disk has the metadata" in machine.log, "the SSD is missed")
         machine.kill()
         assert not ssd.exists()
         (tmp_path / "away").rename(ssd)

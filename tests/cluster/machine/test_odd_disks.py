@@ -75,12 +75,12 @@ def test_rows_on_a_common_disk_count_as_a_risk_unless_it_is_a_mirror(tmp_path: P
 
         cut_off(ssd)
         assert world.atoll("bucket", "create", "late").returncode
-        wait_until(lambda: f"its rows in {ssd}" in machine.log, "the log names the SSD")
+        wait_until(lambda: f"its database in {ssd}" in machine.log, "the log names the SSD")
         assert "under the new id" not in machine.log, "an I/O error is no damage of the databases"
         machine.kill()
         image = shelf.unmount(ssd)
         machine.start()
-        wait_until(lambda: "no other disk has the rows" in machine.log, "the log says what is lost")
+        wait_until(lambda: "no other disk has the metadata" in machine.log, "the log says what is lost")
         assert "from the others" not in machine.log
 
         shelf.mount(image, ssd)

@@ -46,7 +46,7 @@ def test_a_machine_founds_with_a_code_which_only_the_command_changes_later(tmp_p
 
         assert machine.stop() == 0
         machine.start("--code", "off").wait_ready()
-        says(machine, "the cluster has the code 2+1, and --code counts only at its founding")
+        says(machine, "the cluster has the erasure code 2+1, and --code counts only at its founding")
         assert code_of(world) == "2+1"
 
 

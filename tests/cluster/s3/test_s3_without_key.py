@@ -321,7 +321,7 @@ def test_a_sync_by_checksum_calls_nothing_unchanged_that_it_has_not_compared(
         assert [row["name"] for row in ran.json] == ["changed"]
     assert s3.get_object(Bucket=bucket, Key="keyed", **SSE_C)["Body"].read() == b"old"
     os.utime(folder / "keyed", (9, 9))
-    assert "keyed loses its encryption" in atoll("sync", str(folder), f"s3://{bucket}").err
+    assert "keyed loses its SSE-C encryption" in atoll("sync", str(folder), f"s3://{bucket}").err
 
 
 def test_a_sync_leaves_unchanged_objects_their_version_and_acl(

@@ -336,7 +336,7 @@ def test_rows_on_one_disk_follow_the_same_rule() -> None:
     assert fast is not None
     for medium in box.mounted.values():
         medium.set(rows=fast.location)
-    with pytest.raises(Invalid, match="its rows would share a disk with /mnt/disk1"):
+    with pytest.raises(Invalid, match="its database would share a disk with /mnt/disk1"):
         box.plan()
     box.machine["join"], box.where = THREE, NetworkIdentity("", "", "nas-1", True)
     assert states(box.plan()) == ["new", "new"]

@@ -229,7 +229,7 @@ def test_replicas_never_promise_more_than_the_code() -> None:
     assert grown.replicas == 4
     for replicas in (2, 5):
         with pytest.raises(
-            ChangeRefused, match=rf"2\+1 needs from 3 to 4 replicas, not {replicas}; change the code"
+            ChangeRefused, match=rf"2\+1 needs from 3 to 4 replicas, not {replicas}; change the erasure code"
         ):
             c.with_replicas(grown, replicas)
 
@@ -238,7 +238,7 @@ def test_replicas_never_promise_more_than_the_code() -> None:
     "text", ["", "4", "4+", "4+2+1", "-4+2", "1+1", "9+2", "4+0", "8+5", "2+3", "\u0664+2", "9" * 5000 + "+1"]
 )
 def test_text_that_is_no_code_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match=r"^a code "):
+    with pytest.raises(ValueError, match=r"^an erasure code "):
         Code.parse(text)
 
 

@@ -67,7 +67,7 @@ def test_a_home_that_is_cut_off_checks_its_line_and_asks_the_others_before_an_ov
         cluster.kill("m2")
         cluster.kill("m3")
     todo = homes.told()["summary"]["todo"]
-    assert todo["remedy"].startswith("Check the internet line and the VPN of m1,")
+    assert todo["remedy"].startswith("Check the internet connection and the VPN of m1,")
     assert todo["steps"][-1]["do"] == "recover" and "ask the people there" in todo["steps"][-1]["otherwise"]
     remedy = lan.told()["summary"]["todo"]["remedy"]
     assert remedy.startswith("Check the network cable") and "VPN" not in remedy and "people" not in remedy

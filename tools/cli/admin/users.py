@@ -39,8 +39,8 @@ def user() -> None:
 @user.command()
 @excludes("--no-password", "--password-file")
 @click.argument("name")
-@click.option("--email", metavar="ADDRESS", help="For sign-in codes and password resets.")
-@click.option("--phone", metavar="NUMBER", help="For sign-in codes by SMS.")
+@click.option("--email", metavar="ADDRESS", help="For one-time codes and password resets.")
+@click.option("--phone", metavar="NUMBER", help="For one-time codes by SMS.")
 @click.option(
     "--role",
     type=ROLE,

@@ -143,7 +143,7 @@ def ring_show(partitions: bool) -> None:
 def ring_lookup(target: str) -> None:
     """Show which peers own a key, in the order of the ring. The chunks of a large object may be on other peers.
 
-    With a code, also show the fragments of its first 1,000 chunks, as INDEX:PEER. Without KEY, show the owners of
+    With an erasure code, also show the fragments of its first 1,000 chunks, as INDEX:PEER. Without KEY, show the owners of
     the bucket's first shard.
     """
     bucket, key = split_target(target)

@@ -386,7 +386,7 @@ class ApiTour(DavTour):
     def host(self) -> Iterator[Finding]:
         origin = f"{self.address.url.scheme}://{self.address.host}"
         if "other sites" in self.get(f"/v1/{NOWHERE}", {"origin": origin}).text:
-            yield _fault("host", "the proxy changes the header Host, so the page forgets who is signed in")
+            yield _fault("host", "the proxy changes the header Host, so the web UI forgets who is signed in")
 
 
 def of_address(profile: Profile, path: str, *, named: bool) -> tuple[list[Finding], bool]:

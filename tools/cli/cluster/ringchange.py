@@ -43,7 +43,7 @@ def drain(name: str, plan: bool) -> None:
 
     `atoll node list` shows "drained" when the peer is no longer needed. Then it can be stopped or removed. Draining is
     refused during another change of the ring, or if fewer active peers would be left than there are replicas, or
-    fragments of a code. The command shows the plan and asks first.
+    fragments of an erasure code. The command shows the plan and asks first.
     """
     _change(lambda client, only: client.change_node(name, "drain", plan=only), f"Drain {name}?", plan)
 
@@ -113,7 +113,7 @@ def set_code(code: tuple[str, ...], plan: bool) -> None:
     """Store large chunks as K data and M parity fragments, of which any K restore them, instead of as copies.
 
     4+2 takes 1.5 times the bytes and needs 6 disks. It survives the loss of 1 disk with three replicas, and of 2 with
-    five, because metadata needs a majority of its copies. `auto` chooses a code for the present disks, once; `off`
+    five, because metadata needs a majority of its copies. `auto` chooses an erasure code for the present disks, once; `off`
     returns to copies. Stored data is recoded in the background while clients work. The command shows usable space and
     the losses survived, before and after, and asks first.
     """

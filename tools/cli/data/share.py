@@ -119,8 +119,8 @@ def create(
     it expires with that key at the latest. A link to a folder also shows objects that are stored there later. A
     download that is interrupted and continued from the same network within an hour counts once.
 
-    With --with, these people use their own keys or the page instead, until you revoke the share. Run the command again
-    to change whether they may edit.
+    With --with, these people use their own access keys or the web UI instead, until you revoke the share. Run the command
+    again to change whether they may edit.
     """
     bucket, key = split_target(target)
     lasts = None if life is None else timedelta(seconds=life)

@@ -338,7 +338,7 @@ class _Sync:
         new, old = (entry and entry.origin for entry in (step.new, step.old))
         if isinstance(old, ObjectInfo):
             if old.needs_key and not (isinstance(new, ObjectInfo) and new.needs_key):
-                self._transfers.say(f"warning: {step.name} loses its encryption with a client's key (SSE-C)")
+                self._transfers.say(f"warning: {step.name} loses its SSE-C encryption")
             if old.public:
                 self._transfers.say(f"warning: {step.name} loses its public ACL")
 

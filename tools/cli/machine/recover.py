@@ -59,7 +59,7 @@ def recover_export(data: tuple[Path, ...], keys: Path | None, out: Path) -> int:
 
     OUT must be new or empty. OUT/objects.jsonl lists the objects with type and metadata. Objects whose keys cannot be
     file names are written to OUT/_unnamed. A file gets the modification time that `put` stored, otherwise the time when
-    the object was stored. Objects under keys of clients (SSE-C) are written to OUT/_sse-c, still encrypted.
+    the object was stored. Objects encrypted with SSE-C are written to OUT/_sse-c, still encrypted.
 
     Nothing on the disks is changed. Exit code 7 if something was damaged or missing, otherwise 3
     if there is no object. A peer may hold only a part of the data, so give the directories of all peers that you have.

@@ -60,7 +60,7 @@ def _storage_rows(plan: SetupPlan, ring: Epoch | None) -> Iterator[tuple[str, st
     if ring:
         copy_count = ring.table.width
         copies = "1 copy" if copy_count == 1 else f"{copy_count} copies"
-        layout = f"code {ring.code}" if ring.code else copies  # an erasure code, if any
+        layout = f"erasure code {ring.code}" if ring.code else copies
         yield "room", f"about {size_text(checks.usable_capacity(ring))} in all, as {layout}"
         is_mirror = len(ring.members) == copy_count == 2 and len(plan.host.disks) == 2
         yield "may fail", messages.MIRROR_MAY_LOSE if is_mirror else str(survives(ring))
@@ -122,6 +122,6 @@ def closing_lines(plan: SetupPlan, host: Host, ring: Epoch | None, sign_in_link:
     if plan.state.drill:
         yield messages.DRILL
     url = host.url_for_users(sign_in_link or links_url(host.peer))
-    yield f"\nSign in as {plan.work.operator}: {url}" if sign_in_link else f"\nThe page: {url}"
+    yield f"\nSign in as {plan.work.operator}: {url}" if sign_in_link else f"\nWeb UI: {url}"
     if sign_in_link and host.peer.tls:  # Atoll issues its own certificate
         yield _OWN_CERTIFICATE_NOTICE

@@ -159,7 +159,7 @@ export const COMPRESSION = {
 
 /** @type {import("./one.js").Row} */
 export const SSE_C = {
-  title: "Keys of clients",
+  title: "SSE-C",
   settings: ["sse-c"],
   state: ({ set }) =>
     set["sse-c"]?.blocked

@@ -195,7 +195,7 @@ class Turns:
         if not absent:
             return None
         if (place := absent[0]) is None:
-            return "waits for a holder, as the code is wider than the cluster; add a disk, or set a narrower code"
+            return "waits for a holder, as the erasure code is wider than the cluster; add a disk, or set a narrower one"
         if self._replica.may_be_alive(place):
             return ""  # a change of the ring removes it
         return f"waits for {self._name(place)}, which is down"
