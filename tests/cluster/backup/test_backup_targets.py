@@ -52,8 +52,8 @@ def guarded(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[Ta
     (home := tmp_path / "target").mkdir()
     with other_stores.minio(home) as root:
         key = Account(root.url, "atoll-backup", secrets.token_hex(16))
-        (home / "policy.json").write_text(from_the_manual("Protect the backup from ransomware", 1))
-        lines = from_the_manual("Protect the backup from ransomware", 0).replace("SECRET", key.secret)
+        (home / "policy.json").write_text(from_the_manual("Protect the backup from ransomware", 0))
+        lines = from_the_manual("Protect the backup from ransomware", 1).replace("SECRET", key.secret)
         other_stores.minio_lines(root, home, "offsite", lines + request.param)
         yield Target.existing(home, key, BUCKET), key
 

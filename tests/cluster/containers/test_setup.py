@@ -81,7 +81,8 @@ def assert_secret(server, kit_text, said=""):
 
 
 def test_a_reader_of_the_page_goes_from_empty_disks_to_a_fire_and_back(site):
-    install, keep, join, revive, restore = fences(ROOT / "docs/setup.md", "sh")
+    install, show, check, delete, _, join, revive, restore, _ = fences(ROOT / "docs/setup.md", "sh")
+    keep = show + check + delete
     first = Server(site, 1, disks("a", 4) | {"usb": "usb"}, BARE)
     replies = {
         "Name": "",

@@ -15,7 +15,7 @@ EXAMPLE = "offsite:atoll-copy/photos/2026/a.jpg@"
 
 def fetch_by_the_manual(target: Target, key: str = "photos/2026/a.jpg") -> bytes:
     """Raises CalledProcessError if the recipe fails. The shell has no options, like that of a user."""
-    section = (ROOT / "docs/backup.md").read_text().partition("### Without Atoll")[2]
+    section = (ROOT / "docs/restore.md").read_text().partition("### Without Atoll")[2]
     lines = section.partition("```sh\n")[2].partition("```")[0]
     assert EXAMPLE in lines
     environment = {"PATH": os.environ["PATH"], "HOME": str(target.home), "AWS_EC2_METADATA_DISABLED": "true"}
