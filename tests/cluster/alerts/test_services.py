@@ -164,13 +164,15 @@ def test_the_heartbeat_of_the_manual_stops_with_the_machine(tmp_path: Path) -> N
 
         async with RawTestServer(handle) as check:
             own = f"http://127.0.0.1:{check.port}"
-            hosts = {"http://127.0.0.1:7401": api or own, "https://hc-ping.com": own}
+            hosts = {"https://127.0.0.1:7401": api or own, "https://hc-ping.com": own}
             line = re.sub(r"https?://[^/]+", lambda match: hosts[match[0]], recipe)
             await asyncio.to_thread(subprocess.run, ["/bin/sh", "-ec", line], env={}, timeout=120)
         return paths.count("/UUID")
 
-    with MachineWorld(tmp_path, 1, 1) as world:
+    with MachineWorld(tmp_path, 1, 1, start=False) as world:
         (machine,) = world.machines
+        machine.start("--tls", "auto").use_tls()
+        world.wait_healthy()
         assert asyncio.run(pings(machine.url)) == 1
         machine.kill()
         assert asyncio.run(pings(machine.url)) == 0
