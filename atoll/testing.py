@@ -32,7 +32,8 @@ _LOG_TAIL_BYTES = 4096
 class Server:
     """An empty cluster in a temporary folder. It runs during the `with` block, and then leaves nothing behind.
 
-    If a peer cannot start, the whole server stops, and RuntimeError gives the reason and the end of the log.
+    `peers` is the number of peers, from 1 to 5. If a peer cannot start, the whole server stops, and RuntimeError gives the
+    reason and the end of the log.
     """
 
     def __init__(self, *, peers: int = 1) -> None:
@@ -68,10 +69,12 @@ class Server:
 
     @property
     def access_key(self) -> str:
+        """The access key with which clients authenticate."""
         return self._get("access_key")
 
     @property
     def secret_key(self) -> str:
+        """The secret key that belongs to `access_key`."""
         return self._get("secret_key")
 
     def client(self) -> Any:
@@ -93,11 +96,11 @@ class Server:
         )
 
     def kill(self, peer: int, /) -> None:
-        """Kill a peer with SIGKILL, unless it is dead, and wait for its end. The first peer is 0."""
+        """Kill a peer with SIGKILL, unless it is dead already, and wait until it has ended. The first peer is 0."""
         self._control("kill", peer)
 
     def start(self, peer: int, /) -> None:
-        """Restart a peer with its data, unless it runs. If a majority runs then, wait until it is ready."""
+        """Restart a peer with its data, unless it is running. If a majority then runs, wait until it is ready."""
         self._control("start", peer)
 
     def _control(self, verb: str, peer: int) -> None:

@@ -30,14 +30,19 @@ from typing import Self
 
 
 class AtollError(Exception):
-    """Base of all these errors. `str(error)` tells a user what happened, to what, and what to do."""
+    """The base of all of Atoll's errors. `str(error)` tells a user what happened, to what, and what to do.
+
+    `code` is the API's error code, and `status` the HTTP status. `retry` says whether a retry may help. `state_changed` is
+    False if nothing changed, and None if that is unknown.
+    """
 
     code = "InternalError"
     status = 500
     state_changed: bool | None = False
     retry = False
     details: Mapping[str, str | int] = {}
-    """What the error is about, by S3's names (`peer.s3.errors.FIELDS`). They do not travel between peers."""
+    """What the error is about, under S3's names for these facts, such as `BucketName`. Details do not travel between
+    peers."""
 
     def __init__(self, message: str, *, code: str | None = None, status: int | None = None) -> None:
         """`code` and `status`, if given, replace those of the class for this error."""
@@ -54,6 +59,8 @@ class AtollError(Exception):
 
 
 class Invalid(AtollError):
+    """The request is wrong. Nothing changed, and a retry will not help."""
+
     code = "InvalidRequest"
     status = 400
 
@@ -73,25 +80,36 @@ class UnknownArgument(Invalid):
 
 
 class NotFound(Invalid):
+    """The bucket, object or other thing that the request names does not exist."""
+
     code = "NotFound"
     status = 404
 
 
 class Denied(Invalid):
+    """The credentials are not valid, or do not allow the request."""
+
     code = "AccessDenied"
     status = 403
 
 
 class KeyNeeded(Invalid):
+    """The object is encrypted with SSE-C, and the request does not have its key."""
+
     code = "CustomerKeyNeeded"
 
 
 class Conflict(Invalid):
+    """A condition such as If-Match does not hold, a name is taken, or the current state does not allow the change."""
+
     code = "PreconditionFailed"
     status = 412
 
 
 class Unavailable(AtollError):
+    """No quorum answered, a deadline passed, or a peer is overloaded. A retry may help. Nothing changed, unless the error
+    is an UnknownOutcome."""
+
     code = "ServiceUnavailable"
     status = 503
     retry = True
@@ -106,6 +124,8 @@ class Abstained(Unavailable):
 
 
 class UnknownOutcome(Unavailable):
+    """The write may have been done, or may still be done."""
+
     code = "OutcomeUnknown"
     state_changed = None
 
@@ -115,11 +135,15 @@ class ReadOnly(Unavailable):
 
 
 class Full(AtollError):
+    """The disks have no room. Nothing changed."""
+
     code = "InsufficientStorage"
     status = 507
 
 
 class Corrupt(AtollError):
+    """Data does not match its checksum."""
+
     code = "Corrupt"
     retry = True
 

@@ -20,16 +20,17 @@ WRITES: Final = frozenset(name for name in ACTIONS if name.startswith(("s3:put",
 
 
 class Public(Struct):
-    """What everybody may do through the S3 port, by the bucket's policy and ACL. ACLs of single objects are not counted."""
+    """What everybody may do through the S3 port, according to the bucket's policy and ACL. ACLs of single objects are not
+    counted."""
 
     read: list[str]
-    """Patterns of the keys whose objects they may read: `*` stands for any characters, `?` for one."""
+    """Patterns of the object names that may be read: `*` stands for any characters, and `?` for one."""
     closed: list[str]
-    """Patterns of the keys that are excepted from `read`."""
+    """Patterns of the object names that are excepted from `read`."""
     lists: bool
-    """Whether they may list keys."""
+    """Whether objects may be listed."""
     writes: bool
-    """Whether they may store, delete or change something."""
+    """Whether anything may be stored, deleted or changed."""
 
 
 def public_of(rights: Mapping[str, str], bucket: str) -> Public | None:

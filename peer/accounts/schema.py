@@ -31,21 +31,24 @@ Role: TypeAlias = Annotated[str, about(enum=ROLES)]
 NewName: TypeAlias = Annotated[
     str,
     about(
-        "Letters, digits, and . - _ or blanks between them. Capitals do not count.", minLength=1, maxLength=64
+        "Letters and digits, with dots, hyphens, underscores or spaces between them. Case is ignored.",
+        minLength=1,
+        maxLength=64,
     ),
 ]
 NewPassword: TypeAlias = Annotated[str, about(minLength=8, maxLength=1024)]
 Factors: TypeAlias = Annotated[
-    list[str], about("Kinds of second factors, of which one is needed to sign in.")
+    list[str],
+    about("The kinds of the user's second factors. If there are any, one of them is needed to sign in."),
 ]
 Names: TypeAlias = Annotated[list[str], about(maxItems=MAX_ATTACHED)]
 Text: TypeAlias = Annotated[
-    str, about("A policy in IAM's language, without principals: its JSON, as a text.")
+    str, about("An IAM policy without principals, as a string that contains its JSON.")
 ]
 
 
 class Limits(Struct, frozen=True):
-    """The most that may be held; 0: no limit. In a request, what is missing stays as it is."""
+    """Quotas. 0 means no limit. A field that a request leaves out stays as it is."""
 
     bytes: Annotated[int, Meta(ge=0, le=MAX_LIMIT)] | UnsetType = UNSET
     objects: Annotated[int, Meta(ge=0, le=MAX_LIMIT)] | UnsetType = UNSET
@@ -70,55 +73,58 @@ class Used(Struct):
 
 
 class User(Struct):
-    """A user."""
+    """A user account."""
 
     name: str
     email: str
     phone: str
     role: Role
     tenant: str
-    """Whose buckets the user shares."""
+    """The tenant whose buckets the user shares."""
     state: Annotated[str, about(enum=[NEW, ACTIVE, DISABLED])]
-    """new: the e-mail address is not confirmed yet."""
+    """The state of the account. `new` means that the e-mail address is not confirmed yet."""
     created: Time
     signed_in: Time | None
-    """The last time, to a minute; null: never."""
+    """The time of the last sign-in, to the minute; null if there was none."""
     limits: Limits
     password: bool
-    """Whether there is one."""
+    """Whether the user has a password."""
     sso: bool
-    """Whether the user signs in through a provider, whose rules set tenant, role and policies each time."""
+    """Whether the user signs in through a provider. The provider's rules set the tenant, role and policies at each
+    sign-in."""
     factors: Factors
     used: Used | UnsetType = UNSET
-    """Only in lists; missing while it cannot be counted."""
+    """The user's usage. Only in lists, and absent while it cannot be counted."""
     policies: list[str] | UnsetType = UNSET
-    """Missing if there are none, like the next two. With any of the three, the user may only do what a policy allows."""
+    """The user's policies; absent if there are none. A user with `policies`, `groups` or `confined` may only do what a
+    policy allows."""
     groups: list[str] | UnsetType = UNSET
     confined: bool | UnsetType = UNSET
     lapsed: bool | UnsetType = UNSET
-    """Only if true: the last sign-in is older than the provider's lapse, so no session or key works until the next."""
+    """Present, and true, if the last sign-in is older than the provider's `lapse_s`. The user's sessions and access keys
+    then stop working until the next sign-in."""
     warning: str | UnsetType = UNSET
-    """After a change: that no policy limits the user any more, or that a provider's rules will undo it.
-    After a creation: that an earlier tenant of this name has buckets."""
+    """After a change, a warning that no policy limits the user any more, or that a provider's rules will undo the change.
+    After a creation, a warning that an earlier tenant of this name has buckets."""
     earlier_tenant: str | UnsetType = UNSET
-    """With that warning, the latest such tenant."""
+    """The latest earlier tenant of this name that has buckets, if `warning` is about one."""
 
 
 class UserToCreate(Struct):
     name: NewName
     tenant: str | None = None
-    """Without it a user gets a new tenant, and an operator belongs to the operators'."""
+    """The user's tenant. By default a user gets a new tenant, and an operator joins the tenant of the operators."""
     email: str = ""
     phone: str = ""
     password: NewPassword | None = None
-    """Without one the user cannot sign in, but access keys work."""
+    """A user without a password cannot sign in, but can use access keys."""
     role: Role = USER
     limits: Limits = Limits()
     policies: Names = []
-    """With policies or groups, the user may only do what one of their policies allows, and its role gives no rights."""
+    """A user with policies or groups may only do what one of the policies allows. The role then gives no rights."""
     groups: Names = []
     confined: bool = False
-    """Without policies and groups the user may do nothing, instead of everything in its tenant."""
+    """If true, a user without policies and groups may do nothing, instead of everything in the tenant."""
 
 
 class UserChange(Struct):
@@ -127,14 +133,16 @@ class UserChange(Struct):
     role: Role | None = None
     state: Literal["active", "disabled"] | None = None
     tenant: str | None = None
-    """The buckets stay in the former tenant, which is deleted if it was made for this user and is empty."""
+    """Move the user to this tenant. The buckets stay in the former tenant, which is deleted if it was made for this user
+    and is empty."""
     limits: Limits = Limits()
     reset_factors: bool = False
     """Remove the second factors of a user who has lost them."""
     end_sessions: bool = False
-    """Sign the user out everywhere. Access keys go on."""
+    """Sign the user out everywhere. Access keys stay valid."""
     policies: Names | None = None
-    """All that the user is to have, like `groups`. A user who moves to another tenant needs both anew."""
+    """Replaces all of the user's policies, as `groups` replaces the groups. Give both again when you move a user to another
+    tenant."""
     groups: Names | None = None
     confined: bool | None = None
 
@@ -143,7 +151,7 @@ class UserChange(Struct):
 
 
 class Tenant(Struct):
-    """A tenant."""
+    """A tenant, which owns buckets. Its users share them."""
 
     name: str
     state: Annotated[str, about(enum=[ACTIVE, DISABLED, DELETING])]
@@ -165,12 +173,12 @@ class TenantChange(Struct):
 
 
 class Grant(Struct):
-    """What an access key allows: to read keys, to write them, or both."""
+    """A permission of an access key: to read objects, to write them, or both."""
 
     bucket: str | None = None
-    """null: all buckets of the tenant."""
+    """The bucket; null for all buckets of the tenant."""
     prefix: str = ""
-    """What the keys begin with."""
+    """The grant covers the objects whose names begin with this text."""
     read: bool = False
     write: bool = False
 
@@ -179,46 +187,50 @@ class AccessKey(Struct, kw_only=True):
     """An access key, without its secret."""
 
     access_key: Annotated[str, about(pattern=f"^{ID.pattern}$")]
-    """20 characters of A-Z and 2-7, unless it was given."""
+    """The id of the access key: 20 characters of A-Z and 2-7, unless an operator has chosen it."""
     user: str
     label: str
     created: Time
     expires: Time | None
     grants: list[Grant] | None
-    """null: whatever the user may."""
+    """Everything that the access key allows; null if it has all of its user's rights."""
     unlock: bool
-    """Whether it may lift legal holds and bypass governance where it may write."""
+    """Whether the access key may lift legal holds and bypass governance retention where it may write."""
     policies: list[str] | UnsetType = UNSET
-    """One of these or `policy` must allow what it does. Missing if it has none, like the next two."""
+    """One of these policies, or `policy`, must allow each request of the access key. Absent if there are none."""
     policy: str | UnsetType = UNSET
-    """The text of a policy of its own."""
+    """The text of the access key's own policy; absent if it has none."""
     made_by: str | UnsetType = UNSET
-    """The key with policies that made it. It has the present limits of that key as well, and ends with it."""
+    """The access key with policies that created this one, if any. This key has the current limits of that key too, and ends
+    with it."""
     lapsed: bool | UnsetType = UNSET
-    """Only in lists, and only if true: the key does not work until its user signs in again."""
+    """Present, and true, if the access key does not work until its user signs in again. Only in lists."""
 
 
 class IssuedKey(AccessKey):
     """A new access key."""
 
     secret_key: str
-    """Told only here."""
+    """The secret key. No later answer contains it."""
     warning: str | UnsetType = UNSET
-    """That actions in its policy have no effect."""
+    """A warning that some actions in the access key's policy have no effect."""
 
 
 class KeyToCreate(Struct):
     user: str = ""
-    """For operators: whose key it is to be."""
+    """For operators: the user who gets the access key."""
     label: Annotated[str, about(maxLength=100)] = ""
     expires: Annotated[str, about(format="date-time")] | None = None
-    """With a time zone. Without it the key does not expire; one that is made by a key which does expires with that."""
+    """When the access key expires, with a time zone. By default it never does, unless the key that creates it expires: then
+    both expire together."""
     grants: Annotated[list[Grant], Meta(min_length=1, max_length=MAX_GRANTS)] | None = None
-    """All that the key allows. Without it: whatever the user may."""
+    """Everything that the access key allows. By default it has all of its user's rights."""
     unlock: bool | None = None
-    """Lets a key with grants lift legal holds and bypass governance where it may write. Other keys always may."""
+    """Lets an access key with grants lift legal holds and bypass governance retention where it may write. Keys without
+    grants always may."""
     policies: Names = []
-    """Narrow the key to what one of these, or `policy`, allows. A key with policies that makes it binds it, too."""
+    """Limit the access key to what one of these policies, or `policy`, allows. If a key with policies creates it, the
+    limits of that key apply too."""
     policy: Text | None = None
 
 
@@ -227,29 +239,30 @@ class KeyToGive(Struct):
     secret_key: Annotated[str, about("Printable ASCII.", minLength=MIN_SECRET, maxLength=MAX_SECRET)]
     label: Annotated[str, about(maxLength=100)] | None = None
     lifetime_s: Annotated[float, Meta(ge=1, le=MAX_LIFETIME_S)] | None = None
-    """Counted from the key's creation."""
+    """Seconds until the access key expires, counted from its creation."""
     grants: Annotated[list[Grant], Meta(min_length=1, max_length=MAX_GRANTS)] | UnsetType | None = UNSET
-    """All that the key allows. null: whatever the user may, as for a new key without it."""
+    """Everything that the access key allows. With null it has all of its user's rights, as does a new key without this
+    field."""
     unlock: bool | None = None
-    """With `grants`: lets the key lift legal holds and bypass governance where it may write."""
+    """Lets an access key with `grants` lift legal holds and bypass governance retention where it may write."""
     policies: Names | None = None
-    """Narrow the key to what one of these, or `policy`, allows."""
+    """Limit the access key to what one of these policies, or `policy`, allows."""
     policy: str | None = None
-    """The text of a policy of its own; empty for none."""
+    """The text of the access key's own policy; empty for none."""
     replace: bool = False
-    """Change a key that exists and differs. What the body leaves out stays as it is."""
+    """Change the access key if it exists and differs. Fields that the request leaves out stay as they are."""
     plan: bool = False
-    """Change nothing, and answer what would be."""
+    """Change nothing, and only report what the result would be."""
 
 
 class GivenKey(AccessKey):
-    """A key that was given."""
+    """An access key whose id and secret an operator has chosen."""
 
     new: bool
     changed: list[str]
-    """The fields in which a key that existed was changed."""
+    """The fields that were changed, if the access key existed already."""
     warning: str | UnsetType = UNSET
-    """That the key has lost its last policy, or that actions in its own have no effect."""
+    """A warning that the access key has lost its last policy, or that some actions in its own policy have no effect."""
 
 
 # --- groups
@@ -263,16 +276,16 @@ class Group(Struct):
     policies: list[str]
     created: Time
     members: list[str] | UnsetType = UNSET
-    """Only in lists; at most 1,000."""
+    """The names of at most 1,000 members. Only in lists."""
     new: bool | UnsetType = UNSET
-    """Only when it is set, like the next."""
+    """Whether the group was created. Only in the answer to PUT."""
     warning: str | UnsetType = UNSET
-    """That another tenant's may have been meant."""
+    """A warning that a group of another tenant may have been meant. Only in the answer to PUT."""
 
 
 class GroupToSet(Struct):
     policies: Names = []
-    """Without any, being a member allows nothing."""
+    """The policies of the group. Membership of a group without policies allows nothing."""
 
 
 # --- what derives from these

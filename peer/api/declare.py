@@ -55,8 +55,8 @@ class Header(NamedTuple):
 
 OPERATION: Final = Header(
     "X-Atoll-Operation",
-    "An id drawn at random for this write. Sent again with the same id, through any peer, the write is not done twice,"
-    " as long as it is among the last 16 of its key.",
+    "A random id for this write. If you send the write again with the same id, through any peer, it is not done twice,"
+    " as long as it is among the last 16 writes of its object.",
     "^[0-9a-fA-F]{16}$",
 )
 

@@ -30,46 +30,66 @@ from peer.api.headers import REFUSAL
 from peer.base.shapes import about
 
 INTRODUCTION: Final = """\
-Any peer of a cluster answers any request, on its API port (--port + 1). Bodies are JSON unless said otherwise.
+Any peer of a cluster answers any request, on its API port, which is its S3 port + 1. Bodies are JSON unless an operation
+says otherwise.
 
-**Writes** are durable on a majority of the owners' disks when they are answered. 503 with code OutcomeUnknown means that
-the write may or may not happen: read before repeating it. Any other 503 changed nothing.
+**Writes** are durable on a majority of the owners' disks when they are answered. A 503 with the code OutcomeUnknown means
+that the write may or may not take effect, so read before you repeat it. After any other 503, nothing has changed.
 
-**Keys** are 1 to 1,024 bytes of UTF-8, percent-encoded in the path and decoded once: `..`, `//`, `%2F` and a leading `/`
-arrive as they were sent. `/` may be sent plain. Clients must not normalise the path. Browsers do: for the keys `.` and
-`..` end the path behind `objects/`, and give `?key=..` instead.
+**Object names** (`key`) are 1 to 1,024 bytes of UTF-8. They are percent-encoded in the path and decoded once, so `..`,
+`//`, `%2F` and a leading `/` arrive as they were sent. A `/` need not be encoded. Clients must not normalise the path.
+Browsers always do, so for the names `.` and `..` they end the path after `objects/`, and add `?key=..` instead.
 
-**Bodies** are kept as sent, whatever their Content-Encoding. With an object are kept, and given back by GET and HEAD:
-Content-Type, Content-Encoding, Content-Disposition, Content-Language, Cache-Control and Expires (2,048 bytes together),
-and user metadata, x-atoll-meta-* (2,048 bytes together, names without the prefix; those that begin with atoll-http- are
-reserved). Their values are UTF-8 text, which comes back as it was sent; other bytes are refused. A body may come with
-Content-Length or in chunks; a client that sends Expect: 100-continue is answered before it sends the body when the
-request is refused. A body that makes no progress for 60 s ends its connection.
+**Bodies** are stored as they are sent, whatever their Content-Encoding. A body may have a Content-Length or be chunked. A
+client that sends `Expect: 100-continue` learns of a refusal before it sends the body. If a body makes no progress for
+60 s, its connection is closed.
 
-**Errors** have one form, the schema Error; HEAD answers carry no body. Query parameters and request headers that are not
-understood are refused where ignoring them would be wrong.
+**Headers** that are stored with an object, and returned by GET and HEAD, are Content-Type, Content-Encoding,
+Content-Disposition, Content-Language, Cache-Control and Expires, with 2,048 bytes together. User metadata
+(`x-atoll-meta-*`) may have another 2,048 bytes, not counting that prefix; names that begin with `atoll-http-` are reserved.
+Values must be UTF-8, and come back as they were sent.
 
-**x-request-id** of a request (up to 64 printable ASCII characters, no space) is its id in the answer, in errors and in
-the logs of all peers that work for it; without one, or with another, the peer makes one."""
+**Errors** all have the schema Error, except that an answer to HEAD has no body. Unknown query parameters and request
+headers are refused where it would be wrong to ignore them.
+
+**Request ids** appear in the answer, in errors, and in the logs of all peers that work on the request. To choose the id,
+send `x-request-id` with up to 64 printable ASCII characters and no space. Otherwise the peer makes one.
+
+**Terms**: The ring divides all data into partitions, and the peers that hold a partition are its owners. An epoch is one
+version of the ring. During a joint epoch, both the old and the new owners are in force. A large object is cut into chunks.
+An erasure code turns a chunk into fragments, of which any k restore it. A partition has a seat for each fragment, and the
+peer in that seat is the fragment's holder. Fields that end in `_s` are in seconds."""
 CREDENTIALS: Final = {
-    "rootKey": ("bearer", "Authorization: Bearer ACCESS:SECRET, the two fields of DIR/root.json of the founding peer."),
-    "rootKeyBasic": ("basic", "The same, access key as user and secret key as password: curl -u ACCESS:SECRET."),
+    "rootKey": ("bearer",
+        "Send `Authorization: Bearer ACCESS:SECRET`, with an access key and its secret key. Those of the root key are"
+        " in DIR/root.json of the founding peer."
+    ),
+    "rootKeyBasic": ("basic",
+        "Or use HTTP Basic, with the access key as the user and the secret key as the password: `curl -u"
+        " ACCESS:SECRET`."
+    ),
 }  # fmt: skip
 TAGS: Final = {
-    "health": (r"/health|/ready", "For load balancers and monitoring."),
+    "health": (r"/health|/ready", "Checks for load balancers and monitoring."),
     "objects": (
         r"/v1/(buckets/{bucket}/(objects|tags/|versions|upload|copy|move|delete)|uploads|sign|archives)",
         "Objects, their versions, and uploads in parts.",
     ),
     "buckets": (r"/v1/(buckets|usage)", "Buckets and their settings."),
-    "cluster": (r"/v1/(cluster|events|dev)", "The cluster as the answering peer sees it."),
+    "cluster": (
+        r"/v1/(cluster|events|dev)",
+        "The state of the cluster as the answering peer sees it, and changes to the ring.",
+    ),
     "shares": (
         r"/v1/shares|/s/",
-        "Links for people without an account. In lists that a link opens, keys are addresses below the folder that was"
-        " asked for.",
+        "Links for people without an account, and shares with users and groups. In the list that a link opens, `key`"
+        " is an address relative to the requested folder.",
     ),
-    "accounts": (r"/v1/", "Users, tenants, access keys and sessions."),
-    "meta": (r"/", "About the peer itself."),
+    "accounts": (
+        r"/v1/",
+        "Users, tenants, access keys, policies and sessions; also backups, webhooks and moves of folders.",
+    ),
+    "meta": (r"/", "The peer's metrics, its certificate authority, and the OpenAPI document."),
 }
 """Tag -> how its paths begin (the first match counts), and its description."""
 ERRORS: Final = {
@@ -77,42 +97,49 @@ ERRORS: Final = {
     " MalformedJSON, MalformedForm, IncompleteBody, BadDigest, InvalidDigest, WeakPassword, NotAUser, BadRequest."
     " Nothing changed.",
     401: "Unauthorized: credentials are needed.",
-    403: "InvalidCredentials: these are not valid. AccessDenied: they do not allow this.",
-    404: "NoSuchBucket, NoSuchKey, NoSuchNode, NoSuchUser, NoSuchTenant, NoSuchAccessKey or NoSuchPath. With If-Match on"
-    " a write also: there is no object to match.",
+    403: "InvalidCredentials: the credentials are not valid. AccessDenied: they do not allow this request.",
+    404: "Something that the request names does not exist: NoSuchBucket, NoSuchKey, NoSuchNode, NoSuchUser,"
+    " NoSuchTenant, NoSuchAccessKey or NoSuchPath. A write with If-Match also gets this status if there is no"
+    " object.",
     405: "The version is a delete marker, which has no bytes.",
     409: "ConditionalRequestConflict: others kept changing the object, so the condition could not be decided. Nothing"
     " changed; try again.",
     410: "The link has expired, was revoked, or is used up.",
     412: "PreconditionFailed: the object does not meet the condition. Nothing changed.",
-    413: "EntityTooLarge.",
+    413: "EntityTooLarge: the body is too large.",
     416: "InvalidRange: no byte of the object lies in the range.",
-    417: "ExpectationFailed: only 100-continue is known.",
+    417: "ExpectationFailed: the only Expect header that is understood is 100-continue.",
     429: "TooManyTries: the message says how long to wait.",
     500: "Corrupt: no owner has an intact copy now. InternalError: the peer's log has more under the request's id.",
-    501: "NotImplemented: If-Unmodified-Since on a write without If-Match; or the cluster needs `atoll ring upgrade`"
+    501: "NotImplemented: a write has If-Unmodified-Since without If-Match, or the cluster needs `atoll ring upgrade`"
     " first.",
-    503: "BucketRestoring: the bucket is closed until its restore is complete."
-    " ServiceUnavailable: no majority of the owners answered. DiskReadOnly: none of those that can write. SlowDown:"
-    " too much at once. OutcomeUnknown: a write may or may not happen. EncryptionKeyMissing: the peer was not given the"
-    " master key of encrypted buckets.",
+    503: "ServiceUnavailable: no majority of the owners answered. DiskReadOnly: no majority of the owners can write."
+    " SlowDown: the peer has too many requests at once. OutcomeUnknown: a write may or may not take effect."
+    " BucketRestoring: the bucket is closed until its restore is complete. EncryptionKeyMissing: the peer was not"
+    " given the master key of encrypted buckets.",
     507: "InsufficientStorage: too many owners have a full disk. Nothing changed.",
 }
 """The text of an error's status, unless a route has its own."""
 ERROR_HEADERS: Final = {
     403: [REFUSAL],
-    416: [Header("Content-Range", "bytes */SIZE.", r"^bytes \*/[0-9]+$")],
-    **{status: [Header("Retry-After", "Seconds.")] for status in (409, 500, 503)},
+    416: [Header("Content-Range", "The size of the object, as `bytes */SIZE`.", r"^bytes \*/[0-9]+$")],
+    **{status: [Header("Retry-After", "The seconds to wait before a retry.")] for status in (409, 500, 503)},
 }
 REQUEST_ID: Final = Header(
     "x-request-id",
-    "Names this request in the logs of all peers: the client's own id, if it sent one that can be shown, else one of the"
-    " peer's that is never repeated.",
+    "The id of this request in the logs of all peers. This is the client's own id if it sent a valid one, and"
+    " otherwise a unique id made by the peer.",
     "^[!-~]{1,64}$",
 )
 IN_PATH: Final = {
-    "bucket": about("S3's rules: 3 to 63 of a-z, 0-9, dot and hyphen.", minLength=3, maxLength=63),
-    "key": about("1 to 1,024 bytes of UTF-8, percent-encoded; may contain slashes."),
+    "bucket": about(
+        "The bucket's name. As in S3, it has 3 to 63 characters of a-z, 0-9, dot and hyphen.",
+        minLength=3,
+        maxLength=63,
+    ),
+    "key": about(
+        "The object's name: 1 to 1,024 bytes of UTF-8, percent-encoded. The name may contain slashes."
+    ),
 }
 """Parameters of paths that need no description of their own."""
 _FOR: Final = {Action.Operate: "For operators.", Action.ViewCluster: "For operators and viewers."}

@@ -13,9 +13,9 @@ from peer.replication.replica import Replica
 
 class Problem(Struct, kw_only=True):
     code: str
-    """For programs."""
+    """The error code, for programs."""
     message: str
-    """For people: what is wrong, and the remedy."""
+    """What is wrong and what to do about it, for people."""
     retry: bool
     """Whether the same request may succeed later."""
     unknown: str | UnsetType = UNSET
@@ -24,7 +24,7 @@ class Problem(Struct, kw_only=True):
 
 
 class KeyProblem(Struct):
-    """Why one of many keys has failed."""
+    """Why the request has failed for one of many objects."""
 
     code: str
     message: str

@@ -21,20 +21,21 @@ METADATA_PREFIX: Final = "x-atoll-meta-"
 # --- what is stored with an object, and sent with it
 
 CACHING: Final = (
-    Header("Cache-Control", "How caches may keep the object. Stored with it."),
-    Header("Expires", "When caches ask again. Stored with the object."),
+    Header("Cache-Control", "How caches may keep the object. Stored with the object."),
+    Header("Expires", "When caches must ask again. Stored with the object."),
 )
 DISPOSITION: Final = Header(
     "Content-Disposition",
-    "How browsers show or name the object. Stored with it; without one, a key that the URL shows percent-encoded is sent"
-    " with its last part as the file name.",
+    "How browsers show or name the object. Stored with the object. If none is stored and the object's name needs"
+    " percent-encoding in a URL, the last part of the name is sent as the file name.",
 )
 CONTENT: Final = (
     DISPOSITION,
     Header(
-        "Content-Encoding", "How the bytes are compressed, such as gzip. They are sent as they were stored."
+        "Content-Encoding",
+        "How the bytes are compressed, such as gzip. The bytes are sent as they were stored.",
     ),
-    Header("Content-Language", "The language of the object's readers. Stored with it."),
+    Header("Content-Language", "The language of the object's readers. Stored with the object."),
 )
 TAGS: Final = Header(
     "x-atoll-tags", "The object's tags: up to 10 as NAME=VALUE, percent-encoded and joined by &."
@@ -43,15 +44,16 @@ STORED: Final = (
     *CACHING,
     *CONTENT,
     Header(
-        REDIRECT, "Where the bucket's website sends visitors of the object: a path or URL. Stored with it."
+        REDIRECT,
+        "The path or URL to which the bucket's website redirects visitors of the object. Stored with the object.",
     ),
     Header(f"{METADATA_PREFIX}*", "User metadata, a header for each entry."),
     TAGS,
 )
 CUT: Final = Header(
     heads.CUT,
-    "By which rule the client cuts the object into parts; given when the upload begins. Peers only store it, so that"
-    " clients can compute the ETag from the bytes.",
+    "The rule by which the client cuts the object into parts, given when the upload begins. Peers only store it, so"
+    " that clients can compute the ETag from the bytes.",
     "^[0-9a-z]{1,16}$",
 )
 STORAGE_CLASS: Final = Header(
@@ -59,36 +61,50 @@ STORAGE_CLASS: Final = Header(
 )
 NEEDS_KEY: Final = Header(
     "x-atoll-needs-key",
-    "The object is encrypted with a key of its client (SSE-C). Only S3 clients with that key can read it; GET is refused"
-    " here, with CustomerKeyNeeded.",
+    "Present if the object is encrypted with SSE-C. Only S3 clients with its key can read it, so a GET is refused here"
+    " with CustomerKeyNeeded.",
     "^true$",
 )
 
 # --- of requests
 
 CONDITIONS: Final = (
-    Header("If-Match", "Go on only if the object's ETag is one of these, or with * if there is an object."),
     Header(
-        "If-None-Match", "Go on only if the object's ETag is none of these, or with * if there is no object."
+        "If-Match", "Proceed only if the object's ETag is one of these or, with `*`, if the object exists."
+    ),
+    Header(
+        "If-None-Match",
+        "Proceed only if the object's ETag is none of these or, with `*`, if the object does not exist.",
     ),
 )
 OF_HEAD: Final = (
     *CONDITIONS,
-    Header("If-Modified-Since", "Ignored beside If-None-Match."),
-    Header("If-Unmodified-Since", "Ignored beside If-Match."),
+    Header(
+        "If-Modified-Since",
+        "Send the object only if it was stored after this time. Ignored if If-None-Match is given.",
+    ),
+    Header(
+        "If-Unmodified-Since",
+        "Proceed only if the object was not stored after this time. Ignored if If-Match is given.",
+    ),
 )
 OF_GET: Final = (
     Header(
-        "Range", "bytes=0-99, bytes=100- or bytes=-50. Several ranges are answered with the whole object."
+        "Range",
+        "The bytes to send: `bytes=0-99`, `bytes=100-` or `bytes=-50`. A request for several ranges gets the whole"
+        " object.",
     ),
-    Header("If-Range", "An ETag: the whole object is sent if it has another."),
+    Header(
+        "If-Range",
+        "An ETag. If the object has a different one, Range is ignored and the whole object is sent.",
+    ),
     *OF_HEAD,
 )
 DIGESTS: Final = (
-    Header("Content-MD5", "The MD5 of the body, in base64. Another body is refused."),
+    Header("Content-MD5", "The MD5 of the body, in base64. A body that does not match is refused."),
     Header(
         "Content-Digest",
-        "The SHA-256 of the body, as in sha-256=:BASE64: (RFC 9530). Another body is refused.",
+        "The SHA-256 of the body, as `sha-256=:BASE64:` (RFC 9530). A body that does not match is refused.",
     ),
 )
 
@@ -96,12 +112,15 @@ DIGESTS: Final = (
 
 ETAG: Final = Header(
     "ETag",
-    "Of the bytes, in quotes: 32 hex digits, a hyphen, the number of chunks or parts. A put through S3 gives only the MD5.",
+    "The object's ETag, in quotes: 32 hex digits, a hyphen, and the number of chunks or parts. After a put through S3"
+    " it is only the MD5.",
     '^"[0-9a-f]{32}(-[0-9]+)?"$',
 )
 VALIDATORS: Final = (ETAG, Header("Last-Modified", "When the object was stored."))
-RANGES: Final = Header("Accept-Ranges", "bytes; none for a preview.", "^(bytes|none)$")
-RANGE: Final = Header("Content-Range", "bytes FIRST-LAST/SIZE.", "^bytes [0-9]+-[0-9]+/[0-9]+$")
+RANGES: Final = Header("Accept-Ranges", "`bytes`, or `none` for a preview.", "^(bytes|none)$")
+RANGE: Final = Header(
+    "Content-Range", "The range that is sent, as `bytes FIRST-LAST/SIZE`.", "^bytes [0-9]+-[0-9]+/[0-9]+$"
+)
 VERSION: Final = Header(
     "x-atoll-version", "The object's version id, in a bucket that keeps versions.", "^[0-9a-v]{32}$"
 )
@@ -133,7 +152,9 @@ def version_header(head: Head) -> dict[str, str]:
 
 # --- errors
 
-REFUSAL: Final = Header("x-atoll-refusal", "For a HEAD, which gets no body: the message, percent-encoded.")
+REFUSAL: Final = Header(
+    "x-atoll-refusal", "The error's message, percent-encoded. Only for HEAD, whose answer has no body."
+)
 REFUSAL_BYTES: Final = 800
 """Encoded, these fit into the 4 KiB that nginx has for the headers of an answer."""
 

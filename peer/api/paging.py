@@ -10,13 +10,13 @@ from peer.base.shapes import about
 from peer.errors import invalid_argument
 
 PAGE_MOST: Final = 1000
-After: TypeAlias = Annotated[str, about("Go on there: `next` of the page before.")]
+After: TypeAlias = Annotated[str, about("Where to continue: the `next` of the previous page.")]
 Limit: TypeAlias = Annotated[
-    int, Meta(ge=1, le=PAGE_MOST), about("Most records that are looked at for a page.")
+    int, Meta(ge=1, le=PAGE_MOST), about("The maximum number of records that are examined for a page.")
 ]
 Next: TypeAlias = Annotated[
     str | None,
-    about("Where the next page begins; null at the end. A page may be empty and yet have a next one."),
+    about("The `after` of the next page; null on the last page. A page may be empty although more follow."),
 ]
 
 

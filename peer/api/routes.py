@@ -46,10 +46,10 @@ KEY: Final = "key"
 
 @route(
     "GET /openapi.json", "openapi", Action.Authenticated, any_query=True,
-    answers=[Answer(200, "The document.", media={JSON: {"type": "object"}})],
+    answers=[Answer(200, "The OpenAPI document.", media={JSON: {"type": "object"}})],
 )  # fmt: skip
 async def openapi(call: Call) -> web.StreamResponse:
-    """This document."""
+    """Get the OpenAPI document of this API."""
     body = await asyncio.to_thread(_described)
     return web.Response(body=body, headers={"Content-Type": JSON})
 

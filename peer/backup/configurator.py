@@ -82,33 +82,42 @@ _MACHINE_AND_FOLDER: Final = re.compile(r"([^/]+):(/(?!/).*)")
 # The docstrings of the next two classes appear in the OpenAPI document. Both are parts of the API request, and a field that
 # the request omits keeps its stored value.
 class TargetKeys(Struct):  # the credentials of an S3 store, which the API never returns
-    """They are never shown again. What is left out stays."""
+    """The credentials of a backup's target. No answer contains them. Fields that are left out stay as they are."""
 
     access_key: Annotated[str, msgspec.Meta(min_length=1, max_length=1024)] | None = None
     secret_key: Annotated[str, msgspec.Meta(min_length=1, max_length=1024)] | None = None
     region: Annotated[str, msgspec.Meta(max_length=100)] | None = None
     ca: Annotated[str, msgspec.Meta(max_length=32_768)] | None = None
-    """Certificate authorities as PEM, trusted in place of the system's."""
+    """Certificate authorities in PEM format, which are trusted in place of the system's."""
 
 
 class BackupToSet(Struct):
-    """Of an existing backup, what is left out stays."""
+    """The settings of a backup. For an existing backup, fields that are left out stay as they are."""
 
     to: str | None = None
-    """https://HOST/BUCKET[/PREFIX], MACHINE:/FOLDER, or /FOLDER on the machine of the answering peer. It never changes."""
+    """The target: https://HOST/BUCKET[/PREFIX], MACHINE:/FOLDER, or /FOLDER on the machine of the answering peer. The
+    target cannot be changed later."""
     credentials: TargetKeys | None = None
     encrypt_to: Annotated[str, msgspec.Meta(max_length=4096)] | None = None
-    """A public key of age. It never changes. A new backup needs this or `plain`."""
+    """A public key of age, which cannot be changed later. A new backup needs this field or `plain`."""
     plain: bool = False
     buckets: Annotated[list[str], msgspec.Meta(max_length=MAX_BUCKETS)] | None = None
-    """Empty for all."""
+    """The buckets to back up; empty for all."""
     keep_s: Annotated[int, msgspec.Meta(ge=1, le=100 * 365 * 86_400)] | None = None
-    """How long replaced and deleted data stays at the target; by default 30 days, or longer if that applies there."""
-    bytes_per_s: Annotated[int, msgspec.Meta(ge=0, le=2**53), about("0 for no limit.")] | None = None
+    """For how many seconds replaced and deleted data stays at the target. The default is 30 days, or a longer time that
+    already applies there."""
+    bytes_per_s: (
+        Annotated[
+            int,
+            msgspec.Meta(ge=0, le=2**53),
+            about("The bandwidth limit, in bytes a second; 0 for no limit."),
+        ]
+        | None
+    ) = None
     local: bool | None = None
-    """Whether it may have an address of the peers' own machines or a link-local one."""
+    """Whether the target may have an address of the peers' own machines, or a link-local one."""
     confirm: bool = False
-    """Go on with a backup that is held, or take over the target that this cluster was restored from."""
+    """Resume a backup that is held, or take over the target that this cluster was restored from."""
 
 
 class Members(Protocol):

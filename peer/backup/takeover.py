@@ -33,17 +33,17 @@ from peer.backup.target.snapshots import Snapshot
 #
 # The docstrings of this class are published in the OpenAPI document. In them, "it" is the full restore.
 class RestoreState(Struct, frozen=True):
-    """The restore of everything that a cluster has begun from one backup."""
+    """The state of a full restore that the cluster has begun from one backup."""
 
     at_us: int
-    """0 for the newest state."""
+    """The point in time that is restored, in microseconds; 0 for the newest state."""
     is_ended: bool = False
     is_used: bool = False
-    """Whether the target was taken over since it ended."""
+    """Whether the cluster has taken over the backup's target since the restore ended."""
     snapshot: Snapshot | None = None
-    """Null if a version before 0.25.0 began it."""
+    """A fingerprint of the backup's files; null if a version before 0.25.0 began the restore."""
     is_behind: bool = False
-    """Whether a run has renewed the snapshot, and has not ended."""
+    """Whether a run of the restore has renewed `snapshot`, and has not ended yet."""
 
 
 class TargetChange(Enum):

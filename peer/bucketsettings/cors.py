@@ -21,15 +21,16 @@ AGE_MOST_S: Final = 999_999_999
 
 
 class CorsRule(Struct, kw_only=True, omit_defaults=True):
-    """In `origins` and `headers`, one `*` stands for any characters, `?` for one, and case is ignored."""
+    """A CORS rule. In `origins` and `headers`, one `*` stands for any characters, `?` stands for one, and case is
+    ignored."""
 
     id: str = ""
     origins: Annotated[list[str], about(minItems=1)]
     methods: Annotated[list[Annotated[str, about(enum=METHODS)]], about(minItems=1)]
     headers: list[str] = field(default_factory=list)
-    """The headers that a page may send."""
+    """The request headers that a web page may send."""
     exposed: list[str] = field(default_factory=list)
-    """The headers of answers that a page may read."""
+    """The response headers that a web page may read."""
     max_age_s: Annotated[int, about(minimum=0, maximum=AGE_MOST_S)] | None = None
     """How long a browser may keep the answer to its preflight request."""
 
@@ -43,7 +44,7 @@ class CorsRule(Struct, kw_only=True, omit_defaults=True):
 
 
 class Cors(Struct):
-    """Which pages of other sites may use the bucket through the S3 port.
+    """The CORS rules, which let web pages of other sites use the bucket through the S3 port.
 
     The first rule that matches decides. Rules give no rights.
     """

@@ -18,10 +18,10 @@ from peer.objects.levels import need
 
 
 class BucketPolicy(Struct):
-    """What others may do in the bucket, and what nobody may."""
+    """The bucket policy, which says what others may do in the bucket, and what nobody may."""
 
     policy: str
-    """A policy in the JSON of S3, as a text of up to 20 KiB. It is returned as it was set."""
+    """A policy in S3's JSON, as a string of up to 20 KiB. The text is returned as it was set."""
 
 
 async def check(wanted: BucketPolicy, change: Change) -> tuple[str, str]:

@@ -21,54 +21,54 @@ TagValue = Annotated[str, about(maxLength=tags.MAX_VALUE_LENGTH)]
 
 
 class LifecycleFilter(Struct, omit_defaults=True):
-    """What the rule is about; all conditions must hold."""
+    """The objects to which a lifecycle rule applies. All conditions must hold."""
 
     prefix: OfKey | UnsetType = UNSET
     tags: Annotated[dict[str, TagValue], about(maxProperties=lifecycle.MAX_TAGS)] | UnsetType = UNSET
     larger_than: Count | UnsetType = UNSET
-    """Bytes."""
+    """Only objects larger than this many bytes."""
     smaller_than: Count | UnsetType = UNSET
-    """Bytes."""
+    """Only objects smaller than this many bytes."""
 
 
 class Expiry(Struct, omit_defaults=True):
-    """Current versions: days after they were stored, or from midnight UTC of a date on. In a bucket that keeps versions a
-    delete marker hides them."""
+    """When current versions expire: some days after they were stored, or from midnight UTC of a date on. In a bucket that
+    keeps versions, a delete marker then hides them."""
 
     days: Days | UnsetType = UNSET
     date: Annotated[str, about(format="date")] | UnsetType = UNSET
 
 
 class OldExpiry(Struct, omit_defaults=True):
-    """Old versions: days after another one replaced them, except the newest ones to keep."""
+    """When old versions expire: some days after another version replaced them. A number of the newest ones can be kept."""
 
     days: Days
     keep: Annotated[int, about(minimum=0, maximum=lifecycle.MAX_KEEP)] = 0
 
 
 class UploadExpiry(Struct):
-    """Uploads in parts that were not completed."""
+    """When unfinished uploads in parts expire."""
 
     days: Days
 
 
 class LifecycleRule(Struct, omit_defaults=True):
     id: Annotated[str, about(minLength=1, maxLength=lifecycle.MAX_ID_LENGTH)] | UnsetType = UNSET
-    """Unique; made from the rule's number if it is left out."""
+    """A unique id. By default it is made from the rule's number."""
     enabled: bool = True
     filter: LifecycleFilter | UnsetType = UNSET
     expire: Expiry | UnsetType = UNSET
     expire_old: OldExpiry | UnsetType = UNSET
     expire_markers: bool = False
-    """Delete markers that hide no version any more."""
+    """Remove delete markers that no longer hide any version."""
     abort_uploads: UploadExpiry | UnsetType = UNSET
 
 
 class Lifecycle(Struct):
-    """The rules by which objects expire.
+    """The lifecycle rules, by which the bucket's objects expire.
 
-    Peers carry them out about once an hour. Nothing expires before its full time. What one rule lets expire, no other one
-    keeps.
+    Peers apply the rules about once an hour, and nothing expires early. If one rule lets an object expire, no other rule
+    keeps it.
     """
 
     rules: Annotated[list[LifecycleRule], about(minItems=1, maxItems=lifecycle.MAX_RULES)]
@@ -86,19 +86,20 @@ class NotificationRule(Struct, omit_defaults=True):
         list[Annotated[str, about(pattern=_EVENT)]], about(f"As S3 calls them: {_EVENTS}.", minItems=1)
     ]
     id: Annotated[str, about(minLength=1, maxLength=notifications.MAX_ID_LENGTH)] | UnsetType = UNSET
-    """Unique; made from what the rule says if it is left out."""
+    """A unique id. By default it is made from the rule's content."""
     prefix: OfKey | UnsetType = UNSET
-    """Only keys that begin with it."""
+    """Only objects whose names begin with this text."""
     suffix: OfKey | UnsetType = UNSET
-    """Only keys that end with it."""
+    """Only objects whose names end with this text."""
     service: Annotated[str, about(enum=_SERVICES)] = notifications.QUEUE
-    """What clients of S3 call the target: sqs is a queue, sns a topic, lambda a function."""
+    """What S3 clients call the target: `sqs` is a queue, `sns` a topic, and `lambda` a function."""
 
 
 class Notifications(Struct):
-    """Which changes of objects are sent to which target.
+    """The notification rules, which say which changes of objects are sent to which webhook target.
 
-    At most one rule fits a change. An empty list removes all. Every change after the answer is sent by the new rules.
+    At most one rule may match a change. An empty list removes all rules. Once a PUT is answered, every change is sent by
+    the new rules.
     """
 
     rules: Annotated[list[NotificationRule], about(maxItems=notifications.MAX_RULES)]

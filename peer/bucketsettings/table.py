@@ -50,11 +50,11 @@ State = Annotated[str, about(enum=list(STATES.values()))]
 class Versioning(Struct):
     """Whether the bucket keeps the versions that writes replace.
 
-    When a change is answered, no peer writes by the old setting. Versions that were kept stay until they are removed.
+    Once a PUT is answered, no peer writes by the old setting. Versions that were kept stay until they are removed.
     """
 
     versioning: State
-    """Only a bucket that never kept versions is off."""
+    """The state of versioning. Only a bucket that never kept versions is `off`."""
 
 
 async def _versioning(wanted: Versioning, _: Change) -> int:
@@ -75,16 +75,17 @@ VERSIONING: Final = Setting[Versioning](
 
 
 class Retention(Struct):
-    """Object lock: the retention that new versions get.
+    """The bucket's object lock, with the retention that new versions get.
 
-    A bucket that keeps versions can have locks, for good. S3 clients lock single versions.
+    Only a bucket that keeps versions can have object lock, and it cannot be turned off again. S3 clients can lock single
+    versions.
     """
 
     mode: Annotated[str, about(enum=["", *locks.MODES])] = ""
-    """Empty for no retention."""
+    """The mode of the retention; empty for no retention."""
     days: Count = 0
     years: Count = 0
-    """Instead of days."""
+    """The retention in years, instead of `days`."""
 
 
 async def _lock(wanted: Retention, change: Change) -> list[Any]:
@@ -110,9 +111,10 @@ LOCK: Final = Setting[Retention](
 
 
 class Encrypted(Struct):
-    """Whether what is written to the bucket is encrypted, and in the background what it holds.
+    """Whether the bucket is encrypted.
 
-    When a change is answered, no peer adds a plain object. It cannot be undone.
+    Once a PUT is answered, no peer adds a plain object, and the existing objects are encrypted in the background.
+    Encryption cannot be undone.
     """
 
     encrypted: bool
@@ -131,15 +133,16 @@ ENCRYPTION: Final = Setting[Encrypted](
     place=InField("key_number", lambda buckets, name, _: buckets.encrypt(name)),
     check=_encryption, load=lambda key_number: Encrypted(key_number != 0),
     get=Action.GetEncryptionConfiguration, put=Action.PutEncryptionConfiguration,
-    conflict="EncryptionKeyMissing: a living peer lacks the newest master key. InvalidBucketState: only a plain backup"
-    " copies the bucket, and the sender is no operator.",
+    conflict=
+        "EncryptionKeyMissing: a living peer lacks the newest master key. InvalidBucketState: only an unencrypted"
+        " backup copies the bucket, and the sender is not an operator.",
 )  # fmt: skip
 
 
 class CustomerKeys(Struct):
-    """Whether the bucket refuses new objects that are encrypted with a key of the client (SSE-C).
+    """Whether the bucket refuses new objects that are encrypted with SSE-C.
 
-    Those that it holds can still be read. Without this setting, nothing is refused.
+    The SSE-C objects that the bucket holds can still be read. Without this setting, nothing is refused.
     """
 
     blocked: bool
@@ -160,9 +163,10 @@ SSE_C: Final = Setting[CustomerKeys](
 
 
 class Compressed(Struct):
-    """Whether what is written to the bucket is compressed on the disks, where that saves an eighth.
+    """Whether new objects in the bucket are compressed on the disks.
 
-    Clients still see the plain bytes and their sizes. What the bucket holds already stays as it is.
+    Data is compressed only where that saves an eighth. Clients still see the plain bytes and their sizes. What the bucket
+    holds already stays as it is.
     """
 
     compressed: bool
@@ -237,9 +241,9 @@ WEBSITE: Final = Setting[website.Website](
 
 
 class PublicAccessBlock(Struct):
-    """The switches that keep the bucket from being public. One that the body leaves out is turned off.
+    """The public access block, whose switches keep the bucket from being public.
 
-    A request without a body is refused.
+    A PUT turns off each switch that its body leaves out. A PUT without a body is refused.
     """
 
     block_public_acls: bool = False

@@ -50,7 +50,7 @@ class RoutingRule(OtherSite, kw_only=True, omit_defaults=True):
 class Website(Struct, kw_only=True, omit_defaults=True):
     """The website that the S3 port serves from the bucket at BUCKET.SITE-DOMAIN.
 
-    It gives no rights: visitors get only the objects that everybody may read.
+    A website gives no rights: visitors get only the objects that everybody may read.
     """
 
     index: str | None = None

@@ -69,8 +69,7 @@ class AsyncClient(AllOperations, CoroutineClient):
         patience_s: float = PATIENCE_S,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """`endpoints`: addresses of the HTTP API, whose port is the peer's S3 port + 1. `token`: the token of a session
-        (`sign_in`), instead of keys. `tls`: a context for certificates that this machine does not trust."""
+        """The arguments are those of `Client`."""
         super().__init__(endpoints, access_key, secret_key, token=token, pin=pin, patience_s=patience_s)
         self._tls = tls
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -184,8 +183,8 @@ class AsyncClient(AllOperations, CoroutineClient):
         size_hint: int | None = None,
         version: str | None = None,
     ) -> AsyncDownload:
-        """Open an object for reading. Returns once a peer has begun to answer; the AsyncDownload delivers the bytes.
-        `Client.get` describes the options and the errors."""
+        """Open an object for reading. Returns once a peer has begun to answer, and the AsyncDownload then delivers the
+        bytes. `Client.get` describes the options and the errors."""
         await self._learn(transfer=True)
         incoming = Incoming(bucket, key, span, if_match, if_none_match, self._core.chunk_bytes, version)
         preferred = await self._owners(bucket, key, size_hint, prefer_owner)
@@ -203,8 +202,8 @@ class AsyncClient(AllOperations, CoroutineClient):
     async def versions(
         self, bucket: str, prefix: str = "", *, page_limit: int | None = None
     ) -> AsyncIterator[VersionInfo]:
-        """Every version of the objects whose keys begin with `prefix`, with delete markers. Sorted by key, then the
-        newest first. `page_limit`: the most versions in one request."""
+        """Yield every version and delete marker of the objects whose names begin with `prefix`. They are sorted by name,
+        and then newest first. `page_limit` is the maximum number of versions in one request."""
         after: tuple[str, str | None] | None = None
         while True:
             page = await self._run(objects.versions_page(bucket, prefix, after, page_limit))
@@ -251,7 +250,7 @@ class AsyncClient(AllOperations, CoroutineClient):
         metadata: bool = False,
         at: datetime | None = None,
     ) -> AsyncIterator[ObjectInfo | Prefix]:
-        """Every object whose key begins with `prefix`, in the order of the keys, fetched page by page. `Client.list`
+        """Yield every object whose name begins with `prefix`, sorted by name and fetched page by page. `Client.list`
         describes the options."""
         missing: AtollError | None = None
         while True:
@@ -272,9 +271,9 @@ class AsyncClient(AllOperations, CoroutineClient):
     def events(self, types: Collection[str] = ()) -> AsyncIterator[Event]:
         """Follow the events of the cluster, without end. For operators and viewers.
 
-        If a peer dies, the events of another known one follow within about two seconds (following.py). `types`: the
-        types of the peers' events to follow; all by default. The client's own events `connected` and `unreachable` come
-        in any case. The iteration raises Denied if the credentials are refused, and Invalid for an unknown type.
+        If a peer dies, the events of another known peer follow within about two seconds. `types` selects the types of
+        events; by default all are followed. The client's own events `connected` and `unreachable` come in any case. The
+        iteration raises Denied if the credentials are refused, and Invalid for an unknown type.
         """
         book, request = self._core.book, events_request(types)
         return Following(

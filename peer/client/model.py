@@ -48,7 +48,8 @@ class Record:
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> Self:
-        """Make it from the API's JSON. A missing field has its default, or else is empty; the first raises KeyError."""
+        """Make a record from the API's JSON. A missing field gets its default, or else is empty. If the first field is
+        missing, raises KeyError."""
         limits = entry.get("limits") or {}
         entry = {**entry, **cls._implied(entry), **{name: limits.get(key) for name, key in _LIMITS.items()}}
         return cls(**{name: one.read(entry) for name, one in cls._described().items()})
@@ -116,7 +117,7 @@ def _written(value: Any) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class ObjectInfo:
-    """One object, without its bytes. `etag` has no quotes, `size` is in bytes, `modified` in UTC."""
+    """An object, without its bytes. `etag` has no quotes, `size` is in bytes, and `modified` is in UTC."""
 
     bucket: str
     key: str
@@ -125,8 +126,8 @@ class ObjectInfo:
     modified: datetime
     content_type: str = "application/octet-stream"
     metadata: Mapping[str, str] = field(default_factory=dict)
-    """User metadata. In listings it is there only if it was asked for. Only `stat` and `get` fill in the following
-    fields. Those up to `expires` are the HTTP headers that were given to `put`, None if not given."""
+    """User metadata. A listing has it only if it was asked for. The fields from `cache_control` to `expires` are the HTTP
+    headers that were given to `put`, or None; only `stat` and `get` fill them in."""
     cache_control: str | None = None
     content_disposition: str | None = None
     content_encoding: str | None = None
@@ -136,20 +137,19 @@ class ObjectInfo:
     """The id of this version, in a bucket that keeps versions. Listings of an earlier time have it, too."""
     tags: Mapping[str, str] = field(default_factory=dict)
     cut: str | None = None
-    """The name of the part sizes with which an Atoll client uploaded the object (`parts.RULE`); None if that was done
-    otherwise."""
+    """The name of the rule by which an Atoll client cut the object into parts; None if it was uploaded in another way."""
     now: tuple[str, str] | None = None
-    """In a listing of an earlier time: the bucket and key that have `version` now, if it was renamed since."""
+    """In a listing of an earlier time: the bucket and name that have `version` now, if the object was renamed since."""
     needs_key: bool = False
-    """Whether it is encrypted with a key of its client (SSE-C), so that `get` raises KeyNeeded. Listings tell it, too."""
+    """Whether the object is encrypted with SSE-C, so that `get` raises KeyNeeded. Listings have this field, too."""
     public: bool = field(default=False, compare=False)
-    """Whether its own ACL lets others read it. Only listings tell it, to those who may read the ACL."""
+    """Whether the object's own ACL lets others read it. Only set in listings, and only for those who may read the ACL."""
     storage_class: str | None = field(default=None, compare=False)
-    """The label that an S3 client gave it. None for STANDARD, in listings, and from peers before 0.20.0."""
+    """The label that an S3 client gave the object. None for STANDARD, in listings, and from peers before 0.20.0."""
 
     @classmethod
     def from_json(cls, bucket: str, entry: Mapping[str, Any]) -> ObjectInfo:
-        """Make it from an entry of a listing."""
+        """Make an ObjectInfo from an entry of a listing."""
         return cls(
             bucket=bucket,
             key=str(entry["key"]),
@@ -167,8 +167,8 @@ class ObjectInfo:
 
     @classmethod
     def from_headers(cls, bucket: str, key: str, headers: Mapping[str, str], size: int) -> ObjectInfo:
-        """Make it from the headers of an answer to HEAD or GET, with names in lower case. `size` is that of the whole
-        object. A Content-Disposition that looks like the peers' default becomes None (`_is_made`)."""
+        """Make an ObjectInfo from the headers of an answer to HEAD or GET, with names in lower case. `size` is that of the
+        whole object. A Content-Disposition that looks like the peers' default becomes None (`_is_made`)."""
         metadata = {
             name.removeprefix(META_PREFIX): value
             for name, value in headers.items()
@@ -201,7 +201,7 @@ class ObjectInfo:
 
     @property
     def described(self) -> dict[str, str]:
-        """The fields of DESCRIBED that are not None, keyed by field name. `content_type` is not among them."""
+        """The object's stored HTTP headers that are not None, by field name. `content_type` is not among them."""
         return {name: value for name in DESCRIBED if (value := getattr(self, name)) is not None}
 
     def to_json(self) -> dict[str, Any]:
@@ -287,7 +287,7 @@ class Deleted:
     marker: bool = False
     """Whether `version` is a delete marker."""
     error: AtollError | None = None
-    """Why it could not be deleted."""
+    """Why the object could not be deleted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -309,9 +309,9 @@ class VersionInfo:
     bucket: str
     key: str
     version: str
-    """Its id. "null" if it was stored while versioning was off or suspended."""
+    """The id of the version, which is "null" if it was stored while versioning was off or suspended."""
     latest: bool
-    """Whether it is the newest one, which reads of the key return. If that is a delete marker, they find no object."""
+    """Whether this is the newest version, which reads return. If the newest is a delete marker, reads find no object."""
     marker: bool
     """Whether this is a delete marker."""
     size: int
@@ -322,7 +322,7 @@ class VersionInfo:
 
     @classmethod
     def from_json(cls, bucket: str, entry: Mapping[str, Any]) -> VersionInfo:
-        """Make it from an entry of a listing of versions."""
+        """Make a VersionInfo from an entry of a listing of versions."""
         return cls(
             bucket=bucket,
             key=str(entry["key"]),
@@ -383,13 +383,13 @@ class Page:
     prefixes: tuple[Prefix, ...]
     next: str | None
     warnings: tuple[str, ...] = ()
-    """In a listing of an earlier time: why it may lack objects."""
+    """In a listing of an earlier time: why the page may lack objects."""
     missing: Mapping[str, AtollError] = field(default_factory=dict, hash=False)
     """In a listing of an earlier time: the keys whose object cannot be found or read, each with the reason."""
 
     @classmethod
     def from_json(cls, bucket: str, answer: Mapping[str, Any]) -> Page:
-        """Make it from the API's answer to a listing of `bucket`."""
+        """Make a Page from the API's answer to a listing of `bucket`."""
         return cls(
             objects=tuple(ObjectInfo.from_json(bucket, entry) for entry in answer.get("objects", ())),
             prefixes=tuple(Prefix(bucket, str(prefix)) for prefix in answer.get("prefixes", ())),
@@ -406,7 +406,7 @@ class Page:
 
 
 def name_of(entry: ObjectInfo | Prefix) -> str:
-    """The key or the prefix, by which a listing is sorted."""
+    """Return the name by which a listing is sorted: an object's `key`, or the `prefix` of a Prefix."""
     return entry.key if isinstance(entry, ObjectInfo) else entry.prefix
 
 
@@ -417,12 +417,12 @@ class UploadInfo:
     bucket: str
     key: str
     upload: str
-    """Its id."""
+    """The id of the upload."""
     begun: datetime
 
     @classmethod
     def from_json(cls, bucket: str, entry: Mapping[str, Any]) -> UploadInfo:
-        """Make it from an entry of a listing of uploads."""
+        """Make an UploadInfo from an entry of a listing of uploads."""
         return cls(bucket, str(entry["key"]), str(entry["upload"]), parse_time(entry.get("begun")))
 
     def to_json(self) -> dict[str, Any]:
@@ -432,42 +432,40 @@ class UploadInfo:
 
 @dataclass(frozen=True, slots=True)
 class ShareInfo(Record):
-    """A share link. Everyone who has `url` can read the object `key`, or all objects whose keys begin with `prefix`.
-
-    Or a share with people, whose `url` is empty."""
+    """A share link, or a share with people. Everyone who has a link's `url` can read the object `key`, or all objects whose
+    names begin with `prefix`. A share with people has an empty `url`."""
 
     id: str
-    """Identifies the link, for `revoke_share`. It does not open the link."""
+    """Identifies the link, for `revoke_share`. The id does not open the link."""
     url: str = field(compare=False)
-    """Without the option `--public-url` of peers, it has the address of the peer that answered."""
+    """The link's address. Unless the peers have `--public-url`, it leads to the peer that answered."""
     bucket: str
     key: str | None
     prefix: str | None
     version: str | None
-    """The version that is shared; None: always the newest one."""
+    """The version that is shared; None for whichever is the newest."""
     created: datetime
     expires: datetime | None
     password: bool
     """Whether visitors have to enter a password."""
     downloads: int | None
-    """The most downloads that are allowed; None: no limit."""
+    """The maximum number of downloads; None for no limit."""
     used: int | None
-    """Downloads so far. Without a limit the number may be a few seconds old, and peers before version 0.7 do not tell
-    it (None)."""
+    """Downloads so far. Without a limit, the number may be a few seconds old. None from peers before version 0.7."""
     to: Mapping[str, str] | None = field(default=None, hash=False)
-    """With whom it is shared: {"user": NAME} or {"group": "TENANT/NAME"}."""
+    """The recipient of a share with people: {"user": NAME} or {"group": "TENANT/NAME"}."""
     edit: bool = False
-    """Whether the people with whom it is shared may change files."""
+    """Whether the recipients may change files."""
     user: str = ""
-    """Who shares it with you."""
+    """The user who made a share that you have received."""
     receive: int | None = None
-    """The most bytes, if the link receives files and shows none."""
+    """For a link that receives files: the maximum number of bytes."""
     received: int | None = None
     """With `receive`: the bytes that have arrived."""
     files_gone: bool = False
-    """It has ended, because its files were deleted, or went where it could not follow."""
+    """Whether the link has ended because its files were deleted, or moved where it could not follow."""
     expired: bool = False
-    """By the cluster's clock. Peers before version 0.18 do not tell it."""
+    """Whether the link has expired, by the cluster's clock. Peers before version 0.18 do not report it."""
 
     _IF_SET = ("to", "edit", "user", "files_gone", "expired")
 
@@ -488,26 +486,27 @@ class BucketInfo(Record):
     created: datetime
     shards: int
     versioning: str = "off"
-    """Whether it keeps the versions that writes replace: "off", "enabled" or "suspended"."""
+    """Whether the bucket keeps the versions that writes replace: "off", "enabled" or "suspended"."""
     max_bytes: int = 0
-    """The most bytes that it may hold; 0: no limit. `max_objects` likewise."""
+    """The bucket's quota of bytes. Here and in `max_objects`, 0 means no limit."""
     max_objects: int = 0
     tenant: str = ""
-    """The tenant that owns it. Only operators get it, if they ask for one bucket or for the buckets of a tenant."""
+    """The tenant that owns the bucket. Only operators get it, if they ask for one bucket or for the buckets of a tenant."""
     encrypted: bool = False
     """Whether new objects are encrypted on the peers' disks."""
     lock: Mapping[str, Any] | None = None
     """How new versions are locked: "mode", "days" and "years". None if versions cannot be locked."""
     title: str = ""
-    """The title that the console shows; "" if it has none."""
+    """The title that the web UI shows; empty if the bucket has none."""
     website: str = ""
-    """The address of its website; "" if it has none."""
+    """The address of the bucket's website; empty if it has none."""
     compressed: bool = False
     """Whether new objects are compressed on the peers' disks."""
     public: Mapping[str, Any] | None = field(default=None, compare=False)
-    """What its policy and ACL allow to everybody: "read" and "closed" have patterns of keys; "lists"; "writes"."""
+    """What the bucket's policy and ACL allow to everybody. "read" has patterns of readable object names, and "closed" the
+    exceptions. "lists" and "writes" say whether everybody may list and write."""
     granted: Mapping[str, Any] | None = field(default=None, compare=False)
-    """The same for each other principal of its policy."""
+    """What the bucket's policy allows to each other principal, in the form of `public`."""
 
     _IF_SET = ("tenant", "title", "website")
     _READ_ONLY = ("public", "granted")
@@ -515,7 +514,7 @@ class BucketInfo(Record):
 
 @dataclass(frozen=True, slots=True)
 class UsageInfo:
-    """How much a tenant, user or bucket (`kind`) holds, and its limits; None: no limit."""
+    """How much a tenant, user or bucket (`kind`) holds, and its quotas. A quota of None means no limit."""
 
     kind: str
     name: str
@@ -528,23 +527,24 @@ class UsageInfo:
     complete: bool = True
     """False while some peers are still counting after their start: the numbers are too low then."""
     old_bytes: int | None = None
-    """Of a bucket's `bytes`, those in old versions. None before format level 7, as are the next two."""
+    """How many of a bucket's `bytes` are in old versions. None before format level 7, like `old_objects` and
+    `part_bytes`."""
     old_objects: int | None = None
-    """Of a bucket's `objects`, the old versions."""
+    """How many of a bucket's `objects` are old versions."""
     part_bytes: int | None = None
-    """Of a bucket's `bytes`, those in the parts of unfinished uploads."""
+    """How many of a bucket's `bytes` are in the parts of unfinished uploads."""
     saved_bytes: int = 0
     """By how much compression shortens a bucket's `bytes`."""
 
     @property
     def used(self) -> float | None:
-        """The used part of the limit, where 1.0 is all of it; None without a limit. With two limits, the larger part."""
+        """The fraction of the quota that is used, or None without a quota. With two quotas, the larger fraction."""
         pairs = ((self.bytes, self.max_bytes), (self.objects, self.max_objects))
         return max((held / most for held, most in pairs if most), default=None)
 
     @classmethod
     def from_json(cls, kind: str, entry: Mapping[str, Any], *, complete: bool) -> UsageInfo:
-        """Make it from an entry about a "tenant", "user" or "bucket" (`kind`). `complete`: all peers have finished
+        """Make a UsageInfo from an entry about a "tenant", "user" or "bucket" (`kind`). `complete`: all peers have finished
         counting."""
         return cls(
             kind, str(entry["name"]), int(entry["bytes"]), int(entry["objects"]), entry.get("max_bytes"),
@@ -573,13 +573,13 @@ class NodeInfo:
     id: str
     name: str
     state: str
-    """alive, suspect, dead, left or unknown."""
+    """One of alive, suspect, dead, left and unknown."""
     api_url: str
     raw: Mapping[str, Any] = field(repr=False, compare=False)
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> NodeInfo:
-        """Make it from an entry of `nodes` in an answer about the cluster."""
+        """Make a NodeInfo from an entry of `nodes` in an answer about the cluster."""
         return cls(
             id=str(entry.get("id", "")),
             name=str(entry.get("name", "")),
@@ -600,7 +600,7 @@ class ClusterInfo:
 
     cluster_id: str
     verdict: str
-    """healthy, degraded or unavailable."""
+    """One of healthy, degraded and unavailable."""
     tolerates: int
     """How many more peers may fail before a partition loses its majority."""
     replicas: int
@@ -610,7 +610,8 @@ class ClusterInfo:
 
     @classmethod
     def from_json(cls, answer: Mapping[str, Any]) -> ClusterInfo:
-        """Make it from an answer about the cluster. Missing numbers become 0, and a missing verdict "unavailable"."""
+        """Make a ClusterInfo from an answer about the cluster. Missing numbers become 0, and a missing verdict
+        "unavailable"."""
         return cls(
             cluster_id=str(answer.get("cluster_id", "")),
             verdict=str(answer.get("verdict", "unavailable")),

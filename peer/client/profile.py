@@ -33,7 +33,8 @@ _KEYS = ("endpoints", "access_key", "secret_key", "token", "ca_file")
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """How a user reaches one cluster. If keys and token are None, requests are sent without credentials."""
+    """The addresses and credentials with which a user reaches one cluster. If the keys and the token are None, requests are
+    sent without credentials."""
 
     name: str
     endpoints: tuple[str, ...]
@@ -44,8 +45,8 @@ class Profile:
     """The token of a session, which is used instead of the keys."""
 
     def tls_context(self) -> ssl.SSLContext | None:
-        """The TLS context that trusts only the authorities in `ca_file`; None if `ca_file` is None, so that the
-        client's default applies.
+        """Return a TLS context that trusts only the authorities in `ca_file`. Without a `ca_file`, returns None, so that
+        the client's default applies.
 
         Raises Invalid if the file cannot be read, or has no certificates in it.
         """
@@ -123,8 +124,9 @@ def parse_config(path: Path, text: str) -> dict[str, Any]:
 
 
 def load_profiles(path: Path | None = None) -> tuple[dict[str, Profile], str | None]:
-    """All profiles keyed by name, and the name of the default one; ({}, None) without a file. Unlike in `load_profile`,
-    ATOLL_CA_FILE does not replace their `ca_file`. Raises Invalid if the file or any one profile has a mistake."""
+    """Return all profiles by name, and the name of the default one. Without a file, returns ({}, None). Unlike in
+    `load_profile`, ATOLL_CA_FILE does not replace their `ca_file`. Raises Invalid if the file or any one profile has a
+    mistake."""
     found = read_profiles(path)
     for problem in found.broken.values():
         raise problem
@@ -132,10 +134,10 @@ def load_profiles(path: Path | None = None) -> tuple[dict[str, Profile], str | N
 
 
 def load_profile(name: str | None = None, path: Path | None = None) -> Profile:
-    """The profile of this name. Without a name, the default profile, or the only one.
+    """Return the profile of this name. Without a name, returns the default profile, or the only one.
 
-    ATOLL_CA_FILE overrides its `ca_file`. Raises NotFound if there is no such profile, and Invalid if there is a
-    mistake in the profile or in the file itself.
+    ATOLL_CA_FILE overrides its `ca_file`. Raises NotFound if there is no such profile, and Invalid if there is a mistake in
+    the profile or in the file itself.
     """
     path = path or config_path()
     profiles = read_profiles(path)

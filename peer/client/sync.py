@@ -43,7 +43,7 @@ class Client(AllOperations, BlockingClient):
     peers, sends large objects directly to one of their owners, and goes on at another peer if one fails. With
     `pin=True` it uses the given endpoints only. After os.fork() each process has connections of its own.
 
-    Methods raise the errors of `peer.errors`: NotFound, Denied, Conflict (a condition does not hold, a name is taken, a
+    Methods raise subclasses of AtollError: NotFound, Denied, Conflict (a condition does not hold, a name is taken, a
     bucket is not empty), Invalid (the request is wrong), Unavailable (no peer could do it, with retries for
     `patience_s`), UnknownOutcome (a write may or may not have been done), Full and Corrupt. If an answer is lost, reads
     and unconditional puts, copies and deletes of objects are sent again. If one is then refused, it raises UnknownOutcome,
@@ -63,9 +63,9 @@ class Client(AllOperations, BlockingClient):
         tls: ssl.SSLContext | None = None,
         sleep: Callable[[float], None] = time.sleep,
     ) -> None:
-        """`endpoints`: addresses of the HTTP API, whose port is the peer's S3 port + 1. `token`: the token of a session
-        (`sign_in`), instead of keys. `tls`: a context for certificates that this machine does not trust. Connects to no
-        peer yet. Raises Invalid for malformed endpoints or credentials (`Core`)."""
+        """`endpoints` are addresses of the HTTP API, whose port is the peer's S3 port + 1. `token` is the token of a
+        session (`sign_in`), instead of an access key. `tls` is a context for certificates that this machine does not
+        trust. The client does not connect yet. Raises Invalid for malformed endpoints or credentials."""
         super().__init__(endpoints, access_key, secret_key, token=token, pin=pin, patience_s=patience_s)
         self._connections = Connections(tls)
         self._watcher = Watcher(self._core.pulse, self._connections.unconnected)
@@ -119,25 +119,25 @@ class Client(AllOperations, BlockingClient):
     ) -> Stored:
         """Store an object: bytes, a path, a binary file, or an iterable of blocks of unknown total length.
 
-        `if_none_match="*"` stores it only if there is no object of this key, `if_match=ETAG` only if there is one with
-        this ETag. Raises Conflict otherwise; `if_match` without an object may raise NotFound instead. The client raises
-        Corrupt if the stored size or, where comparable, the ETag differs from what it sent.
+        `if_none_match="*"` stores it only if there is no object of this key, `if_match=ETAG` only if there is one with this
+        ETag. Raises Conflict otherwise; `if_match` without an object may raise NotFound instead. The client raises Corrupt
+        if the stored size or, where comparable, the ETag differs from what it sent.
 
-        After errors other than UnknownOutcome and Corrupt the object is unchanged, with two exceptions. An older peer
-        may store it without its `tags` (AtollError, status 501). And an exception of `data` or `progress` may come
-        during a retry, after an attempt whose answer was lost has stored it. Unless it goes in parts, a pipe or an
-        iterable that is no sequence can be sent again only if at most 4 MiB were read.
+        After errors other than UnknownOutcome and Corrupt the object is unchanged, with two exceptions. An older peer may
+        store it without its `tags` (AtollError, status 501). And an exception of `data` or `progress` may come during a
+        retry, after an attempt whose answer was lost has stored it. Unless it goes in parts, a pipe or an iterable that is
+        not a sequence can be sent again only if at most 4 MiB were read.
 
-        `cache_control` to `expires` are HTTP headers that are stored with the object and sent to its readers. They do
-        not change the bytes: `content_encoding="gzip"` says that `data` is compressed already, and `get` returns it as
-        it was stored. `prefer_owner` says whether to send the object directly to one of its owners; None: if it is
-        large. Only the clients of operators can look owners up.
+        The arguments from `cache_control` to `expires` are HTTP headers that are stored with the object and sent to its
+        readers. They do not change the bytes: `content_encoding="gzip"` says that `data` is compressed already, and `get`
+        returns it as it was stored. `prefer_owner` says whether to send the object directly to one of its owners; by
+        default, large objects are. Only the clients of operators can look owners up.
 
         With `parts`, a large body (more than 64 MiB, or a stream of 32 MiB or more) is sent in parts, through several
-        peers. `parts` is how many are sent at a time; of a stream or an open file, at most 2. If the upload is
-        interrupted, a later put of the same bytes to the same key resumes it, unless `resume` is False. Content type,
-        headers and tags must be the same for that, and for a stream or an open file also the metadata. An access key
-        that may not read always begins anew. The ETag of an object sent in parts is made from theirs.
+        peers. `parts` is how many are sent at a time; of a stream or an open file, at most 2. If the upload is interrupted,
+        a later put of the same bytes to the same key resumes it, unless `resume` is False. To resume, the content type,
+        headers and tags must be the same; for a stream or an open file, so must the metadata. An access key that may not
+        read always begins anew. The ETag of an object sent in parts is made from the ETags of the parts.
         """
         described = cache_control, content_disposition, content_encoding, content_language, expires
         call = objects.put(bucket, key, content_type, metadata, if_match, if_none_match, described, tags)
@@ -171,14 +171,14 @@ class Client(AllOperations, BlockingClient):
     ) -> Download:
         """Open an object for reading. The Download that is returned delivers its bytes.
 
-        `span=(start, stop)` reads the bytes from `start` to before `stop` (None: to the end), and `(-n, None)` the last
-        n bytes. If the peer fails, another one delivers the rest, unless the object was replaced or deleted meanwhile.
-        The bytes of a whole object are compared with its ETag, if the client can compute that (`Download.verified`).
+        `span=(start, stop)` reads the bytes from `start` to before `stop` (None: to the end), and `(-n, None)` the last n
+        bytes. If the peer fails, another one delivers the rest, unless the object was replaced or deleted meanwhile. The
+        bytes of a whole object are compared with its ETag, if the client can compute that (`Download.verified`).
         `size_hint` is the object's size, if you know it: large objects are read directly from an owner, if you are an
-        operator. `prefer_owner`: as for `put`.
+        operator. `prefer_owner` is as for `put`.
 
-        Raises NotFound, Invalid if a non-empty `span` begins after the last byte, and Conflict if a condition does not
-        hold (with the code NotModified for `if_none_match`).
+        Raises NotFound, Invalid if a non-empty `span` begins after the last byte, and Conflict if a condition does not hold
+        (with the code NotModified for `if_none_match`).
         """
         self._learn(transfer=True)
         incoming = Incoming(bucket, key, span, if_match, if_none_match, self._core.chunk_bytes, version)
@@ -198,8 +198,8 @@ class Client(AllOperations, BlockingClient):
     def versions(
         self, bucket: str, prefix: str = "", *, page_limit: int | None = None
     ) -> Iterator[VersionInfo]:
-        """Every version of the objects whose keys begin with `prefix`, with delete markers. Sorted by key, then the
-        newest first. `page_limit`: the most versions in one request."""
+        """Yield every version and delete marker of the objects whose names begin with `prefix`. They are sorted by name,
+        and then newest first. `page_limit` is the maximum number of versions in one request."""
         after: tuple[str, str | None] | None = None
         while True:
             page = self._run(objects.versions_page(bucket, prefix, after, page_limit))
@@ -245,11 +245,11 @@ class Client(AllOperations, BlockingClient):
         metadata: bool = False,
         at: datetime | None = None,
     ) -> Iterator[ObjectInfo | Prefix]:
-        """Every object whose key begins with `prefix`, fetched page by page.
+        """Yield every object whose name begins with `prefix`, fetched page by page.
 
-        Keys that contain `delimiter` after the prefix are grouped: one Prefix stands for all that are equal up to that
-        delimiter. `metadata` and `at` as for `list_page`. `after`: only keys that sort after this one. `page_limit`:
-        the most entries of one request, not of the whole listing.
+        Names that contain `delimiter` after the prefix are grouped: one Prefix stands for all that are equal up to that
+        delimiter. `after` skips the names up to and including this one. `page_limit` is the maximum number of entries in
+        one request, not in the whole listing. `metadata` and `at` are as for `list_page`.
 
         If objects of the time `at` cannot be found or read, the error of the first is raised after the last entry.
         """
@@ -277,8 +277,9 @@ class Client(AllOperations, BlockingClient):
         content: Callable[[], Iterator[bytes]] | None = None,
         note: Mapping[str, Any] | None = None,
     ) -> Sequence[restoring.EntryResult]:
-        """Send one step of a restore from a backup, as `atoll backup restore` does. For operators. `content` opens the
-        bytes of the only entry, anew for each attempt; if they raise, nothing is stored."""
+        """Send one step of a restore from a backup, as `atoll backup restore` does. For operators. If the step has one
+        entry with bytes, `content` opens them, and is called again for each attempt. If reading them raises, nothing is
+        stored."""
         call, source = restoring.step(step, entries, dry, note, content)
         return self._run(call, Metered(source, self._core.chunk_bytes, None) if source else None)
 

@@ -44,7 +44,7 @@ Action = Literal[
 class Details(TypedDict, total=False):
     machine: str
     path: str
-    """A disk of that machine."""
+    """The path of a disk of `machine`."""
     backup: str
     """The backup whose disk is meant, in place of `path`."""
     command: str
@@ -52,7 +52,7 @@ class Details(TypedDict, total=False):
     bytes: Count
     """The least size of each disk, or how much to free."""
     purpose: str
-    """Of `run`, what the command does; of `wait`, what for; of the others, a remark."""
+    """For `run`, what the command does; for `wait`, what to wait for; for the other steps, a remark."""
     otherwise: str
     """The case for which this step and the next ones replace all earlier ones, such as `the disk is broken`."""
     service: bool

@@ -17,15 +17,23 @@ Part = Annotated[float, Meta(ge=0, le=1)]
 NodeId = Annotated[str, Meta(pattern="^[0-9a-f]{16}$")]
 Fingerprint = Annotated[str, Meta(pattern="^([0-9A-F]{2}:){31}[0-9A-F]{2}$")]
 FormatLevel = Annotated[
-    int, Meta(ge=0, description="What the peers may store. `POST /v1/cluster/ring/upgrade` raises it.")
+    int,
+    Meta(
+        ge=0,
+        description="The format level, which limits what the peers may store. `POST /v1/cluster/ring/upgrade` raises it.",
+    ),
 ]
 UpgradeTo = Annotated[
     Positive | None,
-    about("The format level that an upgrade would set; null if all members read no higher one."),
+    about(
+        "The format level that an upgrade would set; null if there is no higher level that all members can read."
+    ),
 ]
 Severity = Annotated[
     Literal["fine", "mind", "act"],
-    about("How serious it is: nothing to do; to be kept in mind; somebody should act."),
+    about(
+        "How serious the matter is. In rising order: there is nothing to do; keep it in mind; somebody should act."
+    ),
 ]
 Verdict = Literal["healthy", "degraded", "unavailable"]
 EpochKind = Literal["final", "joint"]
@@ -66,9 +74,9 @@ class Failure(TypedDict):
 class Addresses(TypedDict):
     host: str
     s3_url: str
-    """https:// where that peer speaks TLS."""
+    """The address of the peer's S3 port, with https:// if the peer uses TLS."""
     api_url: str
-    """https:// where that peer speaks TLS."""
+    """The address of the peer's API port, with https:// if the peer uses TLS."""
     peer_address: str
 
 
@@ -76,14 +84,14 @@ class Standing(TypedDict):
     """How a peer is doing."""
 
     word: str
-    """Its worst trouble in a word or two, such as `suspected` or `disk full`; else `alive`."""
+    """The peer's worst trouble in a word or two, such as `suspected` or `disk full`; otherwise `alive`."""
     look: Severity
     down: bool
-    """Whether it is dead, stopped or not heard of, or cannot run on its disk."""
+    """Whether the peer is dead, stopped or not heard of, or cannot run on its disk."""
     space: Severity | None
-    """How full it is; null if that is not known."""
+    """How full the peer is; null if that is not known."""
     clock: Severity | None
-    """How far its clock is off; null if that is not known."""
+    """How far the peer's clock is off; null if that is not known."""
 
 
 class Disk(TypedDict):
@@ -92,10 +100,10 @@ class Disk(TypedDict):
     path: str
     state: Annotated[str, about(enum=["member", "new", "not_mounted", "failed", "waiting", "left"])]
     word: str
-    """The state for people."""
+    """The state, in words for people."""
     look: Severity
     problem: str
-    """Empty if there is none, as `remedy`."""
+    """What is wrong with the disk. Like `remedy`, it is empty if nothing is."""
     remedy: str
     hardware: NotRequired[str]
     """Model and serial number of the disk that is or was in use there, if it has reported them."""
@@ -105,57 +113,58 @@ class DatabaseDisk(TypedDict):
     """A file system that holds a peer's database apart from its chunks."""
 
     file_system: str
-    """An id that is equal for the peers that share it."""
+    """An id that is the same for all peers that share the file system."""
     path: str
     movable: bool
     """Whether `path` is the directory of `--rows`. Otherwise it is the mount point behind your own link or mount."""
     used_part: Amount
-    """From 0 to 1, with the files of other programs. It is 1 only if the peer finds no room there."""
+    """How full the file system is, from 0 to 1, including the files of other programs. The value is 1 only if the peer
+    finds no room there."""
     free_bytes: Count
-    """Without the reserve for deletions."""
+    """The free space, without the reserve for deletions."""
     full: bool
-    """Whether the peer refuses new data only for lack of room there."""
+    """Whether the peer refuses new data only because this file system is full."""
 
 
 class NodeFacts(Member, Addresses):
     self: bool
-    """Whether it is the one that answers."""
+    """Whether this peer is the one that answers."""
     zone: str
-    """The name of its machine."""
+    """The name of the peer's machine."""
     disk: NotRequired[Disk]
-    """Absent unless it runs under `atoll serve`, and a peer of its machine has told the one that answers."""
+    """The peer's disk. Absent unless the peer runs under `atoll serve`, and a peer of its machine has reported the disk."""
     database_disk: NotRequired[DatabaseDisk]
     state: State
     whole: bool
-    """Whether it counts as a copy: it lives, answers, votes and writes, and is not known to lack anything."""
+    """Whether the peer counts as a copy: it is alive, answers, votes and writes, and is not known to lack anything."""
     ring: RingState
-    """active: it has its share. draining: it gives everything away. drained: nothing of it is needed. leaving: it is
-    removed once drained."""
+    """The peer's state in the ring. `active`: it has its share. `draining`: it is handing over its data. `drained`: none of
+    its data is needed. `leaving`: it will be removed once it is drained."""
     incarnation: Count
     boot: Count
-    """How often it has started."""
+    """How often the peer has started."""
     last_heard_s: float | None
     version: str | None
     epoch: Annotated[list[Count], Meta(min_length=2, max_length=2)] | None
-    """Generation and number of the newest epoch that it is known to have."""
+    """The generation and number of the newest epoch that the peer is known to have."""
     flags: list[str]
     capacity_bytes: Count
     used_bytes: int | None
-    """Null while it does not answer."""
+    """The bytes that the peer stores; null while it does not answer."""
     free_bytes: NotRequired[int | None]
-    """About how much more it can take, by its file system and its capacity. Peers on one file system share what is
-    free there. Null while it does not answer."""
+    """About how much more the peer can take, given its file system and its capacity. Peers on one file system share its
+    free space. Null while the peer does not answer."""
     clock_skew_s: float | None
-    """By how many seconds its clock is ahead of most clocks; null while it does not answer, or if its version does not
-    say."""
+    """By how many seconds the peer's clock is ahead of most clocks; null while it does not answer, or if its version does
+    not report that."""
     partitions: Count
-    """Replicas that it holds."""
+    """The number of partitions of which the peer holds a replica."""
     seats: NotRequired[Count]
-    """With a code: the partitions of which it keeps a fragment."""
+    """With an erasure code: the number of partitions of which the peer keeps a fragment."""
     share: Amount
-    """Its part of all replicas; with a code, of all seats."""
+    """The peer's share of all replicas or, with an erasure code, of all seats."""
     owned_fair: Amount
-    """The share that its capacity asks for."""
+    """The share that the peer should have, given its capacity."""
 
 
 class Node(NodeFacts):
@@ -167,19 +176,19 @@ class Nodes(TypedDict):
 
 
 class Machine(TypedDict):
-    """A zone. Its peers are the nodes with this `zone`."""
+    """A machine, which is one zone of the ring. Its peers are the nodes with this `zone`."""
 
     name: str
     word: str
-    """How it is doing, such as `alive`, `dead` or `1 of 4 down`."""
+    """How the machine is doing, such as `alive`, `dead` or `1 of 4 down`."""
     look: Severity
     down: bool
-    """Whether all its peers are."""
+    """Whether all peers of the machine are down."""
     may_fail: bool
-    """Whether every partition keeps a majority of owners that lack nothing and take writes, if it stops now. With a
-    code, also k holders that are known to lack nothing."""
+    """Whether the machine could stop now. Every partition must then keep a majority of owners that lack nothing and take
+    writes and, with an erasure code, k holders that are known to lack nothing."""
     other_disks: list[Disk]
-    """Its disks that hold no member of the ring."""
+    """The machine's disks that hold no member of the ring."""
 
 
 class Process(TypedDict):
@@ -208,42 +217,43 @@ class SlowDisk(TypedDict):
     operation: Annotated[str, about(enum=["commit", "fsync", "write"])]
     took_s: Amount
     disk: NotRequired[Annotated[str, about(enum=["", "rows/", "segments/"])]]
-    """What lies on that disk; empty if everything does."""
+    """Which of the peer's data is on the slow disk; empty if all of it is."""
     silent_s: NotRequired[Amount]
-    """For how long the disk has not answered at all: it hangs, or its file system is frozen. Absent while it answers."""
+    """For how many seconds the disk has not answered at all, because it hangs or its file system is frozen. Absent while it
+    answers."""
 
 
 class Standstill(TypedDict):
-    """When an event loop last stood still."""
+    """The last stall of the peer's event loop."""
 
     lasted_s: Amount
     ago_s: Amount
     stopped: bool
-    """The whole process did not run, not its event loop alone."""
+    """Whether the whole process was stopped, and not only its event loop."""
 
 
 class Condition(TypedDict):
     slow: SlowDisk | None
     read_only: str
-    """Why its disk takes no writes; empty if it does."""
+    """Why the peer's disk takes no writes; empty if it does."""
     blocked: Standstill | None
     standstills: Count
-    """Since the start."""
+    """The number of stalls of the event loop since the peer started."""
     longest_standstill_s: Amount
     sync_s: NotRequired[Amount | None]
-    """The median time of the last syncs of its slowest disk; null before the first. Older peers leave it out."""
+    """The median time of the last syncs of the peer's slowest disk; null before the first. Older peers leave it out."""
 
 
 class Certificate(TypedDict):
     mode: Annotated[str, about(enum=["auto", "files"])]
-    """Certificates of the cluster's own authority, or given ones."""
+    """Whether the certificate comes from the cluster's own authority, or from files that an operator gave."""
     names: list[str]
     """The names and addresses that the certificate is for."""
     not_after: Annotated[str, about(format="date-time")]
     expires_in_s: int
-    """By this peer's clock."""
+    """The seconds until the certificate expires, by this peer's clock."""
     lifetime_s: NotRequired[int]
-    """The length of its own validity, whatever its issuer's. Older peers leave it out."""
+    """The length of the certificate's own validity, regardless of its issuer's. Older peers leave it out."""
     fingerprint: Fingerprint
     """SHA-256 of the certificate."""
     authority: Fingerprint | None
@@ -253,19 +263,19 @@ class Certificate(TypedDict):
     lacks: NotRequired[str]
     """The machine's new address, if the certificate is still for a former one."""
     links_url: NotRequired[str]
-    """How the links in this peer's mails begin."""
+    """The address with which the links in this peer's mails begin."""
     connections: dict[str, Count]
-    """How connections began since the start, and how often the certificate was replaced."""
+    """Counts since the peer started: of connections by how they began, and of replacements of the certificate."""
 
 
 class Network(TypedDict):
     ip: str
     mac: str | None
-    """Null for the loopback interface."""
+    """The MAC address; null for the loopback interface."""
 
 
 class NodeInFull(Node):
-    """A node with what only the peer itself knows. These fields are null if it does not answer."""
+    """A peer, with the details that only the peer itself knows. Those fields are null if it does not answer."""
 
     process: Process | None
     storage: Mapping[str, float | bool] | None
@@ -274,9 +284,9 @@ class NodeInFull(Node):
     buffers: dict[str, Pool] | None
     condition: Condition | None
     network: Network | None
-    """The network interface through which others reach it."""
+    """The network interface through which others reach the peer."""
     tls: Certificate | None
-    """What it shows to clients; null where it speaks plain HTTP."""
+    """The certificate that the peer shows to clients; null if it uses plain HTTP."""
 
 
 # --- the overview
@@ -288,113 +298,116 @@ class Reason(TypedDict):
     code: str
     message: str
     node: NotRequired[str]
-    """The name of the peer that it is about; of the first one, if it is about all peers of a machine."""
+    """The name of the peer that the reason is about; of the first peer, if it is about all peers of a machine."""
     machine: NotRequired[str]
-    """The machine that it is about, as a whole or by one of its disks."""
+    """The machine that the reason is about, as a whole or through one of its disks."""
     remedy: NotRequired[str]
-    """What to do, if that depends on more than the code."""
+    """What to do, if that depends on more than the health code."""
     steps: NotRequired[list[Step]]
-    """`remedy` as a value."""
+    """The steps of `remedy`, in a form for programs."""
     removable: NotRequired[bool]
     """True if the cluster can go on without this peer or machine, which is down; otherwise absent."""
     refused: NotRequired[bool]
-    """True if clients refuse the certificate that it is about; otherwise absent."""
+    """True if clients refuse the certificate that the reason is about; otherwise absent."""
     subject: NotRequired[str]
-    """Without `node`: the peer or disk that it is about, as the message names it."""
+    """Without `node`: the peer or disk that the reason is about, as the message names it."""
     case: NotRequired[str]
-    """Tells some forms of a fault apart: `all_files` or `encrypted_files` if no peer has the master key, `comparing`
-    for two mirrored disks that have yet to compare their data, `may_be_lost` for damage that may affect every copy,
+    """Distinguishes some forms of a fault: `all_files` or `encrypted_files` if no peer has the master key, `comparing` for
+    two mirrored disks that have yet to compare their data, `may_be_lost` for damage that may affect every copy, and
     `starting` for the comparisons that follow a start."""
 
 
 class Partitions(TypedDict):
     total: Count
     full: Count
-    """No owner may lack copies, no holder may lack fragments, and the owners are not changing."""
+    """The number of partitions in which no owner may lack copies, no holder may lack fragments, and the owners are not
+    changing."""
     degraded: Count
-    """Not full, but a majority of the owners votes, and k holders live."""
+    """The number of partitions that are not full, but have a voting majority of their owners and k living holders."""
     unavailable: Count
 
 
 class Coding(TypedDict):
-    """The state of erasure coding. Heads, and chunks up to 256 KiB, are copies under any code."""
+    """The state of erasure coding. Metadata, and chunks of up to 256 KiB, are stored as copies under any erasure code."""
 
     code: str | None
-    """Such as `4+2`; null while the fragments of a former code become copies."""
+    """The erasure code, such as `4+2`; null while the fragments of a former erasure code are turned into copies."""
     raw_bytes: Count
     """The capacity of the active members."""
     usable_bytes: Count
-    """Large objects of this size in all would fill the first member. Never less than `used_bytes`."""
+    """The total size of large objects that would fill the first member. Never less than `used_bytes`."""
     used_bytes: Count
     """About how much of `usable_bytes` the data takes once it is recoded. Small chunks take more than their size."""
     survives_disks: Count | None
-    """So many more peers may be lost for good: clients go on, no byte is lost, and the peers can be replaced. Never more
-    than `tolerates`. Null while that is not known, as during recoding."""
+    """How many more peers may be lost permanently, so that clients go on, no byte is lost, and the peers can be replaced.
+    Never more than `tolerates`. Null while that is not known, as during recoding."""
     survives_machines: Count | None
-    """The same of machines."""
+    """How many more machines may be lost, in the sense of `survives_disks`."""
     vacant: Count
-    """Seats without a holder."""
+    """The number of seats without a holder."""
     unreadable: Count
-    """Partitions with fewer than k living holders."""
+    """The number of partitions with fewer than k living holders."""
     as_copies: Count
-    """Partitions whose new data is stored as copies, because too few holders take fragments."""
+    """The number of partitions whose new data is stored as copies, because too few holders accept fragments."""
     copy_bytes: Count
-    """About so much data is still copies, and will be coded."""
+    """About how much data is still stored as copies, and will be erasure-coded."""
     moving_bytes: Count
-    """About so much lies in fragments of another seat or code."""
+    """About how much data is in fragments of another seat or another erasure code."""
     done: bool
     """Whether all data is known to have the form that the ring asks for."""
     part: Part | None
-    """How much of the data has that form; null if none is known to lack it."""
+    """The fraction of the data that has the form that the ring asks for; null if no data is known to lack it."""
     left_s: Amount | None
-    """About how long the rest takes; null if nobody can tell."""
+    """About how many seconds the remaining work takes; null if that cannot be estimated."""
     message: str
     """What may fail, and what is under way, in sentences."""
     look: Severity
     offer: NotRequired[str]
-    """Present if five replicas would let clients go on without any two disks: the command and its costs, in sentences."""
+    """The command that sets five replicas, and its costs, in sentences. Present if five replicas would let clients go on
+    without any two disks."""
 
 
 class Health(TypedDict):
     verdict: Verdict
     reasons: list[Reason]
-    """Why it is not healthy."""
+    """Why the cluster is not healthy."""
     warnings: list[Reason]
-    """What costs no copy, such as a slow disk (disk_slow), an event loop that stood still (loop_blocked), a fault of a
-    peer's software (software_failing), a clock that is more than 5 s off (clock_skew), a target that takes no
-    notifications (target_refusing), a certificate that expires or cannot be replaced (tls_certificate), that no
-    further peer (no_failures_tolerated) or no machine (no_machine_may_fail) may fail, a disk without a member that
-    needs an operator (disk_failed, disk_not_mounted, disk_waiting), or a backup that does (backup_failing,
-    backup_late, backup_held, backup_damaged, backup_same_disk, backup_filling, backup_certificate), a backup
-    that may lack files (backup_copying), a disk on which damage recurs (disk_unreliable), or a restore that runs
-    (restoring)."""
+    """Problems that cost no copy, such as a slow disk (disk_slow), an event loop that stood still (loop_blocked), a fault
+    of a peer's software (software_failing), a clock that is more than 5 s off (clock_skew), a target that takes no
+    notifications (target_refusing), a certificate that expires or cannot be replaced (tls_certificate), that no further
+    peer (no_failures_tolerated) or no machine (no_machine_may_fail) may fail, a disk without a member that needs an
+    operator (disk_failed, disk_not_mounted, disk_waiting), or a backup that does (backup_failing, backup_late, backup_held,
+    backup_damaged, backup_same_disk, backup_filling, backup_certificate), a backup that may lack files (backup_copying), a
+    disk on which damage recurs (disk_unreliable), or a restore that runs (restoring)."""
     tolerates: Count
-    """Peers that may fail now without any partition losing its majority, or k of its holders. 0 also if
-    `coding.survives_disks` is null."""
+    """How many peers may fail now without any partition losing its majority, or being left with fewer than k holders. Also
+    0 if `coding.survives_disks` is null."""
     partitions: Partitions
     coding: NotRequired[Coding]
-    """Present if there is a code, or if fragments of a former one are left."""
+    """Present if there is an erasure code, or if fragments of a former one are left."""
 
 
 class Redundancy(TypedDict):
-    """Whether every object has all its copies. It describes the worst cause of missing copies only."""
+    """Whether every object has all its copies. Only the worst cause of missing copies is described."""
 
     whole: bool
-    """Every object has all its replicas, or all its fragments."""
+    """Whether every object has all its replicas, or all its fragments."""
     lacking: Count
-    """About how many objects do not; 0 if that is not known. After damage it counts chunks or rows."""
+    """About how many objects lack replicas or fragments; 0 if that is not known. After damage, chunks or database rows are
+    counted instead."""
     moving: NotRequired[bool]
     """True during a planned change, while the former owners and holders still have their copies and fragments."""
     besides_moving: NotRequired[str]
-    """In place of `moving`, if the move is stalled, or copies may be missing for another reason: a clause that says so."""
+    """Replaces `moving` if the move is stalled, or if copies may be missing for another reason. The value is a clause that
+    says so."""
     objects: Count
-    """About how many there are; 0 until that is counted."""
+    """About how many objects there are; 0 until they are counted."""
     left_s: Amount | None
-    """About how long until all have their replicas; null if nobody can tell."""
+    """About how many seconds it takes until all objects have their replicas; null if that cannot be estimated."""
     bytes_per_s: NotRequired[Count]
-    """The limit between machines, while it slows the repair."""
+    """The bandwidth limit between machines, while it slows the repair."""
     message: str
-    """All of that in one line."""
+    """The state of redundancy, in one line."""
 
 
 class Answer(TypedDict):
@@ -408,11 +421,11 @@ class Remedy(TypedDict):
     """What to do about one health code."""
 
     code: str
-    """Of the reason or warning."""
+    """The health code of the reason or warning."""
     nodes: list[str]
-    """The names of the peers that it is about; empty if it is about the cluster."""
+    """The names of the peers that the remedy is about; empty if it is about the cluster."""
     machine: NotRequired[str]
-    """As in the reason, as `removable`."""
+    """The machine that the remedy is about. Like `removable`, it is taken from the reason."""
     removable: NotRequired[bool]
     why: str
     remedy: str
@@ -424,19 +437,19 @@ class Summary(TypedDict):
 
     title: str
     told: str
-    """A sentence below the title."""
+    """A sentence to show below the title."""
     look: Severity
     answers: Annotated[list[Answer], Meta(min_length=4, max_length=4)]
-    """Whether people can work, whether anything is lost, whether a machine (or another peer) may fail, and when it is
-    whole again."""
+    """Answers to four questions: whether people can work, whether anything is lost, whether a machine (or another peer) may
+    fail, and when the cluster will be fully repaired."""
     remedies: list[Remedy]
-    """The most pressing first. Faults that heal by themselves are left out."""
+    """What to do, the most urgent first. Faults that heal by themselves are left out."""
     todo: Remedy | None
     """The first of `remedies`."""
     tolerance: str
     """`tolerates` in words."""
     advice: list[str]
-    """What to do, as lines to show: the remedies, and whether it heals by itself or healing is paused."""
+    """What to do, as lines to show: the remedies, and whether the cluster heals by itself or healing is paused."""
 
 
 class AnsweringPeer(Peer):
@@ -448,21 +461,22 @@ class Machines(TypedDict):
 
     each: list[Machine]
     tolerates: Count
-    """Machines that may fail now, whichever they are; as `tolerates` of peers."""
+    """How many machines may fail now, whichever they are. Counted like `tolerates` for peers."""
     tolerates_writing: Annotated[int, Meta(ge=-1)]
-    """The same if peers with a full disk do not count; -1 if some partition takes no writes now."""
+    """Like `tolerates`, but without counting peers whose disk is full; -1 if some partition takes no writes now."""
 
 
 BackupState = Literal["complete", "partial", "copying", "late", "failing", "held", "damaged"]
 
 
 class BackupSummary(TypedDict):
-    """How a backup stands. It names no bucket, key or address."""
+    """The state of a backup, without the name of any bucket or object, or any address."""
 
     name: str
     state: BackupState
-    """complete; partial: up to date, but it leaves something out; copying: all that the target lacks, as at
-    first or after a crash; late; failing; held: it waits for an operator; damaged: the last check found something wrong."""
+    """`complete`: up to date. `partial`: up to date, but something is left out. `copying`: sending everything that the
+    target lacks, as at first or after a crash. `held`: waiting for an operator. `damaged`: the last check found something
+    wrong. The other states are `late` and `failing`."""
     look: Severity
     told: str
     """What the state means here, as a sentence."""
@@ -471,42 +485,44 @@ class BackupSummary(TypedDict):
     copied_up_to: Time | None
     """Every change before this time is at the target, except what is left out. Null until all has been copied."""
     was_copied_up_to: Time | None
-    """What `copied_up_to` was when the target went away, until it is set again. An unplugged disk still has that; an emptied
-    one does not."""
+    """What `copied_up_to` was when the target went away, until it is set again. An unplugged disk still has that state, but
+    an emptied one does not."""
     behind_s: Amount
-    """The age of `copied_up_to`, or else for how long there has been none."""
+    """The age of `copied_up_to` in seconds or, if that is null, for how long it has been null."""
     checked: Time | None
     """When the last check ended."""
     away: NotRequired[bool]
-    """Whether it fails only because its disk is rotated out. That is no warning for 14 days, while another folder has the
-    same buckets."""
+    """Whether the backup fails only because its disk is rotated out. That causes no warning for 14 days, as long as another
+    folder has the same buckets."""
 
 
 class BackupCheck(TypedDict):
     asked: Time
     ended: Time | None
     all: bool
-    """Whether it reads everything back, and not a sample."""
+    """Whether the check reads everything back, and not a sample."""
     keys: Count
-    """Keys that were compared."""
+    """The number of objects that were compared."""
     read_keys: Count
     read_bytes: Count
     found: Count
-    """Keys of which something was lost or damaged at the target."""
+    """The number of objects of which something was lost or damaged at the target."""
     mended: Count
-    """Those of them that were copied again."""
+    """How many of `found` were copied again."""
     uncopied: Count
-    """Keys that the target does not have as they are now, because their copy keeps failing."""
+    """The number of objects whose current state is not at the target, because copying them keeps failing."""
     unread: NotRequired[Count]
-    """Keys that could not be read back, as the target keeps a file of them in an archive class."""
+    """The number of objects that could not be read back, because the target keeps one of their files in an archive
+    class."""
     known: NotRequired[Count]
-    """Keys with a damaged earlier state that another check has reported. They do not count as `found` again."""
+    """The number of objects with a damaged earlier state that another check has reported. Those do not count as `found`
+    again."""
     findings: list[str]
-    """The first of the lost or damaged ones, in words."""
+    """The first of the lost or damaged objects, in words."""
 
 
 class BackupComparison(TypedDict):
-    """The progress of a pass over all keys, such as the first copy."""
+    """The progress of a pass over all objects, such as the first copy."""
 
     keys: Count
     bytes: Count
@@ -524,14 +540,14 @@ class Backup(BackupSummary):
     machine: str | None
     """The machine that has the folder."""
     recipient: str | None
-    """Null if it is plain."""
+    """The public key to which the backup is encrypted; null if it is not encrypted."""
     buckets: list[str]
-    """Empty for all."""
+    """The buckets that are backed up; empty for all."""
     keep_s: Count
     keep_from: Time | None
     """When `keep_s` begins to apply, while an earlier, longer one still does."""
     bytes_per_s: Count
-    """0 for no limit."""
+    """The bandwidth limit, in bytes a second; 0 for no limit."""
     local: bool
     created: Time
     as_of: Time
@@ -541,57 +557,61 @@ class Backup(BackupSummary):
     """Why copying fails; empty if it does not."""
     remedy: str
     waiting: Count
-    """Keys that are known to have changed, and are not copied yet."""
+    """The number of objects that are known to have changed, and are not copied yet."""
     oldest: str | None
-    """Of these, the one that has waited longest, as BUCKET/KEY."""
+    """The changed object that has waited longest, as BUCKET/KEY."""
     sent_bytes: Count
-    """By the answering peers, since they started."""
+    """The bytes that the answering peers have sent since they started."""
     pruning_refused: str
-    """Why the target does not delete what is older than `keep_s`. That is no failure."""
+    """Why the target does not delete what is older than `keep_s`. The backup does not count as failing for that."""
     same_disk: NotRequired[bool]
-    """Whether its folder is on the disk of a data directory, and would be lost with it."""
+    """Whether the backup's folder is on the disk of a data directory, and would be lost with it."""
     target_versions: NotRequired[bool]
-    """Whether the target kept versions of its files when it was last tried. Then only its own rules free room there."""
+    """Whether the target kept versions of its files when it was last tested. If so, only the target's own rules free space
+    there."""
     comparison: BackupComparison | None
     compared: NotRequired[Time | None]
-    """When the last comparison of all keys with the target ended."""
+    """When the last comparison of all objects with the target ended."""
     notes: NotRequired[list[Reason]]
-    """About all backups together, as in `GET /v1/cluster`: not_backed_up names the buckets that none copies."""
+    """Notes about all backups together, as in `GET /v1/cluster`: not_backed_up names the buckets that no backup copies."""
     check: BackupCheck | None
-    """The one that runs, or else the last."""
+    """The check that is running, or else the last one."""
 
 
 class Backups(TypedDict):
     backups: list[Backup]
-    """By name."""
+    """The backups, sorted by name."""
 
 
 class Room(TypedDict):
     """How much more the cluster can take."""
 
     bytes: Count
-    """Large objects of about this size in all would fill the first disk."""
+    """About the total size of further large objects that would fill the first disk."""
     limited_by: NotRequired[str]
-    """The disk of some databases, if that fills first. `bytes` is then for objects like the present ones."""
+    """The disk that holds databases, if that would fill first. `bytes` then assumes objects like the present ones."""
     message: str
     remedy: NotRequired[str]
-    """How to get more, once a disk is filling up."""
+    """How to get more room. Present once a disk is filling up."""
     daily_bytes: NotRequired[list[Count]]
-    """The stored data, without copies and parity, at the end of up to 30 days (UTC), and last that of today."""
+    """The size of the stored data, without copies and parity, at the end of each of up to 30 days (UTC). The last value is
+    today's."""
     growth_bytes: NotRequired[Positive]
-    """By how much it usually grows in a day. Absent without growth, and in the first week."""
+    """By how much the data usually grows in a day. Absent without growth, and in the first week."""
     full_in_days: NotRequired[Positive]
-    """When that growth fills the first disk. Absent if that is over a year away, and while data moves or is recoded."""
+    """In how many days the usual growth fills the first disk. Absent if that is over a year away, and while data moves or
+    is recoded."""
 
 
 class SpaceRow(TypedDict):
     code: str
-    """current, old, unfinished, compression, redundancy, deleted, databases, reserve, other or free."""
+    """What takes the space: current, old, unfinished, compression, redundancy, deleted, databases, reserve, other or
+    free."""
     title: str
     bytes: int
-    """Negative for savings."""
+    """The size, which is negative for savings."""
     hint: str
-    """What it is, or how to shrink it. Commands are in backticks."""
+    """What the row means, or how to shrink it. Commands are in backticks."""
 
 
 class Space(TypedDict):
@@ -599,7 +619,7 @@ class Space(TypedDict):
 
     total_bytes: Count
     rows: list[SpaceRow]
-    """They add up to `total_bytes`. Empty if they cannot be known now."""
+    """The uses of the space, which add up to `total_bytes`. Empty if they cannot be known now."""
     caveat: str
     """Why the rows are approximate or missing; empty if they are neither."""
 
@@ -612,13 +632,14 @@ class Named(TypedDict):
 
 class Losses(TypedDict):
     objects: Count
-    """Versions whose bytes no peer has any more. `GET /v1/cluster/damaged` lists them."""
+    """The number of versions whose bytes no peer has any more. `GET /v1/cluster/damaged` lists them."""
     first: NotRequired[Named]
-    """The first of them. Only operators get it, and not in events."""
+    """The first lost object. Only operators get it, and not in events."""
     checking: bool
-    """Whether more may be found soon, because the peers check all objects after `atoll recover epoch`."""
+    """Whether more losses may be found soon, because the peers check all objects after `atoll recover epoch`."""
     scrubbed: Time | None
-    """When the last scrub ended, on the living peer where that is longest ago; null if one has never ended a scrub."""
+    """When the last scrub ended, on the living peer where that is longest ago; null if some peer has never finished a
+    scrub."""
 
 
 class AlertSummary(TypedDict):
@@ -626,22 +647,22 @@ class AlertSummary(TypedDict):
 
     receivers: Count
     failing: Count
-    """Those that did not accept the last alert. Trials do not count."""
+    """The number of receivers that did not accept the last alert. Test messages do not count."""
     last_sent: Time | None
 
 
 class RoundTrip(TypedDict):
     machines: list[str]
-    """The two ends."""
+    """The two machines."""
     round_trip_s: Amount
-    """On an idle line. For a machine that is down, the last one known."""
+    """The round-trip time on an idle connection. For a machine that is down, the last one known."""
 
 
 class RoundTrips(TypedDict):
     each: list[RoundTrip]
-    """Of more than 45 pairs, the longest."""
+    """The round trip of each pair of machines. Of more than 45 pairs, only the longest are listed."""
     far: bool
-    """Whether one is over 5 ms."""
+    """Whether any round trip takes over 5 ms."""
     message: str
 
 
@@ -649,7 +670,7 @@ class ClusterFacts(Health):
     cluster_id: Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
     time: Time
     peer: AnsweringPeer
-    """Who answers."""
+    """The peer that answers."""
     redundancy: Redundancy
     losses: NotRequired[Losses]
     epoch: Epoch
@@ -662,20 +683,21 @@ class ClusterFacts(Health):
     machines: NotRequired[Machines]
     """Present if peers run under `atoll serve`, or if there are several zones and one has several peers."""
     round_trips: NotRequired[RoundTrips]
-    """Between machines. Absent while none is known."""
+    """The round-trip times between machines. Absent while none is known."""
     room: NotRequired[Room]
-    """Absent until a peer has told its free space, and while the cluster is unavailable."""
+    """How much more the cluster can take. Absent until a peer has reported its free space, and while the cluster is
+    unavailable."""
     space: NotRequired[Space]
     joining: NotRequired[list[str]]
-    """The peers or machines that join, or wait for their turn. Absent if there are none, as `leaving`."""
+    """The peers or machines that are joining, or wait for their turn. Absent if there are none."""
     leaving: NotRequired[list[str]]
-    """Those that run until they are removed."""
+    """The peers or machines that keep running until they are removed. Absent if there are none."""
     backups: NotRequired[list[BackupSummary]]
-    """Present if there are any."""
+    """The state of each backup. Absent if there are none."""
     alerts: NotRequired[AlertSummary]
-    """Present if there are receivers."""
+    """The state of the receivers of alerts. Absent if there are none."""
     add_machine: NotRequired[str]
-    """How to add a machine, as a remedy."""
+    """Instructions for adding a machine, in the form of a remedy."""
     notes: NotRequired[list[Reason]]
     """What operators should know, although it is no fault. Viewers and events get only no_backup, no_alert,
     stale_uploads, space_unexplained, databases_outgrow_memory and former_database."""
@@ -684,7 +706,8 @@ class ClusterFacts(Health):
 class Cluster(ClusterFacts):
     summary: Summary
     outside_vpn: NotRequired[bool]
-    """The peers' addresses are on a VPN, and this request has come another way. The client should keep to its own."""
+    """Set if the peers' addresses are on a VPN, and this request has come another way. The client should keep to the
+    address that it uses."""
 
 
 # --- the ring
@@ -697,11 +720,11 @@ class Ring(TypedDict):
     partition_power: Count
     replicas: Count
     members: list[Member]
-    """Whom the owners refer to; with `before` or `former`, those of the old ring, too."""
+    """The members to which `owners` refers. With `before` or `former`, the list includes the members of the old ring."""
     owners: list[list[Count]]
     """For each partition, indices into `members`, in order of preference."""
     code: NotRequired[str]
-    """Such as `4+2`; absent if there is none, as `holders`."""
+    """The erasure code, such as `4+2`. Absent, like `holders`, if there is none."""
     holders: NotRequired[list[list[Count | None]]]
     """For each partition and each index of a fragment, an index into `members`; null for a vacant seat."""
     before: NotRequired[list[list[Count]]]
@@ -715,58 +738,60 @@ class Ring(TypedDict):
 
 class EpochEvent(Epoch):
     members: list[str]
-    """Their names."""
+    """The names of the members."""
 
 
 class PastEpoch(EpochEvent):
     replicas: Count
     code: NotRequired[str]
-    """Absent if it has none."""
+    """The erasure code; absent if the epoch has none."""
 
 
 class Epochs(TypedDict):
     epochs: list[PastEpoch]
-    """Oldest first."""
+    """The epochs, oldest first."""
 
 
 class Gain(Member):
     copies: Count
     fragments: NotRequired[Count]
-    """Under a code: the seats that it gains."""
+    """With an erasure code: the number of seats that the member gains."""
     bytes: Count
 
 
 class Terms(TypedDict):
-    """What a ring offers once it is whole."""
+    """The space and the fault tolerance of a ring, once all its data is in place."""
 
     code: str | None
-    """Such as `4+2`; null for copies."""
+    """The erasure code, such as `4+2`; null for copies."""
     replicas: Positive
     usable_bytes: Count
-    """Large objects of this size in all would fill the first member."""
+    """The total size of large objects that would fill the first member."""
     survives_disks: Count
-    """So many peers may be lost for good at once: clients go on, no byte is lost, and the peers can be replaced."""
+    """How many peers may be lost permanently at once, so that clients go on, no byte is lost, and the peers can be
+    replaced."""
     survives_machines: Count
     survives: str
-    """Both in words, such as `1 machine or 2 disks`."""
+    """What may be lost, in words, such as `1 machine or 2 disks`."""
 
 
 class Outlook(TypedDict):
     """What a change of the ring means for the cluster."""
 
     fills: dict[str, Amount]
-    """For the members that get data, by id: the part of its capacity that it will use, if that is known."""
+    """For each member that gets data, by id: the fraction of its capacity that it will use, if that is known."""
     overfull: str
     """A warning that names the peer that would be overfilled most; empty if all have room."""
     afterwards: str
-    """How many machines and copies there will be, and what may fail then. In a cluster without `machines`: the same of
-    peers after a drain or removal, and otherwise empty. Then the warnings that concern a code, and the offer or the
+    """How many machines and copies there will be, and what may fail then. In a cluster without `machines`, the text is
+    about peers after a drain or removal, and otherwise empty. Warnings about the erasure code follow, and the offer or the
     costs of more replicas."""
     before: NotRequired[Terms]
-    """With `after` and `stored_bytes`: present if the ring has a code, or the change is about one."""
+    """The space and fault tolerance before the change. Present, like `after` and `stored_bytes`, if the ring has an erasure
+    code, or the change is about one."""
     after: NotRequired[Terms]
     stored_bytes: NotRequired[Count]
-    """About so much data is stored, each byte counted once."""
+    """About how much data is stored, with each byte counted once."""
 
 
 class RingChange(TypedDict):
@@ -774,18 +799,18 @@ class RingChange(TypedDict):
 
     change: str
     applied: bool
-    """False for a plan."""
+    """Whether the change was made; false for a plan."""
     partitions: Count
-    """That get a new owner or holder."""
+    """The number of partitions that get a new owner or holder."""
     copies: Count
-    """Replicas to make."""
+    """The number of replicas to make."""
     fragments: NotRequired[Count]
-    """Under a code: seats to fill."""
+    """With an erasure code: the number of seats to fill."""
     bytes: Count
-    """About so many to move."""
+    """About how many bytes have to move."""
     nodes: list[Gain]
     epoch: Epoch
-    """The one in force afterwards."""
+    """The epoch that is in force afterwards."""
     outlook: NotRequired[Outlook]
 
 
@@ -793,29 +818,30 @@ class Owner(Member):
     state: State
     api_url: str
     holds: NotRequired[bool | None]
-    """With `chunks`: whether it holds the object's newest head. Null if it did not answer, or there is no object."""
+    """With `chunks`: whether this owner holds the object's newest metadata. Null if it did not answer, or there is no
+    object."""
 
 
 class ChunkCopy(Member):
     state: State
     holds: bool | None
-    """Null if it did not answer, or its version cannot say."""
+    """Whether the peer holds the data; null if it did not answer, or its version cannot report that."""
 
 
 class Fragment(TypedDict):
     k: Positive
-    """So many fragments of this k restore the chunk."""
+    """How many fragments with this `k` are needed to restore the chunk."""
     index: Count
-    """Below k it holds data, from k on parity."""
+    """The fragment's index. Fragments below `k` hold data, and the others hold parity."""
     node: ChunkCopy | None
-    """Null for a vacant seat."""
+    """The peer of the fragment's seat; null for a vacant seat."""
     misplaced: bool
-    """It is of another seat or code, and will be moved or recoded."""
+    """Whether the fragment belongs to another seat or erasure code, and will be moved or recoded."""
 
 
 class ChunkStanding(TypedDict):
     word: str
-    """Such as `4+2`, `5 of 6 fragments`, `3 copies, to be coded` or `unreadable`."""
+    """The chunk's state in words, such as `4+2`, `5 of 6 fragments`, `3 copies, to be coded` or `unreadable`."""
     look: Severity
 
 
@@ -825,21 +851,22 @@ class Chunk(TypedDict):
     partition: Count
     size: Positive
     copies: list[ChunkCopy]
-    """Its owners, and whoever else holds it. Empty if it is stored as fragments only."""
+    """The chunk's owners, and any other peer that holds it. Empty if the chunk is stored only as fragments."""
     fragments: NotRequired[list[Fragment]]
-    """One for each seat, by index, and then the misplaced ones. Absent if it neither has nor should have any."""
+    """One fragment for each seat, by index, followed by the misplaced ones. Absent if the chunk neither has nor should have
+    any."""
     standing: NotRequired[ChunkStanding]
-    """Present with `fragments`."""
+    """The state of an erasure-coded chunk. Present with `fragments`."""
 
 
 class ObjectChunks(TypedDict):
     size: Count
     etag: Annotated[str, Meta(pattern="^[0-9a-f]{32}-[0-9]+$")]
-    """Without quotes."""
+    """The ETag, without quotes."""
     chunks: list[Chunk]
-    """100 at most; none of an object that is kept beside its head."""
+    """At most 100 chunks. A small object that is stored with its metadata has none."""
     next: int | None
-    """From which number to ask on."""
+    """The `from` of the request for the next chunks."""
 
 
 class Lookup(TypedDict):
@@ -849,7 +876,7 @@ class Lookup(TypedDict):
     placement: str
     """The placement key, in hex."""
     owners: list[Owner]
-    """While the ring is being changed, the new ones."""
+    """The peers that own the object name. While the ring is being changed, these are the new owners."""
     coded: NotRequired[bool]
     """True if chunks may be stored as fragments; otherwise absent."""
     object: NotRequired[ObjectChunks | None]
@@ -861,21 +888,21 @@ class Lookup(TypedDict):
 
 class View(Member):
     answers: bool
-    """Whether it told the peer that was asked what it believes, just now."""
+    """Whether this member has just reported its view to the answering peer."""
     believes: dict[str, Doubt] | None
-    """By member id, the members that it does not believe alive. Null if it did not answer, or its version does not
-    say."""
+    """By member id, the members that this member does not believe to be alive. Null if it did not answer, or its version
+    does not report that."""
     heard_s: dict[str, Amount] | None
-    """Of these, how many seconds ago it heard of each."""
+    """For each member in `believes`, how many seconds ago this member last heard of it."""
 
 
 class Opinion(TypedDict):
     """Whether the peers agree on who is alive."""
 
     agree: bool | None
-    """Null if no peer has reported its view."""
+    """Whether the views agree; null if no peer has reported its view."""
     sentences: list[str]
-    """The most important first."""
+    """The findings in sentences, the most important first."""
     usual: dict[str, State]
     """By member id, what most peers believe."""
 
@@ -883,7 +910,7 @@ class Opinion(TypedDict):
 class Views(TypedDict):
     members: list[Member]
     views: list[View]
-    """One for each member, the one that was asked included."""
+    """The view of each member, including the one that answers."""
     opinion: NotRequired[Opinion]
 
 
@@ -897,23 +924,24 @@ class WorkerFigures(TypedDict):
     oldest_s: Amount | None
     """Age of the oldest item in the queue."""
     done: Count
-    """Items since the peer started."""
+    """The number of items done since the peer started."""
     rate: Amount
     """Items a second over the last half minute."""
     bytes: Count
     """Bytes moved since the peer started."""
     left_s: Amount | None
-    """Seconds until the queue is empty at this rate; null if nobody can tell."""
+    """Seconds until the queue is empty at this rate; null if that cannot be estimated."""
     per_second: Amount | None
-    """The rate that it may not exceed; null for none."""
+    """The worker's limit in items a second; null for none."""
     last_error: str
     detail: dict[str, int]
     slowed_by: NotRequired[str]
-    """What holds it back while it has something to do; empty if nothing does. Older peers leave it out."""
+    """What holds the worker back while it has something to do; empty if nothing does. Older peers leave it out."""
     part: NotRequired[Part | None]
-    """How much of its pass is done; null for a worker without passes, or between two. Older peers leave it out."""
+    """How much of the worker's pass is done; null for a worker without passes, or between two passes. Older peers leave it
+    out."""
     pass_s: NotRequired[Amount]
-    """How long that pass has taken so far. Older peers leave it out."""
+    """How many seconds the current pass has taken so far. Older peers leave it out."""
 
 
 class WorkStanding(TypedDict):
@@ -933,7 +961,7 @@ class Work(WorkStanding):
 
     worker: str
     queue: Count | None
-    """Null if a peer did not report its own."""
+    """The number of waiting items on all peers; null if a peer did not report its own."""
     part: Part | None
     """How much of its pass the slowest peer has done; null if none is in a pass."""
     left_s: Amount | None
@@ -956,10 +984,10 @@ class Workers(TypedDict):
 
 
 class LogEntry(TypedDict):
-    """What a peer wrote into its journal, by its own clock."""
+    """An entry in a peer's journal, dated by that peer's clock."""
 
     id: Annotated[str, Meta(pattern="^[0-9a-f]{16}-[0-9]+-[0-9]+$")]
-    """The member, the start of its process, and the number of the entry within it."""
+    """An id made of the member, the start of its process, and the number of the entry within that process."""
     time: Time
     node: Member
     level: Level
@@ -968,7 +996,7 @@ class LogEntry(TypedDict):
     """What happened, in a word, such as peer_dead, ring_joint, disk_slow, disk_slow_over, worker_failing,
     verdict_degraded or drain."""
     message: str
-    """A sentence."""
+    """What happened, in a sentence."""
     about: list[str]
     """For programs: the name of the member that the message is about, or the changes of the ring, such as
     `peer-4 joins`. Empty for other entries."""
@@ -976,28 +1004,28 @@ class LogEntry(TypedDict):
 
 class Log(TypedDict):
     events: list[LogEntry]
-    """Oldest first."""
+    """The entries, oldest first."""
     failed: list[Failure]
-    """Whose journals are missing, and why."""
+    """The peers whose journals are missing, and why."""
 
 
 class HistoryLatency(TypedDict):
-    """Reads or writes of objects, from a request's head to its answer. Latencies are interpolated between the classes of
-    the histogram in `GET /metrics`."""
+    """The latency of reads or writes of objects, from a request's headers to its answer. Values are interpolated between
+    the buckets of the histogram in `GET /metrics`."""
 
     per_second: Amount
     p50_ms: Amount | None
-    """Half of them took no longer. Null if there were none."""
+    """The median latency; null if there were no requests."""
     p99_ms: Amount | None
-    """99 % of them took no longer."""
+    """The 99th percentile of the latency."""
 
 
 class HistorySample(TypedDict):
-    """Of the seconds before `time`, by the clocks of the peers."""
+    """The requests of the seconds before `time`, by the clocks of the peers."""
 
     time: Time
     peers: Positive
-    """How many peers it is the sum of."""
+    """The number of peers that contributed to the sample."""
     requests: Amount
     """Requests a second, of all kinds."""
     errors: Amount
@@ -1009,9 +1037,9 @@ class HistorySample(TypedDict):
 class History(TypedDict):
     time: Time
     every_s: Positive
-    """Seconds that a sample is about."""
+    """The number of seconds that one sample covers."""
     samples: Annotated[list[HistorySample], Meta(max_length=360)]
-    """Oldest first. Times of which no peer knows anything are left out."""
+    """The samples, oldest first. Times of which no peer knows anything are left out."""
     failed: list[Failure]
     """Living peers whose latencies are missing, and why."""
 
@@ -1021,10 +1049,10 @@ class History(TypedDict):
 
 class HelloEvent(TypedDict):
     peer: Peer
-    """Whose view the events show."""
+    """The peer whose view the events show."""
     time: Time
     types: list[str]
-    """What there is to listen to."""
+    """The types of events that can be followed."""
 
 
 class MembershipEvent(Member):
@@ -1036,23 +1064,23 @@ class MembershipEvent(Member):
 
 class NodeRates(Member):
     per_second: dict[str, Amount]
-    """By kind: GET, PUT, HEAD and DELETE of objects, list, bucket, upload, views, admin. Kinds without requests are left
-    out."""
+    """Requests a second, by kind: GET, PUT, HEAD and DELETE of objects, list, bucket, upload, views and admin. Kinds
+    without requests are left out."""
     all: Amount | None
-    """Null if the peer did not answer just now, as the other rates."""
+    """Requests a second, of all kinds. Like the other rates, it is null if the peer did not answer just now."""
     errors: Amount | None
-    """Answers with a status of 500 and above."""
+    """Answers a second with a status of 500 and above."""
     bytes_in: Amount | None
-    """Of bodies that clients sent; null also if its version does not count them."""
+    """Bytes a second in the bodies that clients sent. Also null if the peer's version does not count them."""
     bytes_out: Amount | None
-    """Of objects that were sent to clients."""
+    """Bytes a second of objects that were sent to clients."""
     used_bytes: int | None
-    """Null while it does not answer."""
+    """The bytes that the peer stores; null while it does not answer."""
     last_heard_s: Amount | None
 
 
 class RequestsEvent(TypedDict):
-    """Rates a second, by each peer's own clock."""
+    """The rates of requests, each by its peer's own clock."""
 
     time: Time
     nodes: list[NodeRates]
@@ -1061,12 +1089,12 @@ class RequestsEvent(TypedDict):
     bytes_in: Amount
     bytes_out: Amount
     backlog: Count
-    """Items that wait, on all peers, for the workers that bring copies back."""
+    """The number of items on all peers that wait for the workers that restore copies."""
 
 
 class LostEvent(TypedDict):
     events: Positive
-    """How many were dropped, because the client read too slowly."""
+    """How many events were dropped because the client read too slowly."""
 
 
 EVENTS: Final[Mapping[str, type]] = {

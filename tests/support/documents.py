@@ -29,14 +29,14 @@ def health_codes() -> list[tuple[str, str]]:
     return re.findall(r"^- \*\*`(\w+)`\*\*: (.+)$", unwrapped, re.MULTILINE)
 
 
+def anchor(heading: str) -> str:
+    """The fragment of a heading, as GitHub and similar sites make it."""
+    return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
+
+
 @cache
 def anchors(path: Path) -> set[str]:
-    """The fragments of a document's headings, as GitHub and similar sites make them."""
-    found = set()
-    for heading in re.findall(r"^#+ (.+)$", prose(path), re.MULTILINE):
-        kept = re.sub(r"[^\w\- ]", "", heading.lower())
-        found.add(kept.replace(" ", "-"))
-    return found
+    return set(map(anchor, re.findall(r"^#+ (.+)$", prose(path), re.MULTILINE)))
 
 
 def parse(words: list[str]) -> None:

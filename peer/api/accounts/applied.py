@@ -18,15 +18,15 @@ class AppliedFile(Struct):
     file: str
     """A digest of the whole file."""
     entries: Annotated[dict[str, str], Meta(max_length=MAX_ENTRIES)]
-    """For some entries of the file, by name: a digest of the content."""
+    """Maps the names of some entries of the file to digests of their content."""
     done: bool = False
-    """These entries were just applied."""
+    """Whether these entries were just applied."""
     newest: bool = False
-    """The file is newer than all others, even if it was seen before."""
+    """Treat the file as newer than all others, even if it was seen before."""
 
 
 class DueEntries(Struct):
-    """What is still to be applied."""
+    """The entries of the file that are still to be applied."""
 
     due: list[str]
     """The entries whose content differs from the one applied last, unless that came from a newer file."""
@@ -34,6 +34,6 @@ class DueEntries(Struct):
 
 @route("POST /v1/applied", "change_account", Action.Operate, what="the file", most=BODY_BYTES)
 async def note_applied(call: Call, body: AppliedFile) -> DueEntries:
-    """Note a file of `atoll apply`, so that `atoll serve --apply` applies each of its entries once."""
+    """Record a file of `atoll apply`, so that `atoll serve --apply` applies each of its entries once."""
     applied = call.context.accounts.applied
     return DueEntries(await applied.note(body.file, body.entries, done=body.done, newest=body.newest))

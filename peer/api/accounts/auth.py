@@ -24,11 +24,12 @@ from peer.base.times import iso_time
 from peer.errors import NotFound
 
 Password: TypeAlias = Annotated[str, about(maxLength=1024)]
-Account: TypeAlias = Annotated[str, about("Name or e-mail address.", maxLength=254)]
+Account: TypeAlias = Annotated[str, about("A user name or an e-mail address.", maxLength=254)]
 Kind: TypeAlias = Annotated[
     str,
     about(
-        "By mail, from an authenticator app, or by the operators' hook, such as SMS.",
+        "How the user gets codes: by mail, from an authenticator app, or through the operators' hook, which may send"
+        " an SMS.",
         enum=KINDS,
     ),
 ]
@@ -36,12 +37,12 @@ Kind: TypeAlias = Annotated[
 
 class Confirmation(Struct):
     code: str
-    """From the mail. It confirms the e-mail address, which belongs to the account from then on."""
+    """The one-time code from the mail. Once it is accepted, the e-mail address belongs to the account."""
 
 
 class Registration(Struct, kw_only=True):
     user: str
-    """A name."""
+    """The user name."""
     email: str = ""
     password: NewPassword
 
@@ -58,16 +59,16 @@ class Login(Struct):
 
 class LinkToUse(Struct):
     link: str
-    """What follows `#/~in/` in the address."""
+    """The part of the sign-in link that follows `#/~in/`."""
     verifier: str = ""
-    """For a code that a command got from single sign-on (beginSso)."""
+    """The verifier, if `link` is a one-time code that a command got from single sign-on (beginSso)."""
 
 
 class Token(Struct):
-    """A session."""
+    """A new session."""
 
     token: str
-    """Sent as Authorization: Bearer TOKEN. Told once."""
+    """The session's token, to be sent as `Authorization: Bearer TOKEN`. No later answer contains it."""
     expires: Time
 
 
@@ -77,9 +78,10 @@ class Challenge(Struct):
     retry: bool
     request_id: str
     challenge: str
-    """Names the sign-in that waits."""
+    """Identifies the sign-in that waits for a one-time code."""
     factors: list[str]
-    """Kinds of codes that it accepts. A code was sent already, unless an app can tell it (totp)."""
+    """The kinds of second factors that are accepted. A one-time code was sent already, unless the user has an authenticator
+    app (totp)."""
 
 
 class CodeNeeded(Struct):
@@ -94,7 +96,7 @@ class CodeToSend(Struct):
 class CodeEntered(Struct):
     challenge: str
     code: str
-    """A code of a second factor, or a recovery code."""
+    """A one-time code of a second factor, or a recovery code."""
 
 
 class Reset(Struct):
@@ -114,23 +116,23 @@ class PasswordChange(Struct):
 class EmailChange(Struct):
     email: str
     password: Password
-    """The present one."""
+    """The current password."""
 
 
 class FactorToBegin(Struct):
     kind: Annotated[str, about(enum=[*KINDS, RECOVERY])]
-    """`recovery`: new recovery codes in the place of the former ones, at once."""
+    """The kind of second factor. `recovery` replaces the recovery codes with new ones at once."""
     password: Password
 
 
 class FactorBegun(Struct):
-    """What to show to the user, once."""
+    """What the user needs to set up a second factor. No later answer contains it."""
 
     secret: str | UnsetType = UNSET
     uri: str | UnsetType = UNSET
-    """For a QR code."""
+    """The URI for a QR code, which an authenticator app scans."""
     qr: list[Annotated[str, about(pattern="^[01]+$")]] | UnsetType = UNSET
-    """That code, a text for each row: 1 is black."""
+    """The QR code of `uri`, as one string for each row, in which 1 is black."""
     recovery_codes: list[str] | UnsetType = UNSET
 
 
@@ -140,10 +142,11 @@ class FactorToConfirm(Struct):
 
 
 class FactorConfirmed(Struct):
-    """It is on."""
+    """The second factor is switched on."""
 
     recovery_codes: list[str]
-    """With the first factor: codes that are good once each, for when it is lost. Told once."""
+    """With the first factor only: recovery codes for when the factor is lost. Each works once. No later answer contains
+    them."""
 
 
 class FactorToRemove(Struct):
@@ -152,15 +155,15 @@ class FactorToRemove(Struct):
 
 
 class Me(Struct):
-    """The root key, an access key, or a user who has signed in."""
+    """The sender of a request: the root key, an access key, or a user who has signed in."""
 
     name: str
     operator: bool
     looks: bool
-    """Whether the state of the cluster is shown, as to operators and viewers. Absent of peers of earlier versions."""
+    """Whether the sender may see the state of the cluster, as operators and viewers may. Older peers leave it out."""
     tenant: str
     access_key: str | None
-    """The key that was used."""
+    """The access key that was used."""
     session: str | None
     """The id of the session that was used."""
     email: str | None
@@ -169,7 +172,7 @@ class Me(Struct):
     """Whether the user signs in through a provider, and so has no password."""
     factors: Factors
     limited: bool | UnsetType = UNSET
-    """Policies limit the sender. Missing if none do."""
+    """Present, and true, if policies limit the sender."""
     unconfirmed_email: str | UnsetType = UNSET
     """An address that the user has given, and has yet to confirm."""
 
@@ -177,23 +180,25 @@ class Me(Struct):
 class Session(Struct):
     id: str
     current: bool
-    """Whether this request came with it."""
+    """Whether this request was sent with the session."""
     client: str
-    """The program and the network that it was begun from."""
+    """The program and the network from which the session was started."""
     created: Time
     used: Time
     expires: Time
 
 
 class Sessions(Struct):
-    """None for the root key."""
+    """The sessions of a user. The root key has none."""
 
     sessions: list[Session]
 
 
 _SIGNED_IN: Final = [
     Answer(200),
-    Answer(401, "That is right, and a code is needed as well.", media={JSON: CodeNeeded}),
+    Answer(
+        401, "The credentials are right, but a one-time code is needed as well.", media={JSON: CodeNeeded}
+    ),
 ]
 _RACED: Final = (409, "The password was changed by another request at the same time.")
 
@@ -201,17 +206,20 @@ _RACED: Final = (409, "The password was changed by another request at the same t
 @route(
     "POST /v1/auth/register", "sign_in", Action.Anybody, headers=[OPERATION],
     answers=[
-        Answer(200, "It is confirmed."),
-        Answer(201, "It was made. `new`: it waits for the mailed code. Whether somebody has the address is not told."),
+        Answer(200, "The e-mail address is confirmed."),
+        Answer(
+            201, "The account was created. In the state `new` it waits for the mailed one-time code. The answer does not"
+            " reveal whether somebody has the address already.",
+        ),
     ],
     errors=[
-        (403, "RegistrationClosed: only operators make accounts here. CodeExpired."),
-        (409, "NameTaken. With a code EmailTaken: the address has got another account meanwhile."),
+        (403, "RegistrationClosed: only operators create accounts here. CodeExpired: the one-time code is no longer valid."),
+        (409, "NameTaken: the user name is in use. EmailTaken, on confirmation: another account has the address by now."),
         429,
     ],
 )  # fmt: skip
 async def register(call: Call, body: Confirmation | Registration) -> Reply[Registered]:
-    """Make an account for oneself, with a tenant of its own, if `--registration` allows it; or confirm its address."""
+    """Register an account with a tenant of its own, if `--registration` allows that, or confirm an e-mail address."""
     registration = call.context.accounts.registration
     if isinstance(body, Confirmation):
         user = await registration.confirm(body.code, call.origin)
@@ -229,7 +237,10 @@ async def register(call: Call, body: Confirmation | Registration) -> Reply[Regis
     ],
 )  # fmt: skip
 async def login(call: Call, body: Login) -> Token | web.Response:
-    """Sign in. For a wrong password and for a missing account the answer is the same."""
+    """Sign in with a password.
+
+    A wrong password and an unknown account get the same answer.
+    """
     # After many wrong passwords, even a user without a second factor may need a code (THROTTLE-3).
     return await _begin(call, call.context.accounts.signin.login(body.user, body.password, call.origin))
 
@@ -239,7 +250,7 @@ async def login(call: Call, body: Login) -> Token | web.Response:
     errors=[(403, "CodeExpired: the link was used already, or is too old. AccountDisabled."), 429],
 )  # fmt: skip
 async def use_link(call: Call, body: LinkToUse) -> Token | web.Response:
-    """Sign in with a link that an operator made (makeLink). It works once, at whichever peer."""
+    """Sign in with a link that an operator has made (makeLink). The link works once, at any peer."""
     return await _begin(call, call.context.accounts.signin.by_link(body.link, call.origin, body.verifier))
 
 
@@ -261,11 +272,11 @@ def _token(call: Call, begun: NewSession) -> Token:
 
 @route(
     "POST /v1/auth/code", "sign_in", Action.Anybody, secret=True,
-    answers=[Answer(200), Answer(204, "A code is on its way; earlier ones are void.")],
-    errors=[(403, "InvalidCode. CodeExpired: the sign-in waits no more."), 429],
+    answers=[Answer(200), Answer(204, "A one-time code is on its way. Earlier codes are no longer valid.")],
+    errors=[(403, "InvalidCode: the one-time code is wrong. CodeExpired: the sign-in is no longer waiting."), 429],
 )  # fmt: skip
 async def enter_code(call: Call, body: CodeToSend | CodeEntered) -> Token | None:
-    """End a sign-in that waits for a code, or have a code sent."""
+    """Complete a sign-in that waits for a one-time code, or have such a code sent."""
     accounts = call.context.accounts
     if isinstance(body, CodeToSend):
         await accounts.factors.send(body.challenge, body.send, call.origin)
@@ -273,11 +284,17 @@ async def enter_code(call: Call, body: CodeToSend | CodeEntered) -> Token | None
     return _token(call, await accounts.signin.code(body.challenge, body.code, call.origin))
 
 
-@route("POST /v1/auth/reset", "sign_in", Action.Anybody, errors=[(403, "CodeExpired."), _RACED, 429])
+@route(
+    "POST /v1/auth/reset",
+    "sign_in",
+    Action.Anybody,
+    errors=[(403, "CodeExpired: the one-time code is no longer valid."), _RACED, 429],
+)
 async def reset_password(call: Call, body: Reset | ResetWanted) -> None:
-    """With `user`, mail a code for a new password. With `code` and `password`, set it, and end all sessions.
+    """Reset a forgotten password.
 
-    The answer does not tell whether there is such an account, nor whether a mail was sent.
+    With `user`, the peer mails a one-time code. With `code` and `password`, it sets the new password and ends all sessions.
+    The answer does not reveal whether the account exists, or whether a mail was sent.
     """
     if isinstance(body, Reset):
         await call.context.accounts.signin.reset(body.code, body.password, call.origin)
@@ -289,22 +306,23 @@ async def reset_password(call: Call, body: Reset | ResetWanted) -> None:
 async def logout(
     call: Call, *, everywhere: Annotated[bool, about("Whether to end all sessions of the user.")] = False
 ) -> None:
-    """End the session that the request came with. After 5 seconds at most, no peer accepts its token."""
+    """Sign out of the session that the request was sent with. Within 5 seconds, no peer accepts its token."""
     await call.context.accounts.signin.logout(call.principal, call.origin, everywhere=everywhere)
 
 
 @route("POST /v1/auth/password", "change_account", Action.Authenticated, errors=[404, _RACED, 429])
 async def set_password(call: Call, body: PasswordChange) -> None:
-    """Change the own password. All other sessions end; access keys stay valid."""
+    """Change your password. All your other sessions end, and access keys stay valid."""
     call.context.gate.need_undenied(call.principal, CHANGE_PASSWORD, call)
     await call.context.accounts.signin.set_password(call.principal, body.old, body.new, call.origin)
 
 
 @route("POST /v1/auth/email", "change_account", Action.Authenticated, errors=[404, 429])
 async def set_email(call: Call, body: EmailChange) -> None:
-    """Mail a code to another e-mail address. It is one's own once `/v1/auth/register` got that code.
+    """Begin to change your e-mail address.
 
-    The answer does not tell whether somebody has the address already, nor whether a mail was sent.
+    The peer mails a one-time code to the new address, which becomes yours when you send that code to `/v1/auth/register`.
+    The answer does not reveal whether somebody has the address already, or whether a mail was sent.
     """
     user = await _proven(call, body.password, "user.email", call.principal.name)
     await call.context.accounts.registration.ask_email(user, body.email, call.origin)
@@ -312,7 +330,7 @@ async def set_email(call: Call, body: EmailChange) -> None:
 
 @route("POST /v1/auth/factors/begin", "change_account", Action.Authenticated, errors=[404, 429], secret=True)
 async def begin_factor(call: Call, body: FactorToBegin) -> FactorBegun:
-    """Begin to switch a second factor on: a code is sent, or an app gets a secret."""
+    """Begin to switch a second factor on. The peer sends a one-time code, or returns a secret for an authenticator app."""
     user, factors = (
         await _proven(call, body.password, "factor.begin", body.kind),
         call.context.accounts.factors,
@@ -330,7 +348,8 @@ async def begin_factor(call: Call, body: FactorToBegin) -> FactorBegun:
 
 @route("POST /v1/auth/factors/confirm", "change_account", Action.Authenticated, errors=[404], secret=True)
 async def confirm_factor(call: Call, body: FactorToConfirm) -> FactorConfirmed:
-    """Switch a second factor on, with a code that shows that it works. A new app replaces the former one."""
+    """Switch a second factor on, with a one-time code that shows that it works. A new authenticator app replaces the former
+    one."""
     call.audit("factor.confirm", body.kind)
     call.principal.need_account()
     user = await call.context.accounts.users.get(call.principal.caller.user)
@@ -339,7 +358,7 @@ async def confirm_factor(call: Call, body: FactorToConfirm) -> FactorConfirmed:
 
 @route("POST /v1/auth/factors/remove", "change_account", Action.Authenticated, errors=[404, 429])
 async def remove_factor(call: Call, body: FactorToRemove) -> None:
-    """Switch a second factor off. The recovery codes are deleted with the last one."""
+    """Switch a second factor off. Removing the last factor also deletes the recovery codes."""
     user = await _proven(call, body.password, "factor.remove", body.kind)
     await call.context.accounts.factors.remove(user, body.kind)
 
@@ -352,7 +371,10 @@ async def _proven(call: Call, password: str, kind: str, subject: str) -> records
 
 @route("GET /v1/auth/me", "view_account", Action.Authenticated, errors=[404])
 async def me(call: Call) -> Me:
-    """Who sends this request. An access key with grants is not told the user's address, phone and factors."""
+    """Show who sends this request.
+
+    An access key with grants does not get its user's e-mail address, phone number or second factors.
+    """
     principal, accounts = call.principal, call.context.accounts
     tenant = await accounts.tenants.get(principal.caller.tenant)
     user = None
@@ -377,7 +399,7 @@ async def me(call: Call) -> Me:
 
 @route("GET /v1/auth/sessions", "view_account", Action.Authenticated, errors=[404])
 async def list_sessions(call: Call) -> Sessions:
-    """The own sessions, the last used first."""
+    """List your sessions, the most recently used first."""
     accounts, principal = call.context.accounts, call.principal
     found: list[records.Session] = []
     if principal.caller.user:
@@ -391,15 +413,15 @@ async def list_sessions(call: Call) -> Sessions:
 
 @route("DELETE /v1/auth/sessions", "change_account", Action.Authenticated)
 async def end_other_sessions(call: Call) -> None:
-    """End all own sessions but the one that this request came with."""
+    """End all your sessions except the one that this request was sent with."""
     call.audit("session.end", "all others")
     call.principal.need_account()
     await call.context.accounts.sessions.end_others(call.principal.caller.user, call.principal.session)
 
 
 @route("DELETE /v1/auth/sessions/{session}", "change_account", Action.Authenticated, audit="session.end")
-async def end_session(call: Call, session: Annotated[str, about("Its id.")]) -> None:
-    """End one of the own sessions."""
+async def end_session(call: Call, session: Annotated[str, about("The id of the session.")]) -> None:
+    """End one of your sessions."""
     call.principal.need_account()
     try:
         id = bytes.fromhex(session)

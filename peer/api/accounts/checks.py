@@ -14,43 +14,46 @@ from peer.objects.names import check_key
 
 
 class Question(Struct):
-    """A request that the key might send."""
+    """A request that the access key might send."""
 
     action: str
-    """As policies name it, such as `s3:GetObject`."""
+    """The action as policies name it, such as `s3:GetObject`."""
     bucket: str = ""
     key: str = ""
-    """For a listing, the prefix."""
+    """The object's name, or the prefix of a listing."""
 
 
 class DecidingStatement(Struct):
-    """A statement in a policy of the key or its user."""
+    """A statement in a policy of the access key or of its user."""
 
     of: Literal["user", "key", "session"]
     policy: str
     via: str
     """How the user has the policy, such as `group staff`; empty if directly."""
     statement: int
-    """Counted from 1; 0 if the policy is missing."""
+    """The statement's number in the policy, counted from 1; 0 if the policy is missing."""
     sid: str
     effect: str
 
 
 class AccessCheck(Struct):
-    """What the request would meet."""
+    """Whether the request would be allowed, and why."""
 
     allowed: bool
     reason: str
-    """One sentence. It also covers grants, the bucket's tenant and the bucket's policy."""
+    """The reason in one sentence, which also takes grants, the bucket's tenant and the bucket's policy into account."""
     statements: list[DecidingStatement]
-    """The one that denies; or those that allow, at most one of the user's and one of each limit of the key."""
+    """The statement that denies the request, or those that allow it: at most one of the user's, and one for each limit of
+    the access key."""
 
 
 @route("POST /v1/keys/{key}/check", "view_account", Action.Authenticated, what="the question", errors=[404])
 async def check_access_key(call: Call, access_key: Named, body: Question) -> AccessCheck:
-    """Say whether an access key may take an action. Nothing is done. Only operators check the keys of others.
+    """Check whether an access key may take an action, without taking it.
 
-    The request is judged as if it came to the S3 port from your address, without any header."""
+    Only operators can check the access keys of others. The request is judged as if it came to the S3 port from your
+    address, without any header.
+    """
     key = check_key(body.key.encode()) if body.key else b""
     sender = call.principal
     if access_key != sender.access_key:

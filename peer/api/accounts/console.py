@@ -135,7 +135,7 @@ class Button(Struct):
 
 
 class Console(Struct):
-    """The state of the page."""
+    """What the web UI needs to know about the session and the cluster."""
 
     version: str
     cluster: str
@@ -143,34 +143,34 @@ class Console(Struct):
     chunk_bytes: int
     registration: str
     domains: list[str]
-    """Domains that the e-mail address of a new account may have; none: all."""
+    """The domains that the e-mail address of a new account may have. An empty list allows all."""
     mails: bool
     """Whether this peer can send mails."""
     providers: list[Button]
     user: Me | None = None
     pass_: str | None = field(default=None, name="pass")
-    """What the page sends as its credentials; null without a valid session."""
+    """A short-lived token that the web UI sends as its credentials; null without a valid session."""
     pass_for_s: int = PASS_S
     encrypts: bool | UnsetType = UNSET
-    """For those who have signed in: whether this peer has a master key, without which no bucket can be encrypted."""
+    """Whether this peer has a master key, without which no bucket can be encrypted. Only for users who have signed in."""
     view: str | UnsetType = UNSET
-    """For operators and viewers: sent as x-atoll-view beside their credentials it shows /v1/cluster and /v1/events also
-    while no majority of the peers can be asked about a session. As long-lived as the pass."""
+    """A token for operators and viewers, to be sent as x-atoll-view beside their credentials. With it, /v1/cluster and
+    /v1/events answer even while no majority of the peers can confirm the session. The token lasts as long as `pass`."""
     needs_operator: bool | UnsetType = UNSET
     """Present while there is no operator, and nobody else who signs in."""
 
 
 class Visit(Struct):
     leave: str | None = None
-    """Forget the cookie. The session does not end."""
+    """Delete the cookie. The session does not end."""
 
 
 @route("POST /v1/console", "console", Action.Anybody, returns=Console, errors=[401, 403])
 async def enter_console(call: Call, body: Visit) -> web.StreamResponse:
-    """What the console's page needs: who has signed in, a pass for a few minutes, and where the peers are.
+    """Get what the web UI needs: who has signed in, a pass that lasts a few minutes, and the addresses of the peers.
 
-    Takes a session's token or a pass in the Authorization header; a token is then stored in a cookie. Without that header
-    the cookie counts, if a page of this cluster sends it. An invalid header is refused, an invalid cookie deleted.
+    Send a session's token or a pass in the Authorization header. A token is then stored in a cookie. Without that header
+    the cookie is used, if a page of this cluster sends it. An invalid header is refused, and an invalid cookie is deleted.
     """
     request, accounts = call.request, call.context.accounts
     given = request.headers.get("Authorization")
@@ -298,7 +298,7 @@ class ObjectsToSign(Struct):
 
 
 class SignedAddresses(Struct):
-    """A path for each object, in their order. The objects were not looked up."""
+    """A signed path for each object, in the order of the request. The peer has not checked that the objects exist."""
 
     paths: list[str]
     for_s: int
@@ -306,7 +306,8 @@ class SignedAddresses(Struct):
 
 @route("POST /v1/sign", "console", Action.Authenticated, most=4 << 20, secret=True)
 async def sign_addresses(call: Call, body: Later[ObjectsToSign]) -> SignedAddresses:
-    """Addresses that open objects without credentials, for downloads and players. They end with the session."""
+    """Get addresses that open objects without credentials, for downloads and media players. The addresses end with the
+    session."""
     if not call.principal.session:
         raise Denied("signed addresses end with the session that made them; sign in, or make a share link")
     asked = await body()

@@ -27,7 +27,7 @@ K = TypeVar("K", bound=AccessKey)
 
 
 class AccessKeys(Struct):
-    """Access keys, also those that have just expired."""
+    """A list of access keys, including those that have expired recently."""
 
     keys: list[AccessKey]
     next: Next
@@ -37,14 +37,17 @@ class AccessKeys(Struct):
 async def list_keys(
     call: Call,
     *,
-    user: Annotated[str | None, about("For operators: the keys of this user.")] = None,
-    all_: Annotated[bool, about("For operators: the keys of all users, a page at a time.")] = False,
+    user: Annotated[str | None, about("For operators: list the access keys of this user.")] = None,
+    all_: Annotated[
+        bool, about("For operators: list the access keys of all users, a page at a time.")
+    ] = False,
     after: After = "",
     limit: Limit = PAGE_MOST,
 ) -> AccessKeys:
-    """Your access keys. Operators may ask for those of others.
+    """List your access keys. Operators may list those of others.
 
-    A key with policies only finds itself and the keys that it binds."""
+    An access key with policies finds only itself and the keys that inherit its limits.
+    """
     accounts = call.context.accounts
     call.context.gate.need_undenied(call.principal, LIST_KEYS, call)
     if not all_:
@@ -63,10 +66,10 @@ async def list_keys(
 
 @route(
     "POST /v1/keys", "change_account", Action.Authenticated, status=201, what="the key",
-    errors=[404, (409, "TooManyKeys: a user has at most 100.")],
+    errors=[404, (409, "TooManyKeys: a user can have at most 100 access keys.")],
 )  # fmt: skip
 async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
-    """Make an access key, with which programs act for you. Operators may make one for somebody else."""
+    """Create an access key, with which programs act for you. Operators may create one for somebody else."""
     accounts = call.context.accounts
     until_us = 0 if body.expires is None else time_us(body.expires, "the key: expires")
     call.audit("key.create", body.user or call.principal.name)
@@ -93,12 +96,16 @@ async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
 
 @route(
     "PUT /v1/keys/{key}", "change_account", Action.Operate, what="the key",
-    errors=[(409, "KeyTaken: the root key, another user's, or one that differs. KeyRevoked. TooManyKeys.")],
+    errors=[(
+        409,
+        "KeyTaken: the id is that of the root key, of another user's key, or of a key that differs. KeyRevoked: the"
+        " key was revoked. TooManyKeys: the user has 100 access keys.",
+    )],
 )  # fmt: skip
 async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
-    """Give a user an access key with this id and secret, as a program has them already. For operators.
+    """Give a user an access key with a chosen id and secret, such as one that a program already uses. For operators.
 
-    Sent again, it changes nothing. A revoked key cannot be given again. Within 5 s every peer obeys a change.
+    Repeating the request changes nothing. A revoked key cannot be given again. Every peer applies a change within 5 s.
     """
     accounts, sender = call.context.accounts, call.principal.access_key
     if not body.plan:
@@ -143,14 +150,17 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
 
 @route("GET /v1/keys/{key}", "view_account", Action.Authenticated)
 async def get_key(call: Call, access_key: Named) -> AccessKey:
-    """One access key. Only operators find those of others."""
+    """Show one access key. Only operators find those of others."""
     call.context.gate.need_undenied(call.principal, LIST_KEYS, call)
     return _entry(AccessKey, *await find_key(call, access_key))
 
 
 @route("DELETE /v1/keys/{key}", "change_account", Action.Authenticated, audit="key.revoke")
 async def revoke_key(call: Call, access_key: Named) -> None:
-    """Revoke an access key. Within 5 s no peer accepts it, nor the keys and links that it has made under a policy."""
+    """Revoke an access key.
+
+    Within 5 s no peer accepts the key, or the access keys and links that it has created under a policy.
+    """
     call.context.gate.need_undenied(call.principal, REVOKE_KEY, call)
     key, owner = await find_key(call, access_key)
     call.audit_detail = f"of {owner}"

@@ -21,23 +21,24 @@ from peer.base.times import iso_time
 from peer.errors import AtollError, NotFound
 
 MEMBERS_SHOWN: Final = 1000
-Named: TypeAlias = Annotated[str, about("Capitals count.", maxLength=MAX_NAME_BYTES)]
-InTenant: TypeAlias = Annotated[str | None, about("For operators: this tenant instead of your own.")]
+Named: TypeAlias = Annotated[str, about("The name, which is case-sensitive.", maxLength=MAX_NAME_BYTES)]
+InTenant: TypeAlias = Annotated[str | None, about("For operators: use this tenant instead of your own.")]
 
 
 class Policy(Struct):
-    """A policy."""
+    """A policy of a tenant."""
 
     name: str
     tenant: str
     policy: Text
     built_in: bool
-    """Every tenant has it, and it cannot be changed."""
+    """Whether the policy is one that every tenant has, and that cannot be changed."""
     created: Time | None
     new: bool | UnsetType = UNSET
-    """Only when it is set, like the next."""
+    """Whether the policy was created. Only in the answer to PUT."""
     warning: str | UnsetType = UNSET
-    """That parts of it have no effect, or that another tenant's may have been meant."""
+    """A warning that parts of the policy have no effect, or that a policy of another tenant may have been meant. Only in
+    the answer to PUT."""
 
 
 class Policies(Struct):
@@ -58,7 +59,10 @@ class Groups(Struct):
 
 @route("GET /v1/policies", "view_account", Action.Authenticated, errors=[404])
 async def list_policies(call: Call, *, tenant: InTenant = None) -> Policies:
-    """The policies of your tenant. Not for an access key that has grants, or is bound by a policy."""
+    """List the policies of your tenant.
+
+    An access key that has grants, or that a policy limits, is refused.
+    """
     if not call.principal.operator:
         call.principal.need_account()
     owner = await _tenant(call, tenant)
@@ -70,10 +74,10 @@ async def list_policies(call: Call, *, tenant: InTenant = None) -> Policies:
 
 @route(
     "PUT /v1/policies/{policy}", "change_account", Action.Operate, what="the policy", audit="policy.set",
-    errors=[(409, "BuiltIn: the name is reserved. TooMany: a tenant has at most 1,000.")],
+    errors=[(409, "BuiltIn: the name is reserved. TooMany: a tenant can have at most 1,000 policies.")],
 )  # fmt: skip
 async def set_tenant_policy(call: Call, name: Named, body: PolicyToSet, *, tenant: InTenant = None) -> Policy:
-    """Create a policy, or replace its text. Within 5 s every peer goes by it."""
+    """Create a policy, or replace its text. Every peer applies the change within 5 s."""
     owner = await _owner(call, tenant)
     check_policy(body.policy)
     need_level(call.context.replica.epoch, body.policy)
@@ -88,16 +92,16 @@ async def set_tenant_policy(call: Call, name: Named, body: PolicyToSet, *, tenan
 
 @route(
     "DELETE /v1/policies/{policy}", "change_account", Action.Operate, audit="policy.delete",
-    errors=[(409, "PolicyInUse: the message says where. BuiltIn.")],
+    errors=[(409, "PolicyInUse: the message says where the policy is used. BuiltIn: a built-in policy cannot be deleted.")],
 )  # fmt: skip
 async def delete_tenant_policy(call: Call, name: Named, *, tenant: InTenant = None) -> None:
-    """Delete a policy that no user, group, access key or rule of a provider has."""
+    """Delete a policy that no user, group, access key or provider's rule uses."""
     await call.context.accounts.policies.delete((await _owner(call, tenant)).id, name)
 
 
 @route("GET /v1/groups", "view_account", Action.Operate, errors=[404])
 async def list_groups(call: Call, *, tenant: InTenant = None) -> Groups:
-    """The groups of a tenant, with their members."""
+    """List the groups of a tenant, with their members."""
     groups, owner = call.context.accounts.groups, await _tenant(call, tenant)
     found = await groups.of(owner.id)
     members: dict[str, list[str]] = {group.name: [] for group in found}
@@ -111,10 +115,13 @@ async def list_groups(call: Call, *, tenant: InTenant = None) -> Groups:
 
 @route(
     "PUT /v1/groups/{group}", "change_account", Action.Operate, what="the group", audit="group.set",
-    errors=[(409, "TooMany: a tenant has at most 1,000.")],
+    errors=[(409, "TooMany: a tenant can have at most 1,000 groups.")],
 )  # fmt: skip
 async def set_group(call: Call, name: Named, body: GroupToSet, *, tenant: InTenant = None) -> Group:
-    """Create a group, or replace its policies. A user joins by a change of that user."""
+    """Create a group, or replace its policies.
+
+    To add a user to the group, change that user's `groups`.
+    """
     accounts, owner = call.context.accounts, await _owner(call, tenant)
     policies = await accounts.policies.checked(owner.id, body.policies)
     is_new = not await accounts.groups.has(owner.id, name)
@@ -125,7 +132,7 @@ async def set_group(call: Call, name: Named, body: GroupToSet, *, tenant: InTena
 
 @route(
     "DELETE /v1/groups/{group}", "change_account", Action.Operate, audit="group.delete",
-    errors=[(409, "GroupInUse: it has members, which the message names.")],
+    errors=[(409, "GroupInUse: the group has members, which the message names.")],
 )  # fmt: skip
 async def delete_group(call: Call, name: Named, *, tenant: InTenant = None) -> None:
     """Delete a group that has no members."""

@@ -34,61 +34,63 @@ Words: TypeAlias = Annotated[list[Word], Meta(max_length=20)]
 
 
 class ProviderRule(Struct):
-    """Gives rights to those who match both patterns, in which `*` stands for any text. One of the two may be left out."""
+    """Gives rights to the people who match both patterns, in which `*` stands for any text. One of the two patterns may be
+    left out."""
 
     group: Text = ""
     subject: Text = ""
     tenant: Text = ""
-    """Without it each person has a tenant of its own, and an operator is in the operators'."""
+    """The tenant of these people. By default each gets a tenant of their own, and an operator joins the tenant of the
+    operators."""
     role: Role = USER
     policies: Words = field(default_factory=list)
-    """Without any: the whole tenant."""
+    """The policies of these people. Without any, they may use the whole tenant."""
 
 
 class ProviderSettings(Struct, kw_only=True):
     issuer: Annotated[str, Meta(max_length=1024)]
-    """Exactly as its tokens have it."""
+    """The issuer, exactly as it appears in the provider's tokens."""
     client_id: Text = ""
     audiences: Words = field(default_factory=list)
-    """Tokens for one of these get temporary keys (AssumeRoleWithWebIdentity)."""
+    """A token for one of these audiences can be exchanged for temporary keys (AssumeRoleWithWebIdentity)."""
     scopes: Words = field(default_factory=list)
-    """Without any: openid, profile, email and groups, as far as it offers them."""
+    """The scopes to request. By default: openid, profile, email and groups, as far as the provider offers them."""
     name_claim: Word = "preferred_username"
     groups_claim: Word = "groups"
     label: Annotated[str, Meta(max_length=64)] = ""
-    """Of its button on the sign-in page. Without one, nobody signs in through it."""
+    """The text of the provider's button on the sign-in page. Without a label, nobody signs in through the provider."""
     ca: str = ""
-    """Certificates as PEM, which are trusted for it in place of the system's."""
+    """Certificates in PEM format, which are trusted for this provider in place of the system's."""
     local: bool = False
-    """Whether it may speak plain HTTP, and have an address of the peers' own machines."""
+    """Whether the provider may use plain HTTP, and have an address of the peers' own machines."""
     lapse_s: Annotated[float, Meta(ge=0, le=MAX_LIFETIME_S)] | UnsetType = UNSET
-    """A person's sessions, keys and links work only for this long after their last sign-in. 0, or missing in an answer:
-    without limit. Left out of a request, it stays as it is."""
+    """A person's sessions, access keys and links work only for this many seconds after their last sign-in. 0 means no
+    limit, and is left out of answers. If a request leaves the field out, it stays as it is."""
     rules: Annotated[list[ProviderRule], Meta(max_length=RULES_MOST)] = field(default_factory=list)
 
 
 class ProviderToSet(ProviderSettings, kw_only=True):
     secret: Annotated[str, Meta(max_length=1024)] | None = None
-    """The client's. Left out, it stays as it is, unless the issuer changes; "" removes it."""
+    """The client secret. If it is left out, it stays as it is, unless the issuer changes. An empty string removes it."""
 
 
 class Provider(ProviderSettings, kw_only=True):
-    """A provider."""
+    """An OpenID Connect provider."""
 
     name: str
     has_secret: bool
     redirect_urls: list[str]
-    """To be registered at the provider."""
+    """The redirect URLs that you must register at the provider."""
     changes: list[str] | UnsetType = UNSET
     """After PUT: the fields that differ from before; ["name"] for a new provider."""
     problems: list[str] | UnsetType = UNSET
-    """With `check`."""
+    """What is wrong with the provider, if `check` was given."""
     warning: str | UnsetType = UNSET
-    """After PUT: that the sender may not be an operator at its next sign-in."""
+    """After PUT: a warning that the sender may no longer be an operator after the next sign-in."""
 
 
 class Providers(Struct):
-    """All, by name."""
+    """All providers, sorted by name."""
 
     providers: list[Provider]
 
@@ -97,9 +99,11 @@ class Providers(Struct):
 async def list_providers(
     call: Call,
     *,
-    check: Annotated[bool, about("Try each from the answering peer, and say what is wrong.")] = False,
+    check: Annotated[
+        bool, about("Try each provider from the answering peer, and report what is wrong.")
+    ] = False,
 ) -> Providers:
-    """The providers of OpenID Connect."""
+    """List the OpenID Connect providers."""
     accounts, env = call.context.accounts, call.context.replica.env
     found = await accounts.providers.all()
     entries = [_entry(call, one) for one in found]
@@ -119,9 +123,12 @@ async def set_provider(
     name: Named,
     body: ProviderToSet,
     *,
-    plan: Annotated[bool, about("Only say what would change.")] = False,
+    plan: Annotated[bool, about("Change nothing, and only report what would change.")] = False,
 ) -> Provider:
-    """Create a provider, or replace its settings. Other issuer, audiences or rules end its temporary keys."""
+    """Create an OpenID Connect provider, or replace its settings.
+
+    Changing the issuer, the audiences or the rules ends the provider's temporary keys.
+    """
     if not plan:
         call.audit("provider.set", name)
     need(call.context.replica.epoch, IDENTITY_LEVEL)
@@ -168,8 +175,10 @@ async def set_provider(
     errors=[(409, _OWN)],
 )
 async def delete_provider(call: Call, name: Named) -> None:
-    """Delete a provider, which ends its temporary keys. Its people keep their accounts, and until they lapse their
-    sessions and access keys."""
+    """Delete an OpenID Connect provider, which ends its temporary keys.
+
+    The provider's users keep their accounts. Their sessions and access keys work until they lapse.
+    """
     providers = call.context.accounts.providers
     if old := next((one for one in await providers.all() if one.name == name), None):
         await _check_way_in(call, old, None)

@@ -24,7 +24,12 @@ CALLBACK: Final = f"{BEGIN}/callback"
 PLACE_CHARACTERS: Final = 1000
 _BROWSER: Final = re.compile(r"[A-Za-z0-9_-]{43}")
 _ONWARDS: Final = [
-    Answer(303, "Go on there. A failure leads to /#/~sso/REASON.", [Header("Location", "Where.")], {})
+    Answer(
+        303,
+        "A redirect to the next step of the sign-in. A failure leads to /#/~sso/REASON.",
+        [Header("Location", "The address of the next step.")],
+        {},
+    )
 ]
 
 
@@ -54,14 +59,16 @@ def _browser(call: Call) -> str:
 async def begin_sso(
     call: Call,
     *,
-    provider: Annotated[str, about("Its name.")],
-    to: Annotated[str, about("The place in the page at which to end: what follows the `#`.")] = "",
+    provider: Annotated[str, about("The name of the provider.")],
+    to: Annotated[
+        str, about("Where in the web UI the sign-in ends: the part of the address that follows the `#`.")
+    ] = "",
     moved: Annotated[bool, about("Set by a peer that has sent the browser to the public URL.")] = False,
 ) -> web.StreamResponse:
     """Begin to sign in through a provider. For browsers.
 
-    With `to` as ~command/PORT/CHALLENGE the browser ends at http://127.0.0.1:PORT/ with `code` or `error` in the query.
-    useLink takes the code once, with the verifier whose SHA-256 in hex is CHALLENGE.
+    If `to` is ~command/PORT/CHALLENGE, the browser ends at http://127.0.0.1:PORT/ with `code` or `error` in the query. Send
+    that one-time code to useLink, with the verifier whose SHA-256 in hex is CHALLENGE.
     """
     home = _home(call)
     to = quote(to.removeprefix("#").removeprefix("/"), safe="/%~?=&:@+,;!$'()*", errors="replace")
@@ -85,7 +92,10 @@ async def begin_sso(
 
 @route(f"GET {CALLBACK}", "sign_in", Action.Anybody, answers=_ONWARDS, returns=None, any_query=True)
 async def finish_sso(call: Call) -> web.StreamResponse:
-    """Where a provider sends the browser back to, at any peer. The page then finds the session in its cookie."""
+    """Complete a sign-in through a provider, which sends the browser here.
+
+    Any peer can answer. The web UI then finds the session in its cookie.
+    """
     try:
         given, to = await call.context.oidc.flow.finish(call.query, _browser(call), call.origin)
     except Failed as failed:

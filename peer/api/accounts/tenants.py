@@ -22,7 +22,7 @@ Named: TypeAlias = Annotated[str, about("A tenant's name.")]
 
 
 class Tenants(Struct):
-    """A page of tenants; without `search` in no particular order."""
+    """A page of tenants. Without `search`, they are in no particular order."""
 
     tenants: list[Tenant]
     next: Next
@@ -35,10 +35,13 @@ async def list_tenants(
     after: After = "",
     limit: Limit = PAGE_MOST,
     search: Annotated[
-        str | None, about("Only tenants whose name contains this, in the order of names.")
+        str | None, about("List only tenants whose name contains this text, sorted by name.")
     ] = None,
 ) -> Tenants:
-    """The tenants, a page at a time. That of the operators leads the first page, and does not count towards `limit`."""
+    """List the tenants, a page at a time.
+
+    The tenant of the operators comes first on the first page, and does not count towards `limit`.
+    """
     tenants, start = call.context.accounts.tenants, start_of(after)
     page = await (tenants.page(start, limit) if search is None else tenants.search(search, start, limit))
     found = [tenant for tenant in page.records if tenant.id != OPERATORS]
@@ -49,7 +52,7 @@ async def list_tenants(
 
 @route(
     "POST /v1/tenants", "change_account", Action.Operate, status=201, what="the tenant",
-    errors=[(409, "NameTaken: there is such a tenant.")],
+    errors=[(409, "NameTaken: a tenant of this name exists.")],
 )  # fmt: skip
 async def create_tenant(call: Call, body: TenantToCreate) -> Tenant:
     """Create a tenant."""
@@ -60,7 +63,7 @@ async def create_tenant(call: Call, body: TenantToCreate) -> Tenant:
 
 @route("GET /v1/tenants/{tenant}", "view_account", Action.Operate)
 async def get_tenant(call: Call, name: Named) -> Tenant:
-    """One tenant."""
+    """Show one tenant."""
     return shown(Tenant, await call.context.accounts.tenants.find(name))
 
 
@@ -69,7 +72,10 @@ async def get_tenant(call: Call, name: Named) -> Tenant:
     errors=[(409, "OwnAccount: operators cannot disable their own tenant.")],
 )  # fmt: skip
 async def change_tenant(call: Call, name: Named, body: TenantChange) -> Tenant:
-    """Change what the body names. Users of a disabled tenant are refused within 5 s; its buckets stay."""
+    """Change the given fields of a tenant.
+
+    The users of a disabled tenant are refused within 5 s. Its buckets stay.
+    """
     tenants = call.context.accounts.tenants
     tenant = await tenants.find(name)
     state = body.state or tenant.state
@@ -87,9 +93,9 @@ async def change_tenant(call: Call, name: Named, body: TenantChange) -> Tenant:
 
 @route(
     "DELETE /v1/tenants/{tenant}", "change_account", Action.Operate, audit="tenant.delete",
-    errors=[(409, "TenantNotEmpty: it stays.")],
+    errors=[(409, "TenantNotEmpty: the tenant still has users or buckets.")],
 )  # fmt: skip
 async def delete_tenant(call: Call, name: Named) -> None:
-    """Delete a tenant that has neither users nor buckets. That of the operators cannot be deleted."""
+    """Delete a tenant that has neither users nor buckets. The tenant of the operators cannot be deleted."""
     accounts = call.context.accounts
     await remove(accounts, call.objects.buckets, await accounts.tenants.find(name))

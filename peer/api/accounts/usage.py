@@ -16,44 +16,47 @@ from peer.objects.buckets import MAX_LISTED
 
 
 class Used(Struct):
-    """What a tenant or user holds, and may hold."""
+    """The usage and the quotas of a tenant or user."""
 
     name: str
     bytes: int
-    """Of all versions of objects, and of the parts of unfinished uploads."""
+    """The size of all versions of objects, and of the parts of unfinished uploads."""
     objects: int
-    """Versions count as objects, delete markers do not."""
+    """The number of objects. Versions count as objects, and delete markers do not."""
     max_bytes: int | None
-    """The limit; null for none."""
+    """The quota of bytes; null if there is none."""
     max_objects: int | None
-    """The limit; null for none."""
+    """The quota of objects; null if there is none."""
 
 
 class UsedBucket(Used):
-    """What a bucket holds, and may hold."""
+    """The usage and the quotas of a bucket."""
 
     tenant: str
-    """Whose it is."""
+    """The tenant that owns the bucket."""
     saved_bytes: int
-    """By how much compression shortens `bytes`, before copies or an erasure code multiply them. Limits ignore it."""
+    """How much of `bytes` compression saves, before copies or an erasure code multiply the data. Quotas ignore the
+    saving."""
     old_bytes: int | UnsetType = UNSET
-    """How many of `bytes` are in versions that were replaced or deleted. From format level 7 on, as are the next two."""
+    """How many of `bytes` are in versions that were replaced or deleted. Absent before format level 7, like `old_objects`
+    and `part_bytes`."""
     old_objects: int | UnsetType = UNSET
-    """How many of `objects` are such versions."""
+    """How many of `objects` are versions that were replaced or deleted."""
     part_bytes: int | UnsetType = UNSET
     """How many of `bytes` are in the parts of unfinished uploads."""
 
 
 class Usage(Struct):
-    """The usage."""
+    """The usage of tenants, users and buckets."""
 
     tenants: list[Used]
-    """The own tenant; with all=true the 1,000 that hold most. Empty behind the first page."""
+    """Your tenant or, with all=true, the 1,000 tenants that hold most. Only on the first page."""
     users: list[Used]
-    """Who asks, with all that this user has stored; empty for the root key, with all=true, and behind the first page."""
+    """Your user, with everything that you have stored. Only on the first page, and empty for the root key and with
+    all=true."""
     buckets: list[UsedBucket]
     next: str | None
-    """The name to go on behind; null at the end."""
+    """The `after` of the next page; null on the last page."""
     complete: bool
     """Whether everything was counted. Just after a start some peers are still counting."""
 
@@ -62,13 +65,15 @@ class Usage(Struct):
 async def get_usage(
     call: Call,
     *,
-    all_: Annotated[bool, about("Of all tenants; for operators.")] = False,
+    all_: Annotated[bool, about("For operators: report on all tenants.")] = False,
     after: After = "",
-    limit: Annotated[int, Meta(ge=1, le=MAX_LISTED), about("Most buckets of a page.")] = MAX_LISTED,
+    limit: Annotated[
+        int, Meta(ge=1, le=MAX_LISTED), about("The maximum number of buckets on a page.")
+    ] = MAX_LISTED,
 ) -> Usage:
-    """What the own tenant, user and buckets hold, and their limits.
+    """Show how much your tenant, your user and your buckets hold, and their quotas.
 
-    A key that may only do some things is told of the buckets that it may know, and of no totals.
+    A restricted access key gets only the buckets that it may see, and no totals.
     """
     reports = call.context.accounts.reports
     if all_:

@@ -54,13 +54,13 @@ from peer.objects.levels import need
 from peer.objects.weights import user_label
 from ring.levels import IDENTITY_LEVEL
 
-Named: TypeAlias = Annotated[str, about("A name, or an e-mail address.")]
+Named: TypeAlias = Annotated[str, about("A user name or an e-mail address.")]
 _PLAIN: Final = tuple(name for name in USER_FIELDS if name not in ("email", "role", "tenant"))
 """The fields that need no steps of their own."""
 
 
 class Users(Struct):
-    """A page of users; without `search` in no particular order."""
+    """A page of users. Without `search`, they are in no particular order."""
 
     users: list[User]
     next: Next
@@ -72,13 +72,13 @@ class Password(Struct):
 
 class LinkWanted(Struct):
     invite: bool = False
-    """An invitation instead: within 7 days, a user without a password chooses one there."""
+    """Make an invitation instead, with which a user who has no password can choose one within 7 days."""
     mail: bool = False
     """Also mail the invitation to the user. The answer waits until the mail server has accepted it."""
 
 
 class SignInLink(Struct):
-    """The link. Its secret part stands behind the `#`, which browsers send to no server."""
+    """A sign-in link. Its secret part follows the `#`, so browsers send it to no server."""
 
     url: str
     expires: Time
@@ -91,11 +91,14 @@ async def list_users(
     tenant: Annotated[str | None, about("Only the users of this tenant.")] = None,
     after: After = "",
     limit: Limit = PAGE_MOST,
-    search: Annotated[str | None, about("Only users whose name or e-mail address contains this.")] = None,
+    search: Annotated[
+        str | None, about("Only users whose name or e-mail address contains this text.")
+    ] = None,
 ) -> Users:
-    """The users, a page at a time. Those who were not activated in time are left out.
+    """List the users, a page at a time.
 
-    `search` cannot be given with `tenant`. It sorts by name, and an empty text finds all users.
+    Accounts that were not activated in time are left out. `search` cannot be combined with `tenant`. A search sorts by
+    name, and an empty search text finds all users.
     """
     accounts, start = call.context.accounts, start_of(after)
     if search is not None:
@@ -116,7 +119,7 @@ async def list_users(
     errors=[404, (409, "NameTaken or EmailTaken: somebody has the name or the address. Nothing changed.")],
 )  # fmt: skip
 async def create_user(call: Call, body: UserToCreate) -> User:
-    """Create a user, who can sign in at once if there is a password."""
+    """Create a user. A user who is given a password can sign in at once."""
     accounts, operation, role = call.context.accounts, operation_of(call.request.headers), body.role or USER
     call.audit("user.create", body.name)
     tenant = None if body.tenant is None else (await accounts.tenants.find(body.tenant)).id
@@ -148,19 +151,24 @@ async def _warn_of_earlier_tenants(call: Call, user: records.User, answer: User)
 
 @route("GET /v1/users/{user}", "view_account", Action.Operate)
 async def get_user(call: Call, name: Named) -> User:
-    """One user."""
+    """Show one user."""
     return await _answer(call, await call.context.accounts.users.find(name))
 
 
 @route(
     "PATCH /v1/users/{user}", "change_account", Action.Operate, what="the user", audit="user.change",
-    errors=[(409, "EmailTaken. OwnAccount: operators cannot take their own rights. PoliciesStay: name new ones.")],
+    errors=[(
+        409,
+        "EmailTaken: another account has the address. OwnAccount: operators cannot take away their own rights."
+        " PoliciesStay: policies and groups stay in their tenant, so name new ones.",
+    )],
 )  # fmt: skip
 async def change_user(call: Call, name: Named, body: UserChange) -> User:
-    """Change what the body names. Disabling a user ends all sessions within 5 s.
+    """Change the given fields of a user.
 
-    This takes several writes, so after an error some changes may have been made. An operator who loses that role moves
-    from the operators' tenant to a new one, unless the body names a tenant.
+    Disabling a user ends all their sessions within 5 s. An operator who loses that role moves from the tenant of the
+    operators to a new one, unless the body names a tenant. The request takes several writes, so after an error some changes
+    may have been made.
     """
     accounts = call.context.accounts
     user = await accounts.users.find(name)
@@ -273,10 +281,10 @@ async def _limiting(
 
 @route(
     "PUT /v1/users/{user}/password", "change_account", Action.Operate, audit="user.password",
-    errors=[(409, "The password was changed meanwhile.")],
+    errors=[(409, "Another request changed the password at the same time.")],
 )  # fmt: skip
 async def set_user_password(call: Call, name: Named, body: Password) -> None:
-    """Give a user another password, which ends all sessions within 5 s."""
+    """Set a user's password, which ends all their sessions within 5 s."""
     users = call.context.accounts.users
     await users.set_password(await users.find(name), body.password)
 
@@ -286,7 +294,8 @@ async def set_user_password(call: Call, name: Named, body: Password) -> None:
     errors=[(409, "HasPassword: only a user without a password can be invited. NotMailed: the message says why.")],
 )  # fmt: skip
 async def make_link(call: Call, name: Named, body: LinkWanted) -> SignInLink:
-    """An address that signs a user in once, without the password. A second factor is asked for all the same."""
+    """Make a link that signs a user in once, without the password. A second factor is still required if the user has
+    one."""
     accounts = call.context.accounts
     user = await accounts.users.find(name)
     if body.invite:

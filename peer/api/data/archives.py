@@ -71,9 +71,10 @@ ZERO: Final = b"\xc0\x80"
 _PROOF: Final = re.compile(r"/([0-9]{1,18})/([0-9a-f]{32})")
 """The last entry of `but`: when the selection was made, in µs, and the digest of its names. No name in a folder has this
 form, so peers before 0.11 pass over it."""
-_FOLDER: Final = "The folder, as in `2026/`. Without it the whole bucket."
+_FOLDER: Final = "The folder, as in `2026/`. By default the whole bucket."
 _ZIP: Final = (
-    "The zip file, not compressed. If a part of it cannot be read, the connection ends before Content-Length."
+    "The zip file, which is not compressed. If a part of it cannot be read, the connection ends before Content-Length"
+    " is reached."
 )
 
 
@@ -123,24 +124,24 @@ class WantedArchive(Struct):
     bucket: str
     prefix: Annotated[str, about(_FOLDER)] = ""
     title: str | None = None
-    """What the file is called, without `.zip`."""
+    """The name of the zip file, without `.zip`."""
     names: (
         Annotated[list[Annotated[str, Meta(min_length=1)]], Meta(min_length=1, max_length=NAMES_MOST)] | None
     ) = None
-    """Only these below the prefix, by the rest of their keys. One that ends with a slash is a folder."""
+    """Include only these objects and folders, named relative to the prefix. A name that ends with a slash is a folder."""
 
 
 class PlannedArchive(Struct):
-    """What the archive will have. Nothing is stored for it."""
+    """What the zip file will contain. Nothing is stored for it."""
 
     path: str
     objects: Count
     bytes: Count
-    """Of all objects together."""
+    """The total size of the objects."""
     length: Count
-    """Bytes of the zip file."""
+    """The size of the zip file, in bytes."""
     for_s: int | None
-    """For how long the address needs no credentials; null if it does."""
+    """For how many seconds the address works without credentials; null if it needs them."""
 
 
 # --- requests
@@ -151,9 +152,10 @@ class PlannedArchive(Struct):
     secret=True, errors=[404],
 )  # fmt: skip
 async def plan_archive(call: Call, body: WantedArchive) -> PlannedArchive:
-    """What a zip file of a folder, or of a selection in it, would have, and the address that sends it.
+    """Plan a zip file of a folder, or of a selection in it, and get the address from which to download it.
 
-    For a sender with a session, the address needs no credentials; it ends with the session."""
+    If the sender has a session, the address needs no credentials, and ends with the session.
+    """
     names = tuple(body.names or ())
     selection = Selection(body.bucket, body.prefix.encode(), names)
     path = ARCHIVES + quote(f"{body.title or _title(selection)}.zip".replace("/", "_"), safe="")
@@ -217,18 +219,21 @@ def _as_selected(selection: Selection, stored: list[ArchivedObject]) -> list[Arc
 )  # fmt: skip
 @route(
     "HEAD /v1/archives/{archive}", "get_archive", Action.GetObject, by_handler=True, id="headArchive",
-    summary="How long the zip file is.", answers=[Answer(200, "The headers of the zip file.", [DISPOSITION])],
+    summary=
+        "Get the size of a zip file without downloading it.",
+        answers=[Answer(200, "The headers of the zip file.", [DISPOSITION])],
 )  # fmt: skip
 async def get_archive(
-    call: Call, archive: Annotated[str, about("What the file is called.")], *, bucket: str,
+    call: Call, archive: Annotated[str, about("The name of the zip file.")], *, bucket: str,
     prefix: Annotated[str, about(_FOLDER)] = "",
-    names: Annotated[str, about("A selection in it, as POST /v1/archives packs it.")] = "",
-    but: Annotated[str, about("What of the folder is left out, packed in the same way.")] = "",
+    names: Annotated[str, about("A selection in the folder, encoded as POST /v1/archives does it.")] = "",
+    but: Annotated[str, about("What to leave out of the folder, encoded like `names`.")] = "",
 ) -> web.StreamResponse:  # fmt: skip
-    """A folder, or a selection, as a zip file.
+    """Download a folder, or a selection in it, as a zip file.
 
-    Names that some disks cannot keep are changed, and listed in it. If the sender may not read one of the objects, the whole
-    request is refused."""
+    Names that some file systems cannot store are changed, and the zip file lists these changes. If the sender may not read
+    one of the objects, the whole request is refused.
+    """
     return await send_archive(call, _selection(bucket, prefix, names, but), archive)
 
 

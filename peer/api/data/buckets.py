@@ -57,57 +57,64 @@ class Bucket(Struct):
     compressed: bool
     """Whether what is written to the bucket is compressed on the disks."""
     lock: Retention | None
-    """The retention that new versions get; null if versions cannot be locked."""
+    """The retention that new versions get; null if the bucket has no object lock."""
     title: str | UnsetType = UNSET
-    """Its name for people, if it has one."""
+    """The bucket's display name, if it has one."""
     tenant: str | UnsetType = UNSET
-    """For operators: whose bucket it is; empty if that tenant is gone."""
+    """For operators: the tenant that owns the bucket; empty if that tenant no longer exists."""
     public: Public | UnsetType | None = UNSET
-    """Null if it is not public; missing if not known now. Who may not read the policy gets `*` for any pattern."""
+    """What everybody may do in the bucket; null if it is not public, and absent if that is not known now. A sender who may
+    not read the policy gets `*` in place of each pattern."""
     acl: str | UnsetType = UNSET
     """The canned ACL that an S3 client has set, unless it is private. Only for those who may read the policy."""
     ownership: str | UnsetType = UNSET
     """The object ownership that an S3 client has set. Only for those who may read the policy."""
     website: str | UnsetType = UNSET
-    """The address of its website, if it has one; empty if this peer serves none."""
+    """The address of the bucket's website, if it has one; empty if this peer serves no websites."""
     folders: list[str] | UnsetType = UNSET
-    """Only in lists, if your policies refuse to list the whole bucket: the folders that they name and allow."""
+    """The folders that your policies name and allow, if they refuse to list the whole bucket. Only in lists."""
     granted: dict[str, Public] | UnsetType = UNSET
-    """What the policy allows to others than the public, by principal. Only for those who may read the policy."""
+    """What the policy allows to each principal other than the public. Only for those who may read the policy."""
 
 
 class Buckets(Struct):
-    """The buckets."""
+    """A page of buckets."""
 
     buckets: list[Bucket]
     next: str | None
-    """The name after which the next page begins; null at the end."""
+    """The `after` of the next page; null on the last page."""
 
 
 class NewBucket(Struct):
     shards: Annotated[Shards, about(default=DEFAULT_SHARDS)] | UnsetType | None = UNSET
-    """Into how many parts the bucket's keys are divided; fixed at creation, so null is refused."""
+    """The number of shards into which the bucket's object names are divided. The number is fixed at creation, and null is
+    refused."""
     title: Title = ""
-    """A name for people."""
+    """The bucket's display name."""
 
 
 class BucketChange(Struct):
     tenant: str | None = None
     limits: Limits | None = None
     title: Title | UnsetType | None = UNSET
-    """Empty: none."""
+    """The bucket's display name. An empty string removes it."""
 
 
 @route("GET /v1/buckets", "list_buckets", Action.ListAllMyBuckets, errors=[404])
 async def list_buckets(
     call: Call,
     *,
-    after: Annotated[str, about("Go on after this name: `next` of the page before.")] = "",
-    limit: Annotated[int, Meta(ge=1, le=MAX_LISTED, description="Most names of a page.")] = MAX_LISTED,
+    after: Annotated[str, about("Continue after this name, which is the `next` of the previous page.")] = "",
+    limit: Annotated[
+        int, Meta(ge=1, le=MAX_LISTED, description="The maximum number of buckets on a page.")
+    ] = MAX_LISTED,
     tenant: Annotated[str, about("For operators: the buckets of this tenant.")] | None = None,
     all_: Annotated[bool, about("For operators: the buckets of all tenants.")] = False,
 ) -> Buckets:
-    """The buckets of your tenant by name, a page at a time. An access key with grants sees only those that they cover."""
+    """List the buckets of your tenant by name, a page at a time.
+
+    An access key with grants sees only the buckets that its grants cover.
+    """
     if tenant is None and not all_:
         found, rest = await call.objects.buckets.list(after, limit, call.permit.shows)
         return Buckets(await _with_folders(call, await _entries(call, found, with_tenant=False)), rest)
@@ -120,7 +127,11 @@ async def list_buckets(
 
 @route(f"GET {PATH}", "get_bucket", Action.DescribeBucket)
 async def get_bucket(call: Call, bucket: str) -> Bucket:
-    """One bucket. Operators see those of all tenants. For a share in it you get it without its title, limits and rules."""
+    """Show one bucket.
+
+    Operators see the buckets of all tenants. If you only have a share in the bucket, you get it without its title, limits
+    and rules.
+    """
     if not call.principal.operator:
         found, _ = await call.context.gate.reach(call.principal, bucket, call, fresh=True)
         if found.tenant == call.principal.caller.tenant:
@@ -132,7 +143,10 @@ async def get_bucket(call: Call, bucket: str) -> Bucket:
 
 @route(
     f"PUT {PATH}", "put_bucket", Action.CreateBucket, what="a bucket", headers=[OPERATION], in_tenant=True,
-    answers=[Answer(201, "Created."), Answer(200, "Your tenant has it already; it is unchanged, whatever the body says.")],
+    answers=[
+        Answer(201, "The bucket was created."),
+        Answer(200, "Your tenant already has this bucket. Nothing changed, whatever the body says."),
+    ],
     errors=[(409, "BucketAlreadyExists: another tenant has the name.")],
 )  # fmt: skip
 async def create_bucket(call: Call, bucket: str, body: NewBucket) -> Reply[Bucket]:
@@ -151,10 +165,10 @@ async def create_bucket(call: Call, bucket: str, body: NewBucket) -> Reply[Bucke
     f"PATCH {PATH}", "put_bucket", TITLE.put, by_handler=True, in_tenant=True, what="the bucket", audit="bucket.change"
 )  # fmt: skip
 async def change_bucket(call: Call, bucket: str, body: BucketChange) -> Bucket:
-    """Give a bucket of your tenant another `title`. For operators: give any bucket other `limits`, or another `tenant`.
+    """Change the title, the limits or the tenant of a bucket.
 
-    A title is the only field of its request. Limits and tenant are separate writes, so after an error the limits may have
-    changed.
+    You can change the `title` of a bucket of your tenant; it must be the only field of the request. Operators can change
+    the `limits` and the `tenant` of any bucket. These are separate writes, so after an error the limits may have changed.
     """
     if body.title is not UNSET and body == BucketChange(title=body.title):
         call.audit_detail = "another title"
@@ -190,8 +204,9 @@ async def change_bucket(call: Call, bucket: str, body: BucketChange) -> Bucket:
 
 
 @route(
-    f"DELETE {PATH}", "delete_bucket", Action.DeleteBucket, answers=[Answer(204, "Deleted; the name is free.")],
-    errors=[(409, "BucketNotEmpty: it holds an object, an old version or a delete marker, and stays.")],
+    f"DELETE {PATH}", "delete_bucket", Action.DeleteBucket,
+    answers=[Answer(204, "The bucket was deleted, and its name is free.")],
+    errors=[(409, "BucketNotEmpty: the bucket holds an object, an old version or a delete marker.")],
 )  # fmt: skip
 async def delete_bucket(call: Call, bucket: str) -> None:
     """Delete an empty bucket. Its unfinished uploads are lost."""

@@ -32,17 +32,18 @@ _FORMS: Final = [
 class UnwantedObject(Struct):
     key: str
     version: str | None = None
-    """Remove this version for good. Without it the current object is deleted."""
+    """Remove this version permanently. By default the current object is deleted."""
     if_match: str | None = None
-    """Only if the object has this ETag, or one of these, as in If-Match."""
+    """Delete the object only if it has this ETag, or one of these, as with If-Match."""
 
 
 class UnwantedObjects(Struct):
     objects: Annotated[list[UnwantedObject], Meta(min_length=1, max_length=KEYS_MOST)]
     batch: Annotated[str, Meta(pattern=r"^[0-9A-Za-z._-]*$", max_length=32)] = ""
-    """A label that the new delete markers keep, and that lists of versions show: which objects were deleted together."""
+    """A label for the new delete markers. Lists of versions show it, so that you can tell which objects were deleted
+    together."""
     spare_current: bool = False
-    """Do not remove a version that a read of its key would find: its result is PreconditionFailed."""
+    """Do not remove a version that is the current object. Its result is then PreconditionFailed."""
 
 
 class DeletionError(Struct):
@@ -56,14 +57,14 @@ class DeletionResult(Struct):
     existed: bool | UnsetType = UNSET
     """Whether there was such an object."""
     version: str | UnsetType | None = UNSET
-    """The delete marker that hides the object now, or the version that was removed."""
+    """The delete marker that now hides the object, or the version that was removed."""
     marker: bool | UnsetType = UNSET
-    """Whether version is a delete marker."""
+    """Whether `version` is a delete marker."""
     error: DeletionError | UnsetType = UNSET
 
 
 class DeletionResults(Struct):
-    """What became of each object."""
+    """The result for each object."""
 
     results: Annotated[list[DeletionResult], about(allOf=[{"items": {"anyOf": _FORMS}}])]
 
@@ -75,9 +76,11 @@ class DeletionResults(Struct):
 async def delete_objects(call: Call, bucket: str, body: UnwantedObjects) -> DeletionResults:
     """Delete up to 1,000 objects.
 
-    There is a result for each, in the order of the request. The status is 200 also if some could not be deleted, or a
-    policy denies it. An object that does not exist counts as deleted. While no majority answers, the rest is not
-    tried. A malformed entry, or one outside the grants of the access key, refuses the whole request."""
+    The answer has a result for each object, in the order of the request. The status is 200 even if some objects could not
+    be deleted, or a policy denies it. An object that does not exist counts as deleted. While no majority answers, the
+    remaining objects are not tried. A malformed entry, or one outside the grants of the access key, fails the whole
+    request.
+    """
     call.subject = bucket, b"", None
     call.unwanted = [(bucket, one.key.encode(), one.version) for one in body.objects]
     operation = operation_of(call.request.headers)

@@ -39,23 +39,23 @@ _BOTH: Final[dict[str, Any]] = {
 
 class _Names(Struct):
     key: str
-    """The object in this bucket."""
+    """The name of the source object in this bucket."""
     to_bucket: str | None = None
-    """This bucket if it is missing."""
+    """The destination bucket; by default this bucket."""
     to_key: str | None = None
-    """The same key if it is missing."""
+    """The name of the destination object; by default that of the source."""
     if_match: str | None = None
-    """Only if the source has this ETag, or one of these, as in If-Match."""
+    """Proceed only if the source has this ETag, or one of these, as with If-Match."""
 
 
 class Move(_Names):
     rename: bool = False
-    """Keep the file's time and user, and remove the version from the old name, so that no room is needed."""
+    """Keep the object's time and user, and remove the version from the old name, so that no extra space is needed."""
 
 
 class Copy(_Names):
     version: str | None = None
-    """Copy this version. Without it the current object is copied."""
+    """Copy this version. By default the current object is copied."""
     content_type: str | None = None
     headers: dict[str, str] | None = None
     """Cache-Control, Content-Disposition, Content-Encoding, Content-Language, Expires and
@@ -69,21 +69,23 @@ class Copy(_Names):
 class Copied(Stored):
     bucket: str
     version: str
-    """The id of the new version; null if the bucket keeps none."""
+    """The id of the new version; null if the bucket keeps no versions."""
 
 
 class Moved(Copied):
     removed: bool
-    """Whether the source is gone. It stays if it was replaced or changed meanwhile."""
+    """Whether the source was removed. A source that was replaced or changed in the meantime stays."""
     was_public: bool | UnsetType = UNSET
-    """Only if the source's own ACL let others read it. The ACL does not move."""
+    """Present if the source's own ACL let others read it. The ACL does not move with the object."""
 
 
 @route("POST /v1/buckets/{bucket}/copy", "copy_object", Action.PutObject, **_BOTH)
 async def copy_object(call: Call, bucket: str, body: Copy) -> Reply[Copied]:
     """Copy an object of this bucket.
 
-    No bytes move. The conditions in the headers are about the target. What is not given stays as the source has it."""
+    The object's bytes are not transferred. Conditions in the headers apply to the destination. Whatever the body leaves out
+    is taken from the source.
+    """
     key, to_bucket, to_key = _names(body, bucket)
     call.source, call.subject = (bucket, key, body.version), (to_bucket, to_key, None)
     tags = None if body.tags is None else check_tags(body.tags) or {}
@@ -118,16 +120,18 @@ async def copy_object(call: Call, bucket: str, body: Copy) -> Reply[Copied]:
 
 @route("POST /v1/buckets/{bucket}/move", "copy_object", Action.PutObject, **_BOTH)
 async def move_object(call: Call, bucket: str, body: Move) -> Reply[Moved]:
-    """Give an object of this bucket another name.
+    """Move an object of this bucket to another name or bucket.
 
-    The object is copied, then deleted here if it is still the one that was copied. If that is interrupted, both are
-    there. The conditions in the headers are about the target. A retry with the same X-Atoll-Operation succeeds although
-    the source is gone.
+    The object is copied, and then the source is deleted if it is still the one that was copied. If the move is interrupted,
+    both objects exist. Conditions in the headers apply to the destination. A retry with the same X-Atoll-Operation succeeds
+    although the source is gone.
 
-    With rename, the version is also removed from the old name, which needs the right to do so; a locked one is refused.
-    The same request, with any X-Atoll-Operation, finishes an interrupted rename, and the cluster does within an hour.
+    With `rename`, the version is also removed from the old name. You need the right to do that, and a locked version is
+    refused. To finish an interrupted rename, repeat the request with any X-Atoll-Operation; otherwise the cluster finishes
+    it within an hour.
 
-    Into or out of what is shared with you, a file is copied and deleted, also with rename."""
+    A file that moves into or out of what is shared with you is copied and deleted, even with `rename`.
+    """
     key, to_bucket, to_key = _names(body, bucket)
     call.source, call.subject = (bucket, key, None), (to_bucket, to_key, None)
     allowed = await FileMove.open(call, bucket, key, to_bucket, to_key)

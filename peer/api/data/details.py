@@ -18,7 +18,7 @@ from peer.objects.versions.locks import MODES, Lock
 
 
 class Retained(Struct):
-    """The retention of a version. It is also told after it has ended."""
+    """The retention of a version, which is reported even after it has ended."""
 
     mode: Annotated[str, about(enum=list(MODES))]
     until: Time
@@ -26,7 +26,7 @@ class Retained(Struct):
 
 class Details(Stored):
     version: str
-    """null for an object without a version id."""
+    """The id of the version; `null` for an object without a version id."""
     modified: Time
     content_type: str
     headers: dict[str, str]
@@ -35,19 +35,21 @@ class Details(Stored):
     metadata: dict[str, str]
     tags: dict[str, str]
     checksums: dict[str, str]
-    """By algorithm, in base64, as S3 has them. One that ends with -N is made of the checksums of N parts."""
+    """Checksums by algorithm, in base64, as S3 reports them. A checksum that ends with -N is made from the checksums of N
+    parts."""
     encrypted: bool
     needs_key: bool
-    """As x-atoll-needs-key. Its checksums are then left out, and its ETag is that of the encrypted bytes."""
+    """Whether the object is encrypted with SSE-C. Its checksums are then left out, and its ETag is that of the encrypted
+    bytes."""
     retention: Retained | None
     legal_hold: bool
     withheld: list[Annotated[str, about(enum=["tags", "retention", "legal_hold"])]]
-    """The fields that the sender may not read. They are empty, whatever the object has."""
+    """The fields that the sender may not read. Those fields are empty in this answer."""
 
 
 @route("GET /v1/buckets/{bucket}/details/{key}", "head_object", Action.GetObject, errors=[405])
 async def get_details(call: Call, bucket: str, key: bytes, *, version: VersionId = None) -> Details:
-    """An object's metadata, tags, checksums and lock."""
+    """Show an object's metadata, tags, checksums and lock."""
     head = (await call.objects.find(bucket, key, inline=False, version=version)).head
     needs = {
         "tags": Action.GetObjectTagging,

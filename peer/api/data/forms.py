@@ -46,21 +46,26 @@ class StoredFiles(Struct):
 
     objects: list[Stored]
     taken: list[str] | UnsetType = UNSET
-    """With If-None-Match: the keys that exist already. Nothing was stored under them."""
+    """With If-None-Match: the object names that exist already. Nothing was stored under them."""
 
 
 @route(
-    "POST /v1/buckets/{bucket}/upload", "upload_form", Action.PutObject, by_handler=True, raw=Raw("The form.", _FORM),
-    headers=[Header("If-None-Match", "Only *: replace no object.", r"^\*$"), OPERATION], errors=[409, 412],
+    "POST /v1/buckets/{bucket}/upload", "upload_form", Action.PutObject, by_handler=True,
+    raw=Raw("A form with the files.", _FORM), errors=[409, 412],
+    headers=[Header("If-None-Match", "Only `*` is accepted, with which no object is replaced.", r"^\*$"), OPERATION],
 )  # fmt: skip
 async def upload_form(
-    call: Call, bucket: str, *, prefix: Annotated[str, about("Put before each file name.")] = ""
+    call: Call,
+    bucket: str,
+    *,
+    prefix: Annotated[str, about("A text that is put before each file name to make the object's name.")] = "",
 ) -> StoredFiles:
-    """Store the files of a form, as curl -F file=@NAME sends them.
+    """Store the files of a form, as `curl -F file=@NAME` sends them.
 
-    Each field named file is stored under its file name; other fields are skipped. A field may have a Content-Digest and
-    x-atoll-meta-* of its own. An error names the files that are stored all the same. With If-None-Match: *, files whose
-    names are taken are left out; if all are, that is 412."""
+    Each field named `file` is stored under its file name, and other fields are skipped. A field may have its own
+    Content-Digest and x-atoll-meta-* headers. After an error, the message names the files that were stored before it. With
+    `If-None-Match: *`, files whose names are taken are left out. If all names are taken, the status is 412.
+    """
     request = call.request
     if not request.headers.get("Content-Type", "").lower().startswith("multipart/form-data"):
         raise invalid_argument("send multipart/form-data with `file` fields, as curl -F file=@NAME does")

@@ -24,33 +24,34 @@ WAIT_S: Final = 1.0
 
 class MoveStep(Struct):
     key: str
-    """An object; or a folder, which ends with a slash, or is empty for the whole bucket."""
+    """The name of an object or a folder. A folder ends with a slash, and an empty name stands for the whole bucket."""
     to_key: str
     replace: bool = False
-    """Replace objects from before the start. Otherwise a file whose new name is taken stays."""
+    """Replace objects that existed before the move began. Otherwise a file whose new name is taken stays where it is."""
 
 
 class MoveToStart(Struct):
     bucket: str
     steps: Annotated[list[MoveStep], Meta(min_length=1, max_length=MAX_STEPS)]
-    """No old or new name may equal another, or lie in it."""
+    """What to move. No old or new name may equal another, or lie inside it."""
     to_bucket: str | None = None
-    """The same bucket if it is missing."""
+    """The destination bucket; by default the same bucket."""
     id: str = ""
-    """16 random hex digits; a preview needs none. The same request again returns the move that has this id."""
+    """16 random hex digits, which a preview does not need. Repeating the request returns the move that has this id."""
     reversible: bool = False
-    """Set it if the new names hold no other files. The page then offers to move everything back after a failure."""
+    """Set this if the new names hold no other files. The web UI then offers to move everything back after a failure."""
 
 
 class MovePreview(Struct):
     files: Count
     bytes: Count
     complete: bool
-    """False if there are more than could be counted in a few seconds."""
+    """False if there are more files than could be counted in a few seconds."""
     backup_bytes: Count
-    """What a backup will send, because it leaves out the old bucket, or the files leave or enter a share."""
+    """The bytes that a backup will send, because it leaves out the old bucket, or because the files leave or enter a
+    share."""
     locked: str | None
-    """The first locked file. Such files cannot be renamed."""
+    """The first locked file. Locked files cannot be renamed."""
 
 
 class MoveReason(Struct):
@@ -71,16 +72,17 @@ class MoveStatus(Struct):
     started: Time
     state: Literal["running", "done", "stopped"]
     total: Count | None
-    """Null until the files are counted."""
+    """The number of files to move; null until they are counted."""
     moved: Count
     left: Count
     """How many files could not be moved."""
     problems: list[MoveProblem]
-    """The first of those: NameTaken, ChangedMeanwhile, or an error of a single move."""
+    """The first files that could not be moved, with the reason: NameTaken, ChangedMeanwhile, or an error of a single
+    move."""
     was_public: Count
     """How many files have lost a public ACL."""
     reason: MoveReason | None
-    """Why it has stopped."""
+    """Why the move has stopped."""
 
 
 class MoveList(Struct):
@@ -92,13 +94,21 @@ class MoveList(Struct):
     "copy_object",
     Action.PutObject,
     by_handler=True,
-    errors=[404, (409, "MoveInProgress, TooManyMoves, MoveIdTaken.")],
+    errors=[
+        404,
+        (
+            409,
+            "MoveInProgress: the names overlap a running move. TooManyMoves: too many moves are running. MoveIdTaken: a"
+            " different move has this id.",
+        ),
+    ],
 )
 async def start_move(call: Call, body: MoveToStart) -> MoveStatus:
-    """Rename or move files and folders. The cluster finishes the move, also if this peer dies.
+    """Start to rename or move files and folders. The cluster finishes the move, even if this peer dies.
 
-    Links and shares follow. What is stored after the start is neither moved nor replaced. The move stops when your
-    session or key ends, or loses its rights."""
+    Links and shares follow their files. Objects that are stored after the start are neither moved nor replaced. The move
+    stops when your session or access key ends, or loses its rights.
+    """
     return _status(await call.context.mover.start(_id(body.id), await _order(call, body), call))
 
 
@@ -107,10 +117,10 @@ async def start_move(call: Call, body: MoveToStart) -> MoveStatus:
     "list_objects",
     Action.PutObject,
     by_handler=True,
-    errors=[404, (409, "MoveInProgress.")],
+    errors=[404, (409, "MoveInProgress: the names overlap a running move.")],
 )
 async def preview_move(call: Call, body: MoveToStart) -> MovePreview:
-    """Count what a move would take. Nothing changes."""
+    """Count the files that a move would take along. Nothing changes."""
     order = await _order(call, body)
     survey = await call.context.mover.survey(order)
     target, _ = await call.context.gate.look(order.to_bucket, fresh=False)
@@ -123,11 +133,16 @@ async def preview_move(call: Call, body: MoveToStart) -> MovePreview:
 
 @route("GET /v1/moves", "view_account", Action.Authenticated)
 async def list_moves(
-    call: Call, *, id: Annotated[str, about("Only this move. The answer waits a second for its end.")] = ""
+    call: Call,
+    *,
+    id: Annotated[
+        str, about("Show only this move. The answer waits up to a second for the move to end.")
+    ] = "",
 ) -> MoveList:
-    """Your running moves, and up to 20 that have ended within a week. A limited key sees only its own.
+    """List your running moves, and up to 20 that have ended within the last week.
 
-    Those that have left files behind are kept longest."""
+    A restricted access key sees only its own moves. Moves that have left files behind stay in the list longest.
+    """
     mover = call.context.mover
     moves = (
         [await mover.status_of(call.principal, _id(id), WAIT_S)] if id else await mover.all(call.principal)
@@ -140,9 +155,12 @@ async def stop_move(
     call: Call,
     id: Annotated[str, about("The move's id.")],
     *,
-    forget: Annotated[bool, about("Do not stop it, but take it off the list if it has ended.")] = False,
+    forget: Annotated[bool, about("Do not stop the move, but take it off the list if it has ended.")] = False,
 ) -> None:
-    """Stop a move. It runs until the files under way have arrived. What has moved stays at its new name."""
+    """Stop a move.
+
+    The files that are under way still arrive. What has moved stays at its new name.
+    """
     mover = call.context.mover
     if (move := await mover.status_of(call.principal, _id(id))) is not None:
         await (mover.records.ended.delete(move.row) if forget else mover.stop(move))

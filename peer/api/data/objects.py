@@ -59,35 +59,38 @@ from peer.objects.store import ObjectPut
 from peer.rewind.past import Past
 
 OBJECT: Final = "/v1/buckets/{bucket}/objects/{key}"
-DURABLE: Final = "Stored, durable on a majority of its owners."
-BYTES: Final = {"*/*": {"description": "The bytes, under the Content-Type they were stored with."}}
+DURABLE: Final = "The object is stored durably on a majority of its owners."
+BYTES: Final = {
+    "*/*": {"description": "The object's bytes, with the Content-Type that was stored with them."}
+}
 _SENT: Final = (*VALIDATORS, RANGES, *STORED, VERSION, CUT, STORAGE_CLASS)
-_UNCHANGED: Final = Answer(304, "The client has it already.", (*VALIDATORS, *CACHING))
+_UNCHANGED: Final = Answer(304, "The client's copy is current.", (*VALIDATORS, *CACHING))
 _DELETED: Final = Header(
-    VERSION.name, "The delete marker that hides the object now, or the version that was removed."
+    VERSION.name, "The delete marker that now hides the object, or the version that was removed."
 )
 _MARKER: Final = Header("x-atoll-delete-marker", f"true if {VERSION.name} is a delete marker.", "^true$")
 _OPERATION: Final = re.compile(OPERATION.pattern)
 
-ETag: TypeAlias = Annotated[str, about("Without quotes.", pattern=ETAG.pattern.replace('"', ""))]
+ETag: TypeAlias = Annotated[str, about("The ETag, without quotes.", pattern=ETAG.pattern.replace('"', ""))]
 VersionId: TypeAlias = Annotated[
     str | None,
     about(
-        "A version id, or null for the one from before versions were kept. By default the current version."
+        "A version id, or `null` for the version that was stored without versioning. By default the current version."
     ),
 ]
-Prefix: TypeAlias = Annotated[bytes, about("Only keys that begin with this.")]
+Prefix: TypeAlias = Annotated[bytes, about("List only object names that begin with this text.")]
 Delimiter: TypeAlias = Annotated[
     bytes,
     about(
-        "Keys that contain it after the prefix are rolled up into prefixes, up to and including its first place."
+        "Group the object names that contain this text after the prefix. Each group is listed as one common prefix,"
+        " which ends with the first occurrence of the text."
     ),
 ]
 After: TypeAlias = Annotated[
-    bytes, about("Continue after this key or common prefix, as the page before says.")
+    bytes, about("Continue after this object name or common prefix, which the previous page gives.")
 ]
 Limit: TypeAlias = Annotated[
-    int, Meta(ge=0, le=MAX_LIMIT, description="The most entries and prefixes of a page.")
+    int, Meta(ge=0, le=MAX_LIMIT, description="The maximum number of entries and prefixes on a page.")
 ]
 
 
@@ -114,36 +117,39 @@ class Object(Struct, gc=False):
     modified: Time
     content_type: str
     changed: Time | UnsetType = UNSET
-    """The file's own time, from the metadata entry mtime or s3cmd-attrs. Without one, take stored, or else modified."""
+    """The file's own modification time, from the metadata entry mtime or s3cmd-attrs. If it is absent, use `stored`, or
+    else `modified`."""
     stored: Time | UnsetType = UNSET
-    """Only after a rename: when it was stored under its first name."""
+    """When the object was stored under its first name. Only after a rename."""
     metadata: dict[str, str] | UnsetType = UNSET
-    """The entries of x-atoll-meta-*, if they were asked for. Empty if the bucket's policy denies reading the object."""
+    """The user metadata (x-atoll-meta-*), if it was asked for. Empty if the bucket's policy denies reading the object."""
     cut: str | UnsetType = UNSET
-    """As x-atoll-cut."""
+    """The rule by which the client cut the object into parts, as in the header x-atoll-cut."""
     needs_key: bool | UnsetType = UNSET
-    """As x-atoll-needs-key."""
+    """Present if the object is encrypted with SSE-C, so that only an S3 client with its key can read it."""
     public: bool | UnsetType = UNSET
-    """Only if its own ACL lets others read it through the S3 port. The bucket's `public` tells what a policy opens."""
+    """Present if the object's own ACL lets others read it through the S3 port. The bucket's `public` shows what a policy
+    allows."""
     version: str | UnsetType = UNSET
-    """Only with at: the id of the version."""
+    """The id of the version. Only with `at`."""
     now: PresentName | UnsetType = UNSET
-    """Only with at: the name under which that version is read, if it was renamed since."""
+    """The name under which this version can be read now, if it was renamed since. Only with `at`."""
     added_by: str | UnsetType | None = UNSET
-    """Only for a session, if somebody else stored this version: that user's name, or null for the guest of a link."""
+    """The user who stored this version, or null for the guest of a link. Only for a session, and only if that was somebody
+    else."""
 
 
 class Listing(Struct):
-    """A page of keys."""
+    """A page of objects."""
 
     objects: list[Object]
     prefixes: list[str]
     next: str | None
-    """Send it as after to go on; null at the end."""
+    """The `after` of the next page; null on the last page."""
     warnings: list[str] | UnsetType = UNSET
-    """Only with at: why the page may differ from what there was."""
+    """Why the page may differ from what the bucket held at that time. Only with `at`."""
     missing: list[MissingObject] | UnsetType = UNSET
-    """Only with at: objects of that time whose version cannot be found, or lies under a name that you may not list."""
+    """Objects of that time whose version cannot be found, or now has a name that you may not list. Only with `at`."""
 
 
 @route(
@@ -152,9 +158,10 @@ class Listing(Struct):
     answers=[Answer(200, DURABLE, [ETAG, VERSION, TAGS])], errors=[409, 412, 417],
 )  # fmt: skip
 async def put_object(call: Call, bucket: str, key: bytes) -> Reply[Stored]:
-    """Store an object, replacing what is there.
+    """Store an object, replacing any object of that name.
 
-    The earlier object is lost, unless the bucket's versioning keeps it."""
+    The earlier object is lost, unless the bucket keeps versions.
+    """
     request = call.request
     headers = request.headers
     if "Content-Range" in headers:
@@ -185,17 +192,19 @@ async def put_object(call: Call, bucket: str, key: bytes) -> Reply[Stored]:
     ],
 )  # fmt: skip
 @route(
-    f"HEAD {OBJECT}", "head_object", Action.GetObject, id="headObject", summary="The headers of the whole object.",
+    f"HEAD {OBJECT}", "head_object", Action.GetObject, id="headObject", summary=
+        "Get the headers of an object without its bytes.",
     headers=OF_HEAD, answers=[Answer(200, "The object's headers.", (*_SENT, NEEDS_KEY)), _UNCHANGED],
     errors=[405, 412, NO_PREVIEW],
 )  # fmt: skip
 async def get_object(
     call: Call, bucket: str, key: bytes, *, version: VersionId = None, preview: PreviewSize = None
 ) -> web.StreamResponse:
-    """An object, or a part of it.
+    """Download an object, or a range of its bytes.
 
-    Every byte is checked against its hash before it is sent. An answer that cannot be finished ends short of its
-    Content-Length."""
+    Every byte is checked against its hash before it is sent. If the answer cannot be finished, it ends short of its
+    Content-Length.
+    """
     request, permit = call.request, call.permit
     inline = request.method == "GET" or preview is not None
     found = await permit.objects.find(bucket, key, inline=inline, version=version)
@@ -225,13 +234,14 @@ async def get_object(
 
 @route(
     f"DELETE {OBJECT}", "delete_object", Action.DeleteObject, headers=[*CONDITIONS, OPERATION],
-    answers=[Answer(204, "It is not there.", [_DELETED, _MARKER])], errors=[409, 412],
+    answers=[Answer(204, "The object was deleted, or did not exist.", [_DELETED, _MARKER])], errors=[409, 412],
 )  # fmt: skip
 async def delete_object(call: Call, bucket: str, key: bytes, *, version: VersionId = None) -> Reply[None]:
-    """Delete an object; no error if there is none.
+    """Delete an object. Deleting an object that does not exist is not an error.
 
-    In a bucket that keeps versions, a delete marker hides it. While versioning is suspended, the marker replaces the null
-    version. With version, that version is removed for good."""
+    In a bucket that keeps versions, a delete marker hides the object. While versioning is suspended, the marker replaces
+    the null version. With `version`, that version is removed permanently.
+    """
     headers = call.request.headers
     deleted = await call.objects.delete(
         bucket, key, await call.permit.guarded(write_conditions(headers)), operation_of(headers), version
@@ -243,13 +253,16 @@ async def delete_object(call: Call, bucket: str, key: bytes, *, version: Version
 @route("GET /v1/buckets/{bucket}/objects", "list_objects", Action.ListBucket, by_handler=True, errors=[409])
 async def list_objects(
     call: Call, bucket: str, *, prefix: Prefix = b"", delimiter: Delimiter = b"", after: After = b"",
-    limit: Limit = MAX_LIMIT, metadata: Annotated[bool, about("Each object comes with its user metadata.")] = False,
-    at: Annotated[str | None, about("The objects as they were at this time, such as 2027-01-31T12:00:00Z.")] = None,
+    limit: Limit = MAX_LIMIT, metadata: Annotated[bool, about("Include the user metadata of each object.")] = False,
+    at: Annotated[str | None, about("List the objects as they were at this time, such as 2027-01-31T12:00:00Z.")] = None,
 ) -> Reply[Listing]:  # fmt: skip
-    """A page of a bucket's keys, in byte order.
+    """List the objects of a bucket, a page at a time, in the byte order of their names.
 
-    A page holds every key of its range that was there throughout the request, and none that was absent throughout it.
-    With at, the bucket must keep versions, you need the right to list them, and a page may be empty and have a next one."""
+    A page has every object of its range that existed throughout the request, and none that was absent throughout it.
+
+    With `at`, the bucket must keep versions, and you need the right to list them. A page may then be empty although more
+    follow.
+    """
     if at is not None:
         past = Past(call, call.context.replica, time_us(at, "at"), at)
         return Reply(await _listing_at(past, bucket, prefix, delimiter, after, limit, metadata))

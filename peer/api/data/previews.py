@@ -22,10 +22,11 @@ from peer.objects.metadata import split
 PreviewSize: TypeAlias = Annotated[
     Size | None,
     about(
-        "In place of a picture or video, a JPEG or WebP of it of at most 320 (small) or 2,048 (large) pixels: upright, and"
-        " without its metadata. In place of Markdown (only large), its tree in JSON: a list of texts and of"
-        " [tag, attributes, children]. Range is ignored. At an object's own route, the header x-atoll-picture has the"
-        " picture's pixels and, if known, the camera's time: 4000x3000 2024-06-01T12:30:00."
+        "Send a preview instead of the object. For a picture or video, that is an upright JPEG or WebP without"
+        " metadata, of at most 320 (small) or 2,048 (large) pixels. For Markdown (large only), it is the document's"
+        " tree in JSON: a list of texts and of [tag, attributes, children]. Range is ignored. At an object's own route,"
+        " the header x-atoll-picture has the picture's size in pixels and, if known, the camera's time: 4000x3000"
+        " 2024-06-01T12:30:00."
     ),
 ]
 NO_PREVIEW: Final = (

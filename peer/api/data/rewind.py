@@ -40,12 +40,17 @@ class Rewind(Struct):
     to: Time
     """The time to go back to."""
     prefix: str | None = None
-    """The keys that begin with this; "" for the whole bucket. Give this or key."""
+    """Rewind the objects whose names begin with this text; an empty string means the whole bucket. Give either `prefix` or
+    `key`."""
     key: str | None = None
     after: str = ""
-    """next of the page before."""
+    """The `next` of the previous page."""
     as_of: Annotated[
-        str | None, about("Without it nothing changes. To act, send as_of of the preview's first page.")
+        str | None,
+        about(
+            "Without this field, the request is a preview and changes nothing. To rewind, send the `as_of` of the"
+            " preview's first page."
+        ),
     ] = None
 
 
@@ -59,40 +64,47 @@ class RewoundKey(Struct):
     key: str
     change: Kind
     size: Count
-    """Of the version that comes back, or that goes; 0 if that is not known."""
+    """The size of the version that comes back, or of the one that is deleted; 0 if it is not known."""
     renamed: RewoundName | UnsetType = UNSET
-    """The other name, if this undoes a rename."""
+    """The object's other name, if this change undoes a rename."""
     error: KeyProblem | UnsetType = UNSET
-    """Why the key is left as it is."""
+    """Why the object is left as it is."""
 
 
 class Rewound(Struct):
     """A page of what a rewind would do, or has done."""
 
     as_of: Time
-    """A rewind to the as_of of the first page takes this one back."""
+    """To undo this rewind, rewind to the `as_of` of its first page."""
     changes: list[RewoundKey]
     looked: Count
-    """How many keys of the range this page has finished with."""
+    """How many object names of the range this page has dealt with."""
     warnings: list[str]
     next: str | None
-    """Send it as after to go on; null at the end."""
+    """The `after` of the next page; null on the last page."""
     refusal: KeyProblem | None = None
-    """On one page of a preview: why the rewind would be refused. Missing if the peer may remove before it adds."""
+    """Why the rewind would be refused; set on one page of a preview. Older peers, which may delete before they add, leave
+    the field out."""
 
 
 @route(
     "POST /v1/buckets/{bucket}/rewind", "copy_object", Action.ListBucketVersions, by_handler=True, errors=[409]
 )  # fmt: skip
 async def rewind_objects(call: Call, bucket: str, body: Rewind) -> Rewound:
-    """Make objects what they were at an earlier time, or show what that would change; a page at a time.
+    """Rewind objects to an earlier time, or preview what that would change, a page at a time.
 
-    It only adds versions and delete markers. The versions count towards quotas, and may reach twice a quota; beyond that
-    the answer is 403 QuotaExceeded, before anything changes. Keys go last; after a failed addition they stay, with the
-    error AdditionFailed. So the range is read several times, and pages may be empty. A version comes back without its ACL
-    and lock, as copies do. A rename is undone if either of its names is in the range. A key that was written after as_of is
-    left alone, with the error ChangedMeanwhile. One that equals its past is no change, so a request can be repeated. The
-    status is 200 also if keys have errors."""
+    A rewind only adds versions and delete markers. A version comes back without its ACL and lock, as a copy does. A rename
+    is undone if either of its names is in the range.
+
+    The new versions count towards quotas, and may reach twice a quota. Beyond that the answer is 403 QuotaExceeded, before
+    anything changes.
+
+    Deletions come last, so the range is read several times, and pages may be empty. If an addition has failed, the objects
+    that were to be deleted stay, with the error AdditionFailed. An object that was written after `as_of` is left alone,
+    with the error ChangedMeanwhile. The status is 200 even if objects have errors.
+
+    An object that already equals its earlier state is not changed, so a request can be repeated.
+    """
     if (body.prefix is None) == (body.key is None):
         raise invalid_argument('give either key or prefix; the prefix "" is the whole bucket')
     start = (body.prefix or "").encode() if body.key is None else check_key(body.key.encode())

@@ -51,7 +51,8 @@ def _declare(setting: Setting[Any]) -> None:
         await setting.change(call.objects, call.context, bucket, None)
 
     path, name = f"/v1/buckets/{{bucket}}/{setting.name}", setting.name.title().replace("-", "")
-    about = get.__doc__ = inspect.getdoc(setting.type) or ""
+    about = inspect.getdoc(setting.type) or ""
+    get.__doc__ = f"Show {about[:1].lower()}{about[1:]}"
     put.__doc__ = put_own.__doc__ = f"Set {about[:1].lower()}{about[1:]}"
     unset = [(404, f"NoSuchBucket; {missing.code} if the bucket has no {missing.what}.")] if missing else []
     route(
@@ -60,7 +61,7 @@ def _declare(setting: Setting[Any]) -> None:
     )(get)  # fmt: skip
     route(
         f"PUT {path}", "put_bucket", setting.put, id="encryptBucket" if setting is ENCRYPTION else f"set{name}",
-        body=None if own else setting.type, raw=Raw("", {JSON: setting.type}) if own else None,
+        body=None if own else setting.type, raw=Raw("The new setting.", {JSON: setting.type}) if own else None,
         returns=buckets.Bucket if setting in OF_ENTRY else setting.type,
         errors=[(409, setting.conflict)] if setting.conflict else [], in_tenant=True,
     )(put_own if own else put)  # fmt: skip
@@ -68,8 +69,8 @@ def _declare(setting: Setting[Any]) -> None:
         assert missing is not None, "a setting that can be removed can be missing"
         route(
             f"DELETE {path}", "put_bucket", setting.delete, id=f"delete{name}",
-            summary=f"Remove the {missing.what}.", answers=[Answer(204, f"The bucket has no {missing.what}.")],
-            in_tenant=True,
+            summary=f"Remove the bucket's {missing.what}.",
+            answers=[Answer(204, f"The bucket has no {missing.what}.")], in_tenant=True,
         )(delete)  # fmt: skip
 
 

@@ -25,7 +25,7 @@ class Tags(Struct):
 
 @route(f"GET {_PATH}", "head_object", Action.GetObjectTagging, errors=[405])
 async def get_tags(call: Call, bucket: str, key: bytes, *, version: VersionId = None) -> Tags:
-    """The tags of an object."""
+    """Show the tags of an object."""
     found = await call.objects.find(bucket, key, inline=False, version=version)
     return Tags(found.head.tags or {})
 

@@ -52,7 +52,9 @@ BUCKETS_MOST: Final = 50
 _PATH: Final = "/v1/buckets/{bucket}/uploads/{key}"
 
 UploadId: TypeAlias = Annotated[str, Meta(min_length=1, description="The upload's id.")]
-AfterUpload: TypeAlias = Annotated[str, about("With after: continue after this upload of the key.")]
+AfterUpload: TypeAlias = Annotated[
+    str, about("With `after`: continue after this upload of that object name.")
+]
 
 
 class Upload(Struct):
@@ -72,7 +74,7 @@ class Uploads(Struct):
     uploads: list[Upload]
     prefixes: list[str]
     next: NextUploads | None
-    """The arguments of the next page."""
+    """The query parameters of the next page."""
 
 
 class OwnUpload(Upload):
@@ -92,7 +94,7 @@ class OwnUploads(Struct):
 
     uploads: list[OwnUpload]
     next: NextOwnUploads | None
-    """The arguments of the next page."""
+    """The query parameters of the next page."""
 
 
 class NewUpload(Struct):
@@ -107,21 +109,21 @@ class Part(Struct):
     etag: str
     modified: Time
     sha256: str | UnsetType = UNSET
-    """The SHA-256 in base64, if the part was sent with one."""
+    """The part's SHA-256 in base64, if the part was sent with one."""
 
 
 class Parts(Struct):
-    """What the object will be, and a page of its parts."""
+    """The properties that the object will have, and a page of its parts."""
 
     content_type: str
     headers: dict[str, str]
-    """Cache-Control and the like, as they were given when the upload began."""
+    """Cache-Control and the other stored headers, as they were given when the upload began."""
     metadata: dict[str, str]
     """User metadata."""
     tags: dict[str, str]
     parts: list[Part]
     next: int | None
-    """The after of the next page."""
+    """The `after` of the next page."""
 
 
 class WantedPart(Struct):
@@ -132,18 +134,19 @@ class WantedPart(Struct):
 class Completion(Struct):
     parts: Annotated[list[WantedPart], Meta(min_length=1, max_length=MAX_PARTS)] | None = None
     metadata: dict[str, str] | None = None
-    """User metadata of the object, in place of what the upload was begun with."""
+    """User metadata of the object, in place of the metadata with which the upload began."""
 
 
 @route("GET /v1/uploads", "list_objects", Action.ListAllMyBuckets)
 async def list_own_uploads(
     call: Call, *, bucket: Annotated[str, about("Begin in this bucket.")] = "", after: After = b"",
     after_upload: AfterUpload = "",
-    limit: Annotated[int, Meta(ge=1, le=MAX_LIMIT, description="The most uploads of a page.")] = MAX_LIMIT,
+    limit: Annotated[int, Meta(ge=1, le=MAX_LIMIT, description="The maximum number of uploads on a page.")] = MAX_LIMIT,
 ) -> OwnUploads:  # fmt: skip
-    """List the uploads that you have begun and not finished, in all buckets.
+    """List your unfinished uploads in all buckets.
 
-    Bucket by bucket. A page may be empty although more follow. What the sender may not list is skipped."""
+    The list goes bucket by bucket, and skips what the sender may not list. A page may be empty although more follow.
+    """
     shows = call.permit.shows
     listed, rest = await call.objects.buckets.list(bucket, BUCKETS_MOST, shows)
     names = [one.name for one in listed if one.name != rest]
@@ -181,9 +184,7 @@ async def list_uploads(
     call: Call, bucket: str, *, prefix: Prefix = b"", delimiter: Delimiter = b"", after: After = b"",
     after_upload: AfterUpload = "", limit: Limit = MAX_LIMIT,
 ) -> Uploads:  # fmt: skip
-    """List uploads that are not finished.
-
-    By key, then by age."""
+    """List the unfinished uploads of a bucket, by object name and then by age."""
     params = Params(prefix=prefix, delimiter=delimiter, limit=limit)
     permit = await call.need(Action.ListBucketMultipartUploads, bucket, params=params)
     page = await permit.objects.multipart.uploads(
@@ -200,15 +201,18 @@ async def list_uploads(
 @route(
     f"POST {_PATH}", "complete_upload", Action.PutObject, by_handler=True, most=JSON_BYTES,
     headers=[*CONDITIONS, *STORED, CUT], errors=[409, 412],
-    answers=[Answer(200, "Begun; or completed, with an ETag.", [VERSION])],
+    answers=[Answer(200, "The new upload, or the completed object with its ETag.", [VERSION])],
 )  # fmt: skip
 async def change_upload(
     call: Call, bucket: str, key: bytes, body: Later[Completion], *, upload: UploadId | None = None
 ) -> NewUpload | Reply[Stored]:
     """Begin an upload in parts, or complete one.
 
-    Without upload: begin one. The headers are those of a put, and describe the object. With upload: the parts that the
-    body lists, or all, become the object; a repeated request answers alike."""
+    Without `upload`, the request begins an upload. Its headers are those of a put, and describe the object.
+
+    With `upload`, the parts that the body lists become the object; without a list, all parts do. Repeating that request
+    gives the same answer.
+    """
     if upload is None:
         return await _begin(call, bucket, key)
     permit = await call.need(Action.PutObject, bucket, key, params=Params(upload=upload))
@@ -239,17 +243,20 @@ def _requested(part: WantedPart) -> RequestedPart:
 
 
 @route(
-    f"PUT {_PATH}", "put_part", Action.PutObject, by_handler=True, headers=DIGESTS, raw=Raw("The bytes.", {"*/*": None}),
-    answers=[Answer(200, DURABLE, [ETAG])], errors=[409, 417],
+    f"PUT {_PATH}", "put_part", Action.PutObject, by_handler=True, headers=DIGESTS,
+    raw=Raw("The bytes of the part.", {"*/*": None}), answers=[Answer(200, DURABLE, [ETAG])], errors=[409, 417],
 )  # fmt: skip
 async def put_part(
     call: Call, bucket: str, key: bytes, *, upload: UploadId,
-    part: Annotated[int, Meta(ge=1, le=MAX_PARTS, description="Its number; the object has the parts in this order.")],
+    part: Annotated[int, Meta(ge=1, le=MAX_PARTS, description=
+        "The number of the part. The object has its parts in this order."
+    )],
 ) -> Reply[Part]:  # fmt: skip
-    """Send a part.
+    """Upload one part of an object.
 
-    Parts may come in any order, at once and through any peers. A part that is sent again replaces the one before. Its
-    Content-Digest is kept."""
+    Parts may arrive in any order, at the same time, and through any peers. A part that is sent again replaces the earlier
+    one. Its Content-Digest is kept.
+    """
     permit = await call.need(Action.PutObject, bucket, key, params=Params(upload=upload))
     body = Body(call.request, call.context.transfers)
     try:
@@ -267,10 +274,10 @@ async def put_part(
 @route(f"GET {_PATH}", "get_bucket", Action.ListMultipartUploadParts, by_handler=True)
 async def get_upload(
     call: Call, bucket: str, key: bytes, *, upload: UploadId,
-    after: Annotated[int, Meta(ge=0, le=MAX_PARTS, description="Continue after this number.")] = 0,
+    after: Annotated[int, Meta(ge=0, le=MAX_PARTS, description="Continue after the part with this number.")] = 0,
     limit: Limit = MAX_LIMIT,
 ) -> Parts:  # fmt: skip
-    """What an upload's object will be, and the parts that have arrived."""
+    """Show an unfinished upload, with the parts that have arrived."""
     permit = await call.need(Action.ListMultipartUploadParts, bucket, key, params=Params(upload=upload))
     page = await permit.objects.multipart.parts(bucket, key, upload, after=after, limit=limit)
     record = page.upload
@@ -288,6 +295,6 @@ def _part(part: parts.Part) -> Part:
 
 @route(f"DELETE {_PATH}", "delete_object", Action.AbortMultipartUpload, by_handler=True, errors=[409])
 async def abort_upload(call: Call, bucket: str, key: bytes, *, upload: UploadId) -> None:
-    """Forget an upload and its parts."""
+    """Abort an upload, and discard its parts."""
     permit = await call.need(Action.AbortMultipartUpload, bucket, key, params=Params(upload=upload))
     await permit.objects.multipart.abort(bucket, key, upload)

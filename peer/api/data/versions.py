@@ -22,24 +22,24 @@ from peer.objects.versions.listing import Listed
 
 
 class OtherName(Struct):
-    """A name that a renamed object had, or has got."""
+    """A name that an object had before a rename, or got from one."""
 
     bucket: str
     key: str
     version: str
-    """The id that the version had or got there. Of a former name, it is the after_version for the older versions."""
+    """The id of the version under that name. For a former name, send it as `after_version` to list the older versions."""
 
 
 class Version(Struct):
     key: str
     version: str
-    """Its id; null for the one from before versions were kept."""
+    """The id of the version; `null` for the one that was stored without versioning."""
     latest: bool
-    """Whether this is what a read of the key finds."""
+    """Whether this is the newest version, which a read of the object finds."""
     marker: bool
-    """Whether this is a delete marker: the object was deleted then."""
+    """Whether this is a delete marker, which records that the object was deleted."""
     moved: bool
-    """Whether this is the delete marker that a move has left: the object exists under another name."""
+    """Whether a move has left this delete marker, so that the object exists under another name."""
     size: Count
     etag: ETag | None
     modified: Time
@@ -47,8 +47,8 @@ class Version(Struct):
     moved_to: OtherName | None
     """Where the object went, if a rename has left this delete marker."""
     moved_from: list[OtherName]
-    """The names from which renames have brought this version, the latest first; up to 8. Here and in moved_to, names that
-    you may not list are left out."""
+    """Up to 8 earlier names of this version, the latest first. Here and in `moved_to`, names that you may not list are left
+    out."""
     batch: str | UnsetType = UNSET
     """The label that a delete marker was given when its object was deleted with others."""
 
@@ -59,18 +59,21 @@ class Versions(Struct):
     versions: list[Version]
     prefixes: list[str]
     next: str | None
-    """The after of the next page; null at the end."""
+    """The `after` of the next page; null on the last page."""
     next_version: str | None
-    """The after_version of the next page."""
+    """The `after_version` of the next page."""
 
 
 @route("GET /v1/buckets/{bucket}/versions", "list_objects", Action.ListBucketVersions, by_handler=True)
 async def list_versions(
     call: Call, bucket: str, *, prefix: Prefix = b"", delimiter: Delimiter = b"", after: After = b"",
-    after_version: Annotated[str, about("With after: continue after this version of the key.")] = "",
+    after_version: Annotated[str, about("With `after`: continue after this version of that object.")] = "",
     limit: Limit = MAX_LIMIT,
 ) -> Versions:  # fmt: skip
-    """A page of a bucket's versions, delete markers included: by key, and newest first within a key."""
+    """List the versions and delete markers of a bucket, a page at a time.
+
+    The list is sorted by object name, and the versions of one object come newest first.
+    """
     params = Params(prefix=prefix, delimiter=delimiter, limit=limit)
     permit = await call.need(Action.ListBucketVersions, bucket, params=params)
     page = await permit.objects.versions(

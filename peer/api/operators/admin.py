@@ -25,12 +25,13 @@ from peer.status.workers import ALL, VERBS
 from ring.members import MAX_TEXT_BYTES, MAX_WEIGHT
 from ring.table import MAX_REPLICAS
 
-Plan = Annotated[bool, about("Only say what would move.")]
+Plan = Annotated[bool, about("Change nothing, and only report what would move.")]
 REFUSED = (
     409,
-    "The ring does not allow it; nothing changed. ChangeUnderWay: another change is on its way. TooFewPeers: too few would"
-    " be left for the replicas, or too few live. MajorityLost: what the dead peer held cannot be copied. NoChangeUnderWay."
-    " NoRoom: the stored data would not fit under the code.",
+    "The ring does not allow the change, and nothing changed. ChangeUnderWay: another change is in progress."
+    " TooFewPeers: too few peers would be left for the replicas, or too few are alive. MajorityLost: what the dead peer"
+    " held cannot be copied. NoChangeUnderWay: there is nothing to abort. NoRoom: the stored data would not fit under"
+    " the erasure code.",
 )
 MOVES = Answer(200, "What moves, and the epoch in force. The answer does not wait for data to move.")
 
@@ -55,20 +56,21 @@ class Replicas(Struct):
 
 
 class WantedCode(Struct):
-    code: Annotated[str, about("auto, off, or data+parity fragments as in 4+2.")]
+    code: Annotated[str, about("The erasure code: `auto`, `off`, or data+parity fragments as in `4+2`.")]
 
 
 NodeOrMachine = Annotated[
     str,
     about(
-        "A peer's id or name, or self; else a machine (zone), for all its peers. machine:NAME is always the machine."
+        "A peer's id or name, or `self`. Any other name is taken as a machine (zone), and stands for all its peers."
+        " `machine:NAME` always means the machine."
     ),
 ]
 
 
 @ring_route("POST /v1/cluster/nodes/{node}/drain", 413)
 async def drain_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) -> RingChange:
-    """Move everything off a peer or machine; it stays in the ring, and may be given its share again."""
+    """Move all data off a peer or machine, which stays in the ring and can be given its share again."""
     return await _without_body(call, "drain", call.context.ring.drain, node, plan)
 
 
@@ -80,13 +82,16 @@ async def undrain_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) -
 
 @ring_route("POST /v1/cluster/nodes/{node}/remove", 413)
 async def remove_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) -> RingChange:
-    """Have a peer or machine leave the ring: a living peer once it has given away what it has, a dead one at once."""
+    """Remove a peer or machine from the ring.
+
+    A living peer leaves once it has handed over its data. A dead peer leaves at once.
+    """
     return await _without_body(call, "remove", call.context.ring.remove, node, plan)
 
 
 @ring_route("POST /v1/cluster/nodes/{node}/set")
 async def set_node(call: Call, node: NodeName, body: Later[NodeChange], *, plan: Plan = False) -> RingChange:
-    """Give a peer another capacity or zone."""
+    """Change the capacity or the zone of a peer."""
     with noted(call, "set", plan):
         wanted = await body()
         told = [f"capacity {size_text(wanted.capacity_bytes)}"] if wanted.capacity_bytes else []
@@ -97,7 +102,7 @@ async def set_node(call: Call, node: NodeName, body: Later[NodeChange], *, plan:
 
 @ring_route("POST /v1/cluster/ring/replicas")
 async def set_replicas(call: Call, body: Later[Replicas], *, plan: Plan = False) -> RingChange:
-    """Keep another number of copies of everything."""
+    """Set the number of copies that the cluster keeps of everything."""
     with noted(call, "replicas", plan):
         replicas = (await body()).replicas
         call.audit_detail = f"to {replicas}"
@@ -106,9 +111,9 @@ async def set_replicas(call: Call, body: Later[Replicas], *, plan: Plan = False)
 
 @ring_route("POST /v1/cluster/ring/code")
 async def set_code(call: Call, body: Later[WantedCode], *, plan: Plan = False) -> RingChange:
-    """Store large chunks under an erasure code, under another one, or as copies again.
+    """Set the erasure code of large chunks, or store them as copies again.
 
-    Refused (409) if the code does not suit the cluster, or the stored data would not fit.
+    The request is refused (409) if the erasure code does not suit the cluster, or if the stored data would not fit.
     """
     with noted(call, "code", plan):
         code = (await body()).code
@@ -118,9 +123,10 @@ async def set_code(call: Call, body: Later[WantedCode], *, plan: Plan = False) -
 
 @ring_route("POST /v1/cluster/ring/upgrade", id="upgradeRing")
 async def upgrade(call: Call, *, plan: Plan = False) -> RingChange:
-    """Raise the format level to the highest that the peer reads.
+    """Raise the cluster's format level to the highest that the answering peer can read.
 
-    Refused (409 OldVersion) unless every member reads it. No peer can go back to an earlier version after that.
+    The request is refused (409 OldVersion) unless every member can read that level. Afterwards no peer can go back to an
+    earlier version.
     """
     with noted(call, "upgrade", plan):
         return await call.context.ring.upgrade(plan=plan)
@@ -128,7 +134,7 @@ async def upgrade(call: Call, *, plan: Plan = False) -> RingChange:
 
 @ring_route("POST /v1/cluster/ring/abort", id="abortChange")
 async def abort(call: Call) -> RingChange:
-    """Give up the change that is under way, so that the ring is as before."""
+    """Abort the change of the ring that is in progress, so that the ring is as before."""
     with noted(call, "abort"):
         return await call.context.ring.abort()
 
@@ -139,12 +145,12 @@ async def abort(call: Call) -> RingChange:
 )  # fmt: skip
 async def command_workers(
     call: Call,
-    worker: Annotated[str, about("A worker's name, or all.")],
+    worker: Annotated[str, about("A worker's name, or `all`.")],
     verb: Annotated[str, about(enum=list(VERBS))],
     *,
-    node: Annotated[str | None, about("Only this peer, by id or name; without it, all.")] = None,
+    node: Annotated[str | None, about("Only the peer with this id or name. By default all peers.")] = None,
     per_second: Annotated[
-        float | None, Meta(ge=0), about("With throttle: items a second, 0 for no limit.")
+        float | None, Meta(ge=0), about("With `throttle`: the limit in items a second, or 0 for no limit.")
     ] = None,
     bytes_per_s: Annotated[
         int | None,
@@ -155,7 +161,7 @@ async def command_workers(
         ),
     ] = None,
 ) -> Workers:
-    """Pause, resume, start or throttle workers; durable on every peer that answers."""
+    """Pause, resume, start or throttle background workers. Every peer that answers stores the change durably."""
     if verb != "throttle":
         call.only("node")
     elif bytes_per_s is not None:

@@ -19,19 +19,19 @@ from peer.base.times import DAY_US, iso_time
 class AuditEvent(Struct):
     time: Time
     kind: str
-    """Subject and verb, as in session.begin."""
+    """The kind of event, as a subject and a verb, such as `session.begin`."""
     who: str
-    """(nobody): a sign-in for a name that has no account."""
+    """Who acted. `(nobody)` stands for a sign-in with a name that has no account."""
     about: str
-    """Whom or what it was done to. Of shared files in other people's rows, only the bucket."""
+    """Whom or what the action was about. In entries about other people's use of shared files, only the bucket is named."""
     network: str
     """Where the request came from."""
     result: str
-    """ok, or the code of the error."""
+    """`ok`, or the error code."""
     text: str
-    """All this as a sentence, with what was changed. For people: the words may change."""
+    """The whole event as a sentence, with what was changed. The text is for people, and its wording may change."""
     access_key: str | UnsetType = UNSET
-    """The user's key with which it was done."""
+    """The access key that was used."""
 
 
 class AuditEvents(Struct):
@@ -45,14 +45,20 @@ class AuditEvents(Struct):
 async def search_audit(
     call: Call,
     *,
-    since: Annotated[str | None, about("A time like 2027-01-31T12:00:00Z; a day ago without it.")] = None,
-    until: Annotated[str | None, about("Rows before this time.")] = None,
-    user: Annotated[str, about("What this one did, or was done to it.")] = "",
-    kind: Annotated[str, about("What begins so.")] = "",
+    since: Annotated[
+        str | None,
+        about("Only entries from this time on, such as 2027-01-31T12:00:00Z. By default a day ago."),
+    ] = None,
+    until: Annotated[str | None, about("Only entries before this time.")] = None,
+    user: Annotated[str, about("Only entries about what this user did, or what was done to this user.")] = "",
+    kind: Annotated[str, about("Only entries whose kind begins with this text.")] = "",
     after: After = "",
     limit: Limit = PAGE_MOST,
 ) -> AuditEvents:
-    """Who did what to accounts and to the cluster: sign-ins, failures, changes. Kept for 400 days."""
+    """Search the audit log of sign-ins, failures, and changes to accounts and to the cluster.
+
+    Entries are kept for 400 days.
+    """
     now_us = call.context.replica.env.wall_us()
     since_us = now_us - DAY_US if since is None else time_us(since, "the query: since")
     until_us = now_us + DAY_US if until is None else time_us(until, "the query: until")

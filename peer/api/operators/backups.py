@@ -25,21 +25,23 @@ Named: TypeAlias = Annotated[str, about("A backup's name.", pattern=f"^{NAME.pat
 AtTarget: TypeAlias = Annotated[
     bool,
     about(
-        "`copied_up_to` is what the target itself says, as a restore reads it, or null; it is renewed within seconds."
+        "Read `copied_up_to` from the target itself, as a restore would; it may be null. Asking has the value at the"
+        " target renewed within seconds."
     ),
 ]
 REFUSED = (
     409,
-    "Nothing changed. CannotChange: address, machine and recipient stay. TargetNotEmpty: the place has other files."
-    " OtherWriter, OtherBackup, OtherRecipient: it has another backup. MachineDown."
-    " OldVersion: a member cannot take part. TooManyBackups. ChangedMeanwhile."
-    " BackupIsNewer: `confirm` needs a clock that is not behind the target.",
+    "Nothing changed. CannotChange: the address, machine and recipient of a backup are fixed. TargetNotEmpty: the"
+    " target has other files. OtherWriter, OtherBackup, OtherRecipient: the target has another backup. MachineDown: the"
+    " machine with the folder is down. OldVersion: a member is too old to take part. TooManyBackups: the cluster has"
+    " the maximum number. ChangedMeanwhile: another request changed the backup. BackupIsNewer: `confirm` needs a clock"
+    " that is not behind the target.",
 )
 
 
 class BackupAsSet(records.Backup):
     warning: NotRequired[str]
-    """After a takeover: why files may now count as deleted, and how to get them."""
+    """After the takeover of a target: why files may now count as deleted, and how to get them."""
 
 
 class CheckToBegin(Struct):
@@ -48,7 +50,7 @@ class CheckToBegin(Struct):
 
 @route("GET /v1/backups", "view_cluster", Action.Operate)
 async def list_backups(call: Call, *, at_target: AtTarget = False) -> records.Backups:
-    """All backups, with their settings and states."""
+    """List all backups, with their settings and states."""
     backups = await call.context.backups.table.all()
     if at_target and backups:
         await call.context.backups.want_claims()
@@ -58,12 +60,12 @@ async def list_backups(call: Call, *, at_target: AtTarget = False) -> records.Ba
 
 @route(
     "PUT /v1/backups/{backup}", "change_cluster", Action.Operate, audit="backup.set", what="the backup",
-    most=512 * 1024, errors=[404, REFUSED, (424, "BackupTargetFailed: the target did not pass its trial.")],
+    most=512 * 1024, errors=[404, REFUSED, (424, "BackupTargetFailed: the target did not pass the test.")],
 )  # fmt: skip
 async def set_backup(call: Call, name: Named, body: Later[BackupToSet]) -> BackupAsSet:
     """Add a backup, or change the given fields of one.
 
-    Unless only buckets or the limit change, the target is first written to, listed and read.
+    The peer first tests the target by writing, listing and reading, unless only the buckets or the bandwidth limit change.
     """
     with noted(call, "backup_set"):
         backup = await call.context.backup_setup.apply(name, wish := await body())
@@ -82,10 +84,14 @@ async def remove_backup(call: Call, name: Named) -> None:
 
 @route(
     "POST /v1/backups/{backup}/check", "change_cluster", Action.Operate, audit="backup.check", errors=[404],
-    answers=[Answer(200, "It has ended once a `check` that was asked for no earlier than this one has `ended`.")],
+    answers=[Answer(
+        200,
+        "The check was requested. To see its end, wait until the backup has a `check` with `ended` that was requested"
+        " no earlier than this one.",
+    )],
 )  # fmt: skip
 async def check_backup(call: Call, name: Named, body: CheckToBegin) -> records.Backup:
-    """Begin to compare the target with the cluster, and to read it back."""
+    """Start a check of a backup, which compares the target with the cluster and reads data back."""
     backups = call.context.backups
     asked_us = await backups.check(name, body.all)
     (told,) = await _described(call, [await backups.table.find(name)])

@@ -21,12 +21,12 @@ from peer.reports import records
 from peer.status.timeline.journal import KEPT, MAIL
 
 MOST_CHUNKS = 1 << 40
-NodeName = Annotated[str, about("A peer's id or name, or self.")]
+NodeName = Annotated[str, about("A peer's id or name, or `self`.")]
 
 
 @route("GET /v1/cluster", "view_cluster", Action.ViewCluster, id="cluster")
 async def overview(call: Call) -> records.Cluster:
-    """The cluster as this peer sees it: verdict, epoch and peers."""
+    """Show the cluster as this peer sees it: its health, its epoch and its peers."""
     if call.context.backups.known:
         await call.context.backups.look_at_targets()
         await call.context.cluster.poll_reports(force=True)  # an earlier poll would lack the result
@@ -40,35 +40,39 @@ async def overview(call: Call) -> records.Cluster:
 
 @route("GET /v1/cluster/nodes", "view_cluster", Action.ViewCluster)
 async def nodes(call: Call) -> records.Nodes:
-    """All peers."""
+    """List all peers."""
     return {"nodes": await call.context.cluster.nodes()}
 
 
 @route("GET /v1/cluster/nodes/{node+}", "view_cluster", Action.ViewCluster)
 async def node(call: Call, node: NodeName) -> records.NodeInFull:
-    """One peer, with the details that it reports itself."""
+    """Show one peer, with the details that it reports itself."""
     return await call.context.cluster.node(node)
 
 
 @route("GET /v1/cluster/ring", "view_cluster", Action.ViewCluster)
 async def ring(call: Call) -> records.Ring:
-    """Who owns which partition, and which partitions still have data to move."""
+    """Show which peers own each partition, and which partitions still have data to move."""
     return await call.context.cluster.ring()
 
 
 @route(
     "GET /v1/cluster/ring/lookup", "view_cluster", Action.Operate, errors=[404],
-    answers=[Answer(200, "Where the key lies, whether it exists or not.")],
+    answers=[Answer(200, "Where the object belongs, whether it exists or not.")],
 )  # fmt: skip
 async def lookup(
     call: Call,
     *,
-    bucket: Annotated[str, about("Of any tenant.")],
-    key: Annotated[bytes | None, about("Without it: the bucket's first shard.")] = None,
-    chunks: Annotated[bool, about("Also tell who holds a copy of the object and of its chunks.")] = False,
-    from_: Annotated[int, Meta(ge=0, le=MOST_CHUNKS), about("The number of the first chunk to tell of.")] = 0,
+    bucket: Annotated[str, about("The name of a bucket of any tenant.")],
+    key: Annotated[
+        bytes | None, about("The object's name. Without it, the bucket's first shard is looked up.")
+    ] = None,
+    chunks: Annotated[
+        bool, about("Also report which peers hold a copy of the object and of its chunks.")
+    ] = False,
+    from_: Annotated[int, Meta(ge=0, le=MOST_CHUNKS), about("The number of the first chunk to report.")] = 0,
 ) -> records.Lookup:
-    """The owners of a key."""
+    """Look up the peers that own an object name."""
     if key is not None:
         check_key(key)
     if "from" in call.query and not chunks:
@@ -83,7 +87,7 @@ class DamagedObject(Struct):
     bucket: str
     key: str
     version: str
-    """null in a bucket without versions, as in S3."""
+    """The id of the version. As in S3, it is `null` in a bucket without versions."""
     place: str
     """The id under which a backup has the version; it differs from `version` only if that is null."""
     size: Count
@@ -91,7 +95,7 @@ class DamagedObject(Struct):
 
 
 class DamagedObjects(Struct):
-    """A page of them."""
+    """A page of objects whose bytes are lost."""
 
     objects: list[DamagedObject]
     next: Next
@@ -99,9 +103,10 @@ class DamagedObjects(Struct):
 
 @route("GET /v1/cluster/damaged", "view_cluster", Action.Operate)
 async def damaged(call: Call, *, after: After = "", limit: Limit = PAGE_MOST) -> DamagedObjects:
-    """The objects of all tenants whose bytes no peer has any more, by bucket and key.
+    """List the objects of all tenants whose bytes no peer has any more, by bucket and name.
 
-    Scrub and failed gets find them. An entry goes when its version is mended, replaced or deleted."""
+    Scrubs and failed gets find such objects. An entry disappears when its version is repaired, replaced or deleted.
+    """
     with call.permit.everywhere():
         entries, rest = await call.objects.damage.page(start_of(after), limit)
     objects = [
@@ -113,16 +118,16 @@ async def damaged(call: Call, *, after: After = "", limit: Limit = PAGE_MOST) ->
 
 @route("GET /v1/cluster/views", "view_cluster", Action.ViewCluster)
 async def views(call: Call) -> records.Views:
-    """Who believes whom to be alive."""
+    """Show which peers each peer believes to be alive."""
     return await call.context.cluster.views()
 
 
 @route("GET /v1/cluster/log", "view_cluster", Action.ViewCluster)
 async def log(call: Call, *, limit: Annotated[int, Meta(ge=1, le=KEPT)] = KEPT) -> records.Log:
-    """What happened, as the peers wrote it down.
+    """Show the recent events in the journals of the peers.
 
-    The newest entries of the journals of all peers that answer, merged by time. Each peer keeps its last 1,000 in memory,
-    since it was started. Only operators see the entries that hold mails.
+    The answer has the newest entries of all peers that answer, merged by time. Each peer keeps its last 1,000 entries in
+    memory, so a restart empties its journal. Only operators see the entries that hold mails.
     """
     told = await call.context.cluster_journal.listed(limit)
     if not call.principal.operator:
@@ -132,10 +137,10 @@ async def log(call: Call, *, limit: Annotated[int, Meta(ge=1, le=KEPT)] = KEPT) 
 
 @route("GET /v1/cluster/history", "view_cluster", Action.ViewCluster, returns=records.History)
 async def history(call: Call) -> web.StreamResponse:
-    """The last hour of clients' requests: rates, errors and latencies of the whole cluster.
+    """Show the rates, errors and latencies of clients' requests to the whole cluster in the last hour.
 
-    A sample every 10 s, for as long as the peers have run. Several peers keep the samples in memory, so the hour outlives
-    any of them. The event `history` tells each new sample.
+    There is a sample for every 10 s in which the peers have run. Several peers keep the samples in memory, so the history
+    survives the loss of any one of them. The event `history` carries each new sample.
     """
     answer = web.json_response(await call.context.history.listed())
     answer.enable_compression()  # 60 KB become 6
@@ -144,11 +149,11 @@ async def history(call: Call) -> web.StreamResponse:
 
 @route("GET /v1/cluster/epochs", "view_cluster", Action.ViewCluster)
 async def epochs(call: Call) -> records.Epochs:
-    """The ring's history, as far as this peer has seen it."""
+    """List the epochs of the ring that this peer has seen."""
     return {"epochs": call.context.cluster.epochs()}
 
 
 @route("GET /v1/cluster/workers", "view_cluster", Action.ViewCluster)
 async def workers(call: Call) -> records.Workers:
-    """The background workers of every peer that answers."""
+    """List the background workers of every peer that answers."""
     return await call.context.workers.list_workers()

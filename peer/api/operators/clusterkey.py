@@ -14,30 +14,28 @@ from peer.base.shapes import Count, about
 from peer.clusterkey.stored import RESEALED, UNREADABLE
 from peer.errors import invalid_argument
 
-_REFUSED: Final = (
-    "ClusterKeyNotReady: the peers' files have no new key, or differ. ChangeUnderWay: the ring is changing."
-)
+_REFUSED: Final = "ClusterKeyNotReady: the peers' key files have no new key, or differ. ChangeUnderWay: the ring is changing."
 
 
 class KeyRotation(Struct):
     plan: bool = False
     """Only have the peers read their key files, and write the new authority of `--tls auto` to their `ca.pem`."""
-    start: Annotated[str, about("The `next` of the answer before.")] = ""
+    start: Annotated[str, about("The `next` of the previous answer.")] = ""
 
 
 class KeyRotated(Struct):
     key: str
-    """The fingerprint of the key at the top of the peers' files; empty with `start`."""
+    """The fingerprint of the first cluster key in the peers' key files; empty if `start` was given."""
     new: bool
-    """Whether another key was in use before this request."""
+    """Whether another cluster key was in use before this request."""
     away: list[str]
-    """The peers that do not answer. They cannot connect until they are given the key."""
+    """The peers that do not answer. Those peers cannot connect until they are given the new cluster key."""
     resealed: Count
-    """Records whose secrets this request has sealed with the key."""
+    """The number of records whose secrets this request has encrypted with the new cluster key."""
     unreadable: Count
-    """Records whose secrets no key of this cluster opens. They stay as they are."""
+    """The number of records whose secrets no key of this cluster can decrypt. Those records stay as they are."""
     next: str | None
-    """Send this as `start` to seal the remaining records; null if there are none."""
+    """Send this value as `start` to encrypt the remaining records; null if there are none."""
 
 
 @route(
@@ -45,9 +43,9 @@ class KeyRotated(Struct):
     errors=[(409, _REFUSED)],
 )  # fmt: skip
 async def rotate_cluster_key(call: Call, body: KeyRotation) -> KeyRotated:
-    """Put the first key of the peers' key files in use, and seal the stored secrets with it.
+    """Rotate the cluster key: use the first key in the peers' key files, and encrypt the stored secrets with it.
 
-    The former key then admits no peer. Temporary keys end. The request can be repeated, and then completes what is left.
+    The former cluster key then admits no peer, and temporary keys end. Repeating the request completes what is left.
     """
     rotation = call.context.rotation
     if body.plan:

@@ -23,34 +23,34 @@ from peer.status.timeline.journal import ADMIN, WARNING
 
 TICKET: Final = "x-atoll-dev"
 """The header for the ticket, which is sent instead of credentials. It is valid only for these routes."""
-_TICKET: Final = [Header(TICKET, "The ticket that GET /v1/dev told, instead of credentials.")]
+_TICKET: Final = [Header(TICKET, "The ticket from GET /v1/dev, in place of credentials.")]
 
 
 class DevPeer(Struct):
     name: str
     state: Annotated[str, about(enum=["runs", "dead", "frozen", "cut", "full"])]
-    """cut: off from the network. full: its disk tells no free space."""
+    """The state of the peer. `cut` means cut off from the network, and `full` that its disk reports no free space."""
     since: Time
 
 
 class Dev(Struct):
-    """Outside of `atoll dev`, `dev` is false, and there are no peers."""
+    """The peers of `atoll dev` and their states. In any other cluster, `dev` is false and there are no peers."""
 
     dev: bool
     time: Time
     peers: list[DevPeer]
     ticket: str
-    """Sent as x-atoll-dev it stands for credentials at these routes, until `atoll dev` ends: no majority of the peers is
-    needed to check it."""
+    """A ticket that replaces credentials at the /v1/dev routes until `atoll dev` ends. Send it as x-atoll-dev. Checking it
+    needs no majority of the peers."""
 
 
 class Victim(Struct):
     peer: str | None = None
-    """Its name. Not for add and reset."""
+    """The name of the peer. Leave it out for `add` and `reset`."""
 
 
 class Said(Struct):
-    """It is done; what that does to the cluster shows in its events."""
+    """The action is done. Its effects show in the cluster's events."""
 
     said: str
 
@@ -70,7 +70,7 @@ async def holder(call: Call, ticket: str) -> Principal:
     errors=[(404, "NotADevCluster: a ticket was sent to a peer that `atoll dev` did not start.")],
 )  # fmt: skip
 async def show_dev(call: Call) -> Dev:
-    """What was done to each peer on purpose, in clusters that `atoll dev` runs."""
+    """Show the faults that were caused on purpose, in a cluster that `atoll dev` runs."""
     lab = call.context.lab
     told: dict[str, Any] = await lab.ask({"verb": "show"}) if lab.exists else {"peers": [], "ticket": ""}
     peers = [DevPeer(one["name"], one["state"], one["since"]) for one in told["peers"]]
@@ -82,12 +82,12 @@ async def show_dev(call: Call) -> Dev:
     errors=[(409, "NotPossible: that peer does not run, or is in that state already.")],
 )  # fmt: skip
 async def break_peer(
-    call: Call, verb: Annotated[str, about("What to do.", enum=VERBS)], body: Later[Victim]
+    call: Call, verb: Annotated[str, about("The action to take.", enum=VERBS)], body: Later[Victim]
 ) -> Said:
-    """Break a peer on purpose, in clusters that `atoll dev` runs.
+    """Break a peer on purpose, in a cluster that `atoll dev` runs.
 
-    start undoes what the other verbs did to a peer, reset what they did to all; corrupt flips bits of what a peer has
-    stored, add starts one more. A retry with the same `x-atoll-operation` does not repeat the action.
+    `corrupt` flips bits in what a peer has stored, and `add` starts one more peer. `start` undoes what the other verbs did
+    to one peer, and `reset` what they did to all. A retry with the same `x-atoll-operation` does not repeat the action.
     """
     if verb not in VERBS:
         raise NotFound(f"there is no {verb[:20]!r}; use one of {', '.join(VERBS)}", code="NoSuchPath")

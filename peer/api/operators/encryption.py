@@ -28,29 +28,31 @@ MASTER_MISSING: Final = (
 
 
 class NodeEncryption(Struct):
-    """A peer that does not answer is shown with no keys and counts of 0."""
+    """The master keys and the progress of encryption on one peer. A peer that does not answer has no keys and counts of
+    0."""
 
     name: str
     masters: list[str]
     """Fingerprints of the master keys that this peer has, the newest first."""
     answered: bool
     problem: str
-    """Why its master keys cannot be read; empty if they can."""
+    """Why the peer's master keys cannot be read; empty if they can."""
     rewritten: Count
-    """Objects and versions from before their bucket was encrypted that this peer has encrypted since its start."""
+    """How many objects and versions from before their bucket was encrypted this peer has encrypted since its start."""
     left: Count
-    """Those that it is working on, or that failed when last tried. It may not have found all yet."""
+    """How many plain objects the peer is working on, or failed to encrypt at the last try. The peer may not have found all
+    of them yet."""
     checked: bool
-    """Whether it has examined its part of all encrypted buckets, and found no plain object left."""
+    """Whether the peer has examined its part of all encrypted buckets, and found no plain object left."""
 
 
 class Encryption(Struct):
-    """What the peers agreed on."""
+    """The cluster's settings for encryption."""
 
     new_buckets: bool
     """Whether buckets are encrypted from their creation on."""
     master: str | None
-    """The fingerprint of the master key that seals the buckets' keys; null as long as nothing was encrypted."""
+    """The fingerprint of the master key that encrypts the buckets' keys; null as long as nothing was encrypted."""
     nodes: list[NodeEncryption]
 
 
@@ -59,14 +61,17 @@ class EncryptionChange(Struct):
 
 
 class Rotated(Struct):
-    """How many keys another master key had sealed."""
+    """How many bucket keys had been encrypted with another master key."""
 
     sealed: Count
 
 
 @route("POST /v1/cluster/encryption", "change_cluster", Action.Operate, errors=[MASTER_MISSING])
 async def set_encryption(call: Call, body: EncryptionChange) -> Encryption:
-    """Encrypt buckets from their creation on, or do so no longer. Either needs a master key on this peer."""
+    """Set whether new buckets are encrypted from their creation on.
+
+    The answering peer needs a master key, even to turn the setting off.
+    """
     call.audit("encryption.set", "new buckets" if body.new_buckets else "no new buckets")
     if body.new_buckets:
         await need_masters(call)
@@ -76,9 +81,9 @@ async def set_encryption(call: Call, body: EncryptionChange) -> Encryption:
 
 @route("POST /v1/cluster/encryption/rotate", "change_cluster", Action.Operate, errors=[MASTER_MISSING])
 async def rotate_master(call: Call, body: Nothing) -> Rotated:
-    """Seal the keys of all buckets with the newest master key, which this peer reads anew.
+    """Encrypt the keys of all buckets with the newest master key, which this peer first reads again.
 
-    No data is rewritten; after the answer the older master keys are not needed.
+    No data is rewritten. After the answer, the older master keys are no longer needed.
     """
     call.audit("encryption.rotate")
     keys = call.objects.keys
@@ -88,7 +93,7 @@ async def rotate_master(call: Call, body: Nothing) -> Rotated:
 
 @route("GET /v1/cluster/encryption", "view_cluster", Action.Operate)
 async def encryption(call: Call) -> Encryption:
-    """Whether new buckets are encrypted, and which peers have the master key."""
+    """Show whether new buckets are encrypted, and which peers have the master key."""
     policy = await call.objects.keys.policy()
     infos = await call.context.cluster.poll_reports()
     due = None if policy is None else await _due_mark(call)

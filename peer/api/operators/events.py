@@ -80,19 +80,21 @@ async def stream(
         str, about(f"Only these, separated by commas: {', '.join(TYPES)}. hello and lost always come.")
     ] = "",
 ) -> web.StreamResponse:
-    """What happens in the cluster, as server-sent events.
+    """Follow what happens in the cluster, as server-sent events.
 
-    First comes hello: whose view this is. Happenings are told once: membership (gossip heard something new of a peer),
-    epoch (another ring is in force), log (an entry of some peer's journal; at first the newest 200 of all).
+    The first event is `hello`, which names the peer whose view this is.
 
-    States are told at first and whenever they have changed, about once a second: cluster (as GET /v1/cluster), repair (as
-    GET /v1/cluster/workers), ring (as GET /v1/cluster/ring), views (as GET /v1/cluster/views), history (the newest sample
-    of GET /v1/cluster/history, every 10 s); cluster and repair at least every 10 s. requests is told once a second, after
-    the others: what was told before it is current.
+    Three events are sent once for each occurrence: `membership` when gossip brings news of a peer, `epoch` when another
+    ring comes into force, and `log` for each entry in a peer's journal, beginning with the newest 200.
 
-    No second passes without a byte: a longer silence means that the peer is dead or stands still. A client that reads
-    too slowly misses happenings, the oldest first; the event lost says how many. The stream ends when the peer stops or
-    the client's rights change: connect again, to any peer. A peer has 64 such clients at most.
+    States are sent at the start, and then about once a second if they have changed: `cluster` (as GET /v1/cluster),
+    `repair` (as GET /v1/cluster/workers), `ring` (as GET /v1/cluster/ring) and `views` (as GET /v1/cluster/views).
+    `cluster` and `repair` come at least every 10 s. `history` has the newest sample of GET /v1/cluster/history, every 10 s.
+    `requests` comes once a second, after the others, and confirms that what was sent before it is current.
+
+    The peer sends something every second, so a longer silence means that it is dead or frozen. A client that reads too
+    slowly misses occurrences, the oldest first, and the event `lost` says how many. The stream ends when the peer stops or
+    the client's rights change; then connect again, to any peer. A peer serves at most 64 such clients.
     """
     wanted = [kind for kind in types.split(",") if kind] or TYPES
     if unknown := set(wanted).difference(TYPES):

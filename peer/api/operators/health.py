@@ -16,11 +16,11 @@ from peer.errors import NotFound, Unavailable
 
 
 class Alive(Struct):
-    """It does."""
+    """The process is alive."""
 
     status: Literal["ok"] = "ok"
     waking: bool | UnsetType = UNSET
-    """Present while disks of the cluster spin up. Requests that need them take that much longer."""
+    """Present while disks of the cluster spin up. Requests that need those disks wait for them."""
 
 
 class Ready(Struct):
@@ -35,8 +35,8 @@ class Ready(Struct):
 class Majority(Struct):
     verdict: Literal["healthy", "degraded", "unavailable"]
     safe: bool | UnsetType = UNSET
-    """With maintenance: whether, without that peer or machine, every other peer is known to reach a majority of
-    every partition, and k fragments of every chunk."""
+    """With `maintenance`: whether that peer or machine can be taken down. True if every other peer is known to reach a
+    majority of every partition without it, and k fragments of every chunk."""
 
 
 class NotSafe(Struct):
@@ -45,28 +45,32 @@ class NotSafe(Struct):
 
 
 _STOPPING: Final = "this server is stopping"
-_READY: Final = [Answer(200, "It is."), Answer(503, "Not now; the reasons say why.")]
+_READY: Final = [
+    Answer(200, "The peer is ready."),
+    Answer(503, "The peer is not ready, and `reasons` says why."),
+]
 _MAJORITY: Final = [
-    Answer(200, "It has, as far as this peer sees.", media={JSON: Majority}),
+    Answer(200, "Every partition is available, as far as this peer sees.", media={JSON: Majority}),
     Answer(
         412,
-        "Taking that peer down would cost some partition its majority, or k holders.",
+        "Taking that peer down would leave some partition without a majority of its owners, or with fewer than k"
+        " holders of fragments.",
         media={JSON: NotSafe},
     ),
     Answer(
         503,
-        "Some partition has lost its majority, or has fewer than k living holders.",
+        "Some partition has lost the majority of its owners, or has fewer than k living holders of fragments.",
         media={JSON: Majority},
     ),
 ]
-_PEM: Final = [Answer(200, "It, as PEM.", media={"application/x-pem-file": str})]
+_PEM: Final = [Answer(200, "The certificate, in PEM format.", media={"application/x-pem-file": str})]
 _TEXTS: Final = {"text/plain": str, "application/openmetrics-text": str}
 
 
 @route("HEAD /health", "health", Action.Anybody, id="healthHead", errors=[503], any_query=True)
 @route("GET /health", "health", Action.Anybody, errors=[503], any_query=True)
 async def health(call: Call) -> Alive:
-    """Whether the process answers, and is not about to close its ports."""
+    """Check that the process answers, and is not about to close its ports."""
     if call.context.stop_notice.is_given:
         raise Unavailable(_STOPPING)
     return Alive(waking=call.context.replica.spin_ups.any_waking or UNSET)
@@ -77,11 +81,13 @@ async def health(call: Call) -> Alive:
 async def ready(
     call: Call,
     *,
-    reads: Annotated[bool, about("For load balancers: a full or read-only disk is no reason.")] = False,
+    reads: Annotated[
+        bool, about("For load balancers: report the peer as ready even if its disk is full or read-only.")
+    ] = False,
 ) -> Reply[Ready]:
-    """Whether this peer is a confirmed member that takes writes.
+    """Check that this peer is a confirmed member of the cluster and takes writes.
 
-    Under `atoll serve`: whether the machine has finished its start, and one of its peers is ready.
+    Under `atoll serve`, the check passes if the machine has finished its start and one of its peers is ready.
     """
     found = _readiness(call.context, reads)
     if found.ready and call.request.headers.get("User-Agent") != "atoll":  # Atoll's tools route no requests
@@ -111,10 +117,15 @@ async def cluster_health(
     call: Call,
     *,
     maintenance: Annotated[
-        str | None, about("A peer's id or name, a machine's name, or self: may it be taken down now?")
+        str | None,
+        about(
+            "Ask whether this peer or machine may be taken down now. Give a peer's id or name, a machine's name, or"
+            " `self`."
+        ),
     ] = None,
 ) -> Reply[Majority | NotSafe]:
-    """Whether every partition has a majority of its owners, and with a code k living holders."""
+    """Check that every partition has a majority of its owners and, with an erasure code, enough living holders of
+    fragments."""
     polls = call.context.cluster.polls
     await (polls.refresh() if maintenance is None else polls.check_and_refresh(before_stop=True))
     verdict = call.context.cluster.verdict()["verdict"]
@@ -144,9 +155,10 @@ async def minio_status(context: ApiContext, check: str, maintenance: bool) -> in
 )
 @route("GET /ca.pem", "health", Action.Anybody, answers=_PEM, errors=[404], any_query=True)
 async def authority(call: Call) -> web.StreamResponse:
-    """The certificate of the cluster's own authority (`--tls auto`).
+    """Download the certificate of the cluster's own certificate authority (`--tls auto`).
 
-    Whoever takes it from here compares its fingerprint with one that came another way: DIR/ca.pem of any peer is the same.
+    Before you trust it, compare its fingerprint with one that you got in another way. Every peer has the same certificate
+    in DIR/ca.pem.
     """
     certificates = call.context.certificates
     pem = certificates.authority if certificates is not None else None
@@ -157,10 +169,11 @@ async def authority(call: Call) -> web.StreamResponse:
 
 @route("GET /metrics", "metrics", Action.Operate, answers=[Answer(200, "Every metric.", media=_TEXTS)])
 async def metrics(call: Call) -> web.StreamResponse:
-    """What this peer has counted, in Prometheus' text format 0.0.4, or in OpenMetrics for who accepts that.
+    """Get this peer's metrics, in Prometheus' text format 0.0.4, or in OpenMetrics if the client accepts that.
 
-    Needs no credentials if the peer runs with --metrics-public. It answers in about a second, even if others do not.
-    Under `atoll serve` it has the series of all peers of the machine, with the label peer_name, and may take two seconds.
+    No credentials are needed if the peer runs with `--metrics-public`. The peer answers in about a second, even if others
+    do not. Under `atoll serve` the answer has the series of all peers of the machine, with the label peer_name, and may
+    take two seconds.
     """
     body, content_type = await call.context.metrics(call.request.headers.get("Accept", ""))
     return web.Response(body=body, headers={"Content-Type": content_type, "Cache-Control": "no-store"})

@@ -44,11 +44,14 @@ READ_BYTES: Final = 1 << 30
     raw=Raw("A step, as one line of JSON. The content of its only entry may follow the line.", {"*/*": Step}),
 )  # fmt: skip
 async def restore(call: Call) -> Outcomes:
-    """One step of a restore from a backup. Each may be repeated.
+    """Carry out one step of a restore from a backup, as `atoll backup restore` does.
 
-    A version gets the id, time and properties that it had. Nothing that its bucket would keep is replaced. No event is
-    sent, and no quota applies. A version that is there is mended if it is listed as damaged, or cannot be read; it is read
-    only if the entries have at most 1 GiB together."""
+    Every step may be repeated. A restored version gets the id, time and properties that it had. Nothing that its bucket
+    would keep is replaced. No notification is sent, and no quota applies.
+
+    A version that exists already is repaired if it is listed as damaged, or cannot be read. The peer tries to read it only
+    if the entries have at most 1 GiB together.
+    """
     with Body(call.request, call.context.transfers) as body:
         rest, began_s = _Rest(body), call.context.replica.env.now()
         step = await rest.step()

@@ -37,7 +37,7 @@ class RootKey(Struct):
 
 class RootKeyChanged(Struct):
     links_ended: int | None
-    """The share links of the former key that were revoked; null if some may be left: send the request again."""
+    """How many share links of the former root key were revoked. If null, some may be left: send the request again."""
 
 
 @route(
@@ -45,9 +45,10 @@ class RootKeyChanged(Struct):
     errors=[(409, f"KeyTaken: a user has or had this access key. {_BUSY}")],
 )  # fmt: skip
 async def set_root_key(call: Call, body: RootKey) -> RootKeyChanged:
-    """Replace the root key, or switch it on with a new one. Its share links and temporary keys end.
+    """Replace the root key, or switch it on again with a new one.
 
-    The sender chooses the key, so that a lost answer does not lose it.
+    The share links and temporary keys of the former root key end. The sender chooses the new key, so that a lost answer
+    does not lose it.
     """
     header = call.request.headers.get("Authorization")
     by_machine = call.principal is ROOT and not call.context.accounts.credentials.is_root(header)
@@ -70,9 +71,10 @@ async def set_root_key(call: Call, body: RootKey) -> RootKeyChanged:
     errors=[(409, f"NoOperator: nobody else could operate the cluster. {_BUSY}")],
 )  # fmt: skip
 async def switch_root_key_off(call: Call) -> RootKeyChanged:
-    """Switch the root key off. Its share links and temporary keys end.
+    """Switch the root key off, which ends its share links and temporary keys.
 
-    It needs an active operator without policies, who can sign in or has an unlimited key that does not expire.
+    There must be an active operator without policies, who can sign in or has an unrestricted access key that does not
+    expire.
     """
     call.audit("root.off", "root")
     with noted(call, "root_key"):

@@ -21,15 +21,17 @@ from peer.base.times import iso_time
 from peer.notifications import targets as stored
 from peer.objects.callers import OPERATORS
 
-Named: TypeAlias = Annotated[str, about("A target's name.")]
+Named: TypeAlias = Annotated[str, about("The name of a webhook target.")]
 Local: TypeAlias = Annotated[
-    bool, about("Whether it may have an address of the peers' own machines or a link-local one.")
+    bool, about("Whether the webhook may have an address of the peers' own machines, or a link-local one.")
 ]
-Owner: TypeAlias = Annotated[str | None, about("Whose buckets may use it; null for those of all.")]
+Owner: TypeAlias = Annotated[
+    str | None, about("The tenant whose buckets may use the webhook; null for all tenants.")
+]
 
 
 class Target(Struct):
-    """A webhook. Others than operators see the name alone."""
+    """A webhook that buckets may notify. Only operators see more than its name."""
 
     name: str
     url: str | UnsetType = UNSET
@@ -48,13 +50,13 @@ class Targets(Struct):
 class TargetToCreate(Struct):
     name: Annotated[str, about(pattern="^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$")]
     url: Annotated[str, about(maxLength=2048)]
-    """http:// or https://, without a user or a fragment. Its host must have an address now."""
+    """An http:// or https:// URL without a user or a fragment. Its host name must resolve now."""
     local: Local = False
     tenant: Owner = None
 
 
 class NewTarget(Struct):
-    """The new target."""
+    """The new webhook target, with its secret."""
 
     name: str
     url: str
@@ -62,20 +64,23 @@ class NewTarget(Struct):
     tenant: Owner
     created: Time
     secret: str
-    """Signs what the target gets, as Standard Webhooks say. It is not shown again."""
+    """The secret that signs the notifications, as Standard Webhooks specifies. No later answer contains it."""
 
 
 class Delivery(Struct):
-    """What became of the event."""
+    """The result of sending the test event."""
 
     delivered: bool
     problem: str
-    """Why the target did not take it; empty if it did."""
+    """Why the target did not accept the event; empty if it did."""
 
 
 @route("GET /v1/targets", "view_account", Action.Authenticated)
 async def list_targets(call: Call, *, after: After = "", limit: Limit = PAGE_MOST) -> Targets:
-    """The targets that rules of the own buckets may name; for operators all of them, with their addresses."""
+    """List the webhook targets that the notification rules of your buckets may name.
+
+    Operators get all targets, with their addresses.
+    """
     if call.principal.operator:
         page = await call.context.targets.page(start_of(after), limit)
         found = [
@@ -101,7 +106,7 @@ async def _serving(call: Call, start: bytes, limit: int) -> Page[stored.Target]:
 
 @route(
     "POST /v1/targets", "change_account", Action.Operate, status=201, what="the target",
-    errors=[404, (409, "TargetExists: there is such a target.")],
+    errors=[404, (409, "TargetExists: a target of this name exists.")],
 )  # fmt: skip
 async def create_target(call: Call, body: TargetToCreate) -> NewTarget:
     """Allow a webhook as a target of notifications. Only this answer has the secret that signs them."""
@@ -113,14 +118,19 @@ async def create_target(call: Call, body: TargetToCreate) -> NewTarget:
 
 @route("DELETE /v1/targets/{target}", "change_account", Action.Operate, audit="target.delete")
 async def delete_target(call: Call, name: Named) -> None:
-    """Delete a target. Events that wait for it are dropped a moment later, unless it is created again by then."""
+    """Delete a webhook target.
+
+    Events that wait for the target are dropped a moment later, unless it has been created again by then.
+    """
     await call.context.targets.delete(name)
 
 
 @route("POST /v1/targets/{target}/test", "change_account", Action.Operate)
 async def test_target(call: Call, name: Named) -> Delivery:
-    """Send an `s3:TestEvent` to a target, from the answering peer. The name `@alert` sends a trial message to the
-    receivers of that peer's `--alert` instead."""
+    """Send an `s3:TestEvent` from the answering peer to a webhook target.
+
+    With the name `@alert`, the peer sends a test message to the receivers of its `--alert` instead.
+    """
     if name == TEST_TARGET:
         problem = await call.context.alerts.send_test()
         return Delivery(not problem, problem)

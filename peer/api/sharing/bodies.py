@@ -21,25 +21,27 @@ class NewShare(Struct):
     key: str | None = None
     """Share this object, which must exist."""
     prefix: str | None = None
-    """Or all objects whose keys begin so, also later ones; empty for the whole bucket."""
+    """Instead of `key`: share all objects whose names begin with this text, including later ones. Empty for the whole
+    bucket."""
     version: str | None = None
-    """With a key: this version, instead of whatever the object is at the time."""
+    """With `key`: share this version, instead of whichever is current when the link is opened."""
     expires: Annotated[str, about(format="date-time")] | None = None
-    """The end of the link; by default seven days from now. A link that an access key makes ends with that key."""
+    """When the link expires; by default in seven days. A link that an access key creates ends with that key."""
     forever: bool = False
-    """The link does not expire."""
+    """If true, the link does not expire."""
     password: Annotated[str, about(minLength=8)] | None = None
-    """Must be given to open the link, as the password of HTTP Basic."""
+    """A password that visitors must give to open the link, as the password of HTTP Basic."""
     downloads: Annotated[int, about(minimum=1, maximum=1_000_000)] | None = None
-    """So many downloads at most, exactly, through all peers."""
+    """The maximum number of downloads, counted exactly across all peers."""
     user: str | None = None
     """Instead of a link: share with the user who has exactly this name or e-mail address."""
     group: str | None = None
-    """Or with this group: NAME in your tenant, or TENANT/NAME."""
+    """Instead of a link: share with this group, as NAME in your tenant or as TENANT/NAME."""
     edit: bool = False
     """The user or group may also store, rename and delete. The bucket must keep versions."""
     receive: Annotated[int, about(minimum=1, maximum=RECEIVE_MOST)] | None = None
-    """The link shows nothing, and takes files into the folder `prefix`: so many bytes and 10,000 files at most."""
+    """Make a link that shows nothing, and receives files into the folder `prefix`: at most this many bytes, and 10,000
+    files."""
 
     @property
     def is_for_people(self) -> bool:
@@ -87,9 +89,9 @@ class NewShare(Struct):
 
 class ShareChange(Struct):
     expires: Annotated[str, about(format="date-time")] | UnsetType | None = UNSET
-    """The end of the link; null for never. With an access key, it ends with that key at the latest."""
+    """When the link expires; null for never. If you use an access key, the link ends with that key at the latest."""
     password: Annotated[str, about(minLength=8)] | UnsetType | None = UNSET
-    """Null for none. Whoever has entered the former one is asked again."""
+    """The new password; null for none. Visitors who have entered the former one are asked again."""
     edit: bool | UnsetType = UNSET
     """For a share with people: whether they may change files."""
 
@@ -111,12 +113,12 @@ class Share(Struct, kw_only=True):
     """A share link, or a share with people."""
 
     id: str
-    """Names the link, and does not open it."""
+    """Identifies the link or share. The id does not open it."""
     url: str
-    """Whoever has this address can open it. Empty for a share with people, for the link of another user, and for one
-    that your access key has not made, if that has policies."""
+    """The address that opens the link, for anybody who has it. Empty for a share with people and for the link of another
+    user. An access key with policies gets only the addresses of links that it has made."""
     user: str | UnsetType = UNSET
-    """Who made it, if not you."""
+    """The user who made the link or share, if that was not you."""
     bucket: str
     key: str | UnsetType = UNSET
     prefix: str | UnsetType = UNSET
@@ -124,34 +126,35 @@ class Share(Struct, kw_only=True):
     created: Time
     expires: Time | None
     expired: bool | UnsetType = UNSET
-    """By the cluster's clock."""
+    """Whether the link or share has expired, by the cluster's clock."""
     password: bool
-    """Whether one is needed."""
+    """Whether a password is needed."""
     downloads: int | None
-    """The most there may be; null for any number."""
+    """The maximum number of downloads; null for no limit."""
     used: int | None
     """Downloads so far. Without a limit, the count may be a few seconds behind."""
     files_gone: bool | UnsetType = UNSET
-    """It has ended, because its files were deleted, or went where it could not follow. It works again if their
-    delete markers are removed while nothing newer is at its name. A copy of an old version counts as newer.
-    Also set if its bucket was removed, even if that is restored, or is another tenant's."""
+    """Set if the link or share has ended because its files were deleted, or moved where it could not follow. Removing their
+    delete markers makes it work again, unless something newer has its name; a copy of an old version counts as newer. Also
+    set if its bucket was removed (even if that was restored later), or now belongs to another tenant."""
     to: SharedWith | UnsetType = UNSET
-    """For a share with people, unless you have received it as a member of a group."""
+    """The recipient of a share with people. Absent if you have received the share as a member of a group."""
     edit: bool | UnsetType = UNSET
     """For a share with people: whether they may change files."""
     title: str | UnsetType = UNSET
-    """That of the bucket, if you have received all of it."""
+    """The title of the bucket, if the whole bucket is shared with you."""
     receive: Count | UnsetType = UNSET
-    """For a link that receives files: the most bytes."""
+    """For a link that receives files: the maximum number of bytes."""
     received: Count | UnsetType = UNSET
-    """With `receive`: the bytes that have arrived, also if they were deleted since."""
+    """With `receive`: the bytes that have arrived, even if they were deleted since."""
     new: str | UnsetType = UNSET
-    """A mark for seeShares, while you have not looked at a share that you received, or at your link's latest files."""
+    """Present until you have looked at a share that you received, or at the latest files that your link received. Send the
+    value to seeShares to clear it."""
     partial: bool | UnsetType = UNSET
-    """Its folder may lack files, because a move or deletion has begun and is not done."""
+    """Set if the shared folder may lack files, because a move or a deletion has begun and is not finished."""
 
 
 class Shares(Struct):
-    """The links."""
+    """A list of links and shares."""
 
     shares: list[Share]

@@ -100,26 +100,38 @@ WHY: Final = {
 """Errors for people: what happened, and what to do."""
 _SENT: Final = (*VALIDATORS, RANGES, *CONTENT)
 _OPENED: Final = Answer(
-    200, "The object as an attachment, or the list of a prefix. Browsers (Accept: text/html) get pages, also for errors.",
+    200,
+    "The object as an attachment, or the list of a prefix. Browsers (Accept: text/html) get web pages, for errors too.",
     _SENT, BYTES | {JSON: Listing, "text/html": None, "application/zip": None},
 )  # fmt: skip
 _PART: Final = Answer(206, "The bytes that Range asks for.", (*_SENT, RANGE), BYTES)
-_UNCHANGED: Final = Answer(304, "The client has it already.", VALIDATORS)
+_UNCHANGED: Final = Answer(304, "The client's copy is current.", VALIDATORS)
 _ERRORS: Final = (
     (401, "PasswordNeeded, WrongPassword: send the link's password as that of HTTP Basic, with any name."),
-    (410, "LinkExpired. LinkUsedUp: all downloads were made. LinkEnded: its files are gone."),
+    (
+        410,
+        "LinkExpired: the link's time is over. LinkUsedUp: all downloads were made. LinkEnded: the link's files are"
+        " gone.",
+    ),
     429,
 )
 _OF_READS: Final = (
     *_ERRORS,
-    (403, "The bucket's policy denies this to the user who made the link. LinkReceives: it shows nothing."),
+    (
+        403,
+        "The bucket's policy denies this request to the user who made the link. LinkReceives: the link only receives"
+        " files.",
+    ),
     412,
     NO_PREVIEW,
     500,
 )
 _OF_SENDING: Final = (
     *_ERRORS,
-    (403, "The link's user may not store this. QuotaExceeded."),
+    (
+        403,
+        "The user who made the link may not store this file. QuotaExceeded: the file would exceed a quota.",
+    ),
     (405, "The link does not receive files."),
     (411, "Content-Length is missing."),
     (413, "LinkFull: the link has no room for the file."),
@@ -129,7 +141,10 @@ _FORM: Final = {"type": "object", "required": ["password"], "properties": {"pass
 Token: TypeAlias = Annotated[str, about("The secret in the link's address.")]
 Below: TypeAlias = Annotated[
     bytes,
-    about("The key without the shared prefix's folder: with the prefix `a/b`, `bc` means the key `a/bc`."),
+    about(
+        "The object's name relative to the folder of the shared prefix. With the prefix `a/b`, `bc` means the object"
+        " `a/bc`."
+    ),
 ]
 Opened: TypeAlias = web.StreamResponse | Reply[Listing]
 
@@ -141,7 +156,7 @@ class _Outdated(Unavailable):
 class Received(Struct):
     size: Count
     left: Count
-    """The bytes that the link still takes."""
+    """How many more bytes the link accepts."""
 
 
 class _Wanted(NamedTuple):
@@ -158,18 +173,19 @@ class _Wanted(NamedTuple):
 
 async def open_link(
     call: Call, token: Token, key: Below = b"", *,
-    after: Annotated[bytes, about("Of a list: continue after this name.")] = b"",
-    limit: Annotated[int, Meta(ge=1, le=MAX_LIMIT, description="Of a list: at most so many names.")] = MAX_LIMIT,
-    delimiter: Annotated[str, about("Of a list: fold names at this text; empty for all names below.")] = "/",
-    download: Annotated[bool, about("Of an object: the bytes as an attachment, also for a browser.")] = False,
-    show: Annotated[bool, about("Of an object: for the page to show it, if it is a picture, film, sound or PDF.")] = False,
-    zip_: Annotated[bool, about("Of a folder: everything in it as one zip file, which counts as one download.")] = False,
+    after: Annotated[bytes, about("For a list: continue after this name.")] = b"",
+    limit: Annotated[int, Meta(ge=1, le=MAX_LIMIT, description="For a list: the maximum number of names.")] = MAX_LIMIT,
+    delimiter: Annotated[str, about("For a list: group names at this text; empty to list all names below the folder.")] = "/",
+    download: Annotated[bool, about("For an object: send the bytes as an attachment, even to a browser.")] = False,
+    show: Annotated[bool, about("For a picture, video, sound or PDF: send it for display in the link's web page.")] = False,
+    zip_: Annotated[bool, about("For a folder: send everything in it as one zip file, which counts as one download.")] = False,
     preview: PreviewSize = None,
 ) -> Opened:  # fmt: skip
-    """What a share link opens.
+    """Open a share link.
 
-    Below a shared prefix, a key names an object, or with a slash at its end the list of a folder. With both show
-    and preview, the object itself is sent if no preview can be made."""
+    Below a shared prefix, `key` names an object or, with a slash at its end, the list of a folder. With both `show` and
+    `preview`, the object itself is sent if no preview can be made.
+    """
     wanted = _Wanted(after, limit, delimiter.encode(), download, show, zip_, preview)
     with contextlib.suppress(_Outdated):
         return await _open(call, token, key, wanted)
@@ -179,10 +195,11 @@ async def open_link(
 async def send_to_link(
     call: Call, token: Token, key: Annotated[bytes, about("The file's name.")] = b""
 ) -> Received:
-    """Send a file to a link that receives.
+    """Upload a file to a link that receives files.
 
-    It never replaces a file: it may be stored under another name, which you are not told. If you send it again with the
-    same X-Atoll-Operation because the answer was lost, it is stored once."""
+    The upload never replaces a file. If the name is taken, the file is stored under another name, which the answer does not
+    reveal. If the answer was lost, send the file again with the same X-Atoll-Operation, and it is stored only once.
+    """
     link = await _link(call, token)
     if not link.receives:
         raise MethodNotAllowed(call.method, ("GET", "HEAD", "POST"))
@@ -192,7 +209,7 @@ async def send_to_link(
 
 
 async def unlock_link(call: Call, token: Token, key: Below = b"") -> web.StreamResponse:
-    """The password of a link, as its page sends it. A cookie for this link alone remembers it."""
+    """Submit the password of a link, as the link's web page does. A cookie for this link alone remembers it."""
     sent = await read_body(call, FORM_BYTES)
     password = parse_qs(sent.decode("utf-8", "replace")).get("password", [""])[0]
     links = call.context.accounts.links
@@ -215,16 +232,19 @@ for _path, _id in (("/s/{token}", "Link"), ("/s/{token}/{key}", "LinkBelow")):
         answers=[_OPENED, _PART, _UNCHANGED], errors=[*_OF_READS, 416],
     )(open_link)  # fmt: skip
     _route(
-        f"HEAD {_path}", "head_object", Action.GetObject, id=f"head{_id}", summary="The headers of what a link opens.",
-        headers=OF_HEAD, answers=[Answer(200, "The headers.", _SENT, {}), _UNCHANGED], errors=_OF_READS,
+        f"HEAD {_path}", "head_object", Action.GetObject, id=f"head{_id}",
+        summary="Get the headers of what a share link opens.", headers=OF_HEAD,
+        answers=[Answer(200, "The headers that a GET would have.", _SENT, {}), _UNCHANGED], errors=_OF_READS,
     )(open_link)  # fmt: skip
     route(
         f"PUT {_path}", "put_object", Action.PutObject, id=f"sendTo{_id}", by_handler=True, errors=_OF_SENDING,
-        headers=[OPERATION, *DIGESTS], raw=Raw("The file.", {"*/*": None}), answers=[Answer(201, "It is stored.")],
+        headers=[OPERATION, *DIGESTS], raw=Raw("The bytes of the file.", {"*/*": None}),
+        answers=[Answer(201, "The file is stored.")],
     )(send_to_link)  # fmt: skip
     route(
         f"POST {_path}", "sign_in", Action.Anybody, id=f"unlock{_id}", errors=_ERRORS,
-        raw=Raw("The form.", {"application/x-www-form-urlencoded": _FORM}), answers=[Answer(303, "The link is open.")],
+        raw=Raw("A form with the password.", {"application/x-www-form-urlencoded": _FORM}),
+        answers=[Answer(303, "The password is accepted, and the browser is redirected to the link.")],
     )(unlock_link)  # fmt: skip
 
 

@@ -23,9 +23,9 @@ STEPS_MOST: Final = 1000
 
 class Step(Struct):
     key: str
-    """An object; or a folder, which ends with a slash, or is empty for the whole bucket."""
+    """The name of an object or a folder. A folder ends with a slash, and an empty name stands for the whole bucket."""
     to_key: str | None = None
-    """Its new name; null if it is deleted."""
+    """The new name; null if the object or folder is deleted."""
 
     def __post_init__(self) -> None:
         if self.to_key is not None and is_folder(self.key) != is_folder(self.to_key):
@@ -36,9 +36,10 @@ class Moves(Struct):
     bucket: str
     steps: Annotated[list[Step], Meta(max_length=STEPS_MOST)]
     stage: Literal["plan", "begin", "end"]
-    """`plan` only asks. Send `begin` before the first object goes, also when you continue, and `end` when you stop."""
+    """`plan` changes nothing. Send `begin` before the first object is moved or deleted, and again when you resume. Send
+    `end` when you stop."""
     to_bucket: str | None = None
-    """The same bucket if it is missing."""
+    """The destination bucket; by default the same bucket."""
 
 
 class Concerned(Struct):
@@ -46,14 +47,14 @@ class Concerned(Struct):
 
     id: str
     user: str | None
-    """Who made it; null if you did."""
+    """The user who made the link; null if you did."""
     key: str
-    """The object or prefix that it opens."""
+    """The object or prefix that the link opens."""
     obstacle: Obstacle | None
-    """Why it ends; null if it follows. It is to one `version`; opens nothing (`empty`); would be `merged` with other
-    files; or its user may not read the new place (`unreadable`)."""
+    """Why the link ends; null if it follows the move. `version`: it is a link to one version. `empty`: it opens nothing.
+    `merged`: its files would be mixed with others. `unreadable`: its user may not read the new place."""
     to: SharedWith | UnsetType = UNSET
-    """If it is a share with people."""
+    """The recipient, for a share with people."""
 
 
 class AllConcerned(Struct):
@@ -62,15 +63,21 @@ class AllConcerned(Struct):
 
 @route(
     "POST /v1/shares/moves", "change_account", Action.DeleteObject, by_handler=True,
-    errors=[404, (409, "LinkChanged: try again. TooManyLinks. MoveInProgress: the cluster is moving such a folder.")],
+    errors=[404, (
+        409,
+        "LinkChanged: a link was changed meanwhile, so try again. TooManyLinks: the bucket has too many links."
+        " MoveInProgress: the cluster is moving one of these folders.",
+    )],
 )  # fmt: skip
 async def announce_moves(call: Call, body: Moves) -> AllConcerned:
-    """Announce that you rename or delete objects and folders, so that the links of all users to them follow or end.
+    """Announce that you rename or delete objects and folders, so that all users' links to them follow or end.
 
-    A link goes to the new name when its last file has left, if they were moved with `rename`. If they go anywhere else,
-    or are deleted, it ends. So it never shows what later takes the old name, also if you are interrupted. The
-    answer has the links to names that you may list; none in what is shared with you. There, they follow only within
-    one shared folder, and you cannot rename what is itself shared with you."""
+    If the files are moved with `rename`, a link goes to the new name when its last file has left. If they go anywhere else,
+    or are deleted, the link ends. So a link never shows what later takes the old name, even if you are interrupted.
+
+    The answer lists the links to names that you may list, except in what is shared with you. There, links follow only
+    within one shared folder, and you cannot rename the shared folder or file itself.
+    """
     ctx, sender = link_context(call), call.principal
     call.subject = body.bucket, b"", None
     source = await links.reached(ctx, sender, body.bucket)

@@ -32,7 +32,7 @@ class Seen(Struct):
 
 @route("POST /v1/shares/seen", "change_account", Action.Authenticated, errors=[404])
 async def see_shares(call: Call, body: Seen) -> None:
-    """Note that you have looked at new shares, or at files that your links have received. Nobody else is told."""
+    """Mark new shares, or files that your links have received, as seen. Nobody else is notified."""
     call.principal.need_account()
     accounts, caller = call.context.accounts, call.principal.caller
     links = [*await accounts.shares.to(caller), *await accounts.links.of(caller.user)]

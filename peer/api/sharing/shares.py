@@ -51,20 +51,25 @@ Named = Annotated[str, about("The link's id, or the token in its address.")]
 
 @route(
     "POST /v1/shares", "change_account", Action.GetObject, by_handler=True, status=201, what="the share",
-    errors=[404, (409, "TooManyLinks: revoke one. NeedsVersioning: turn it on."), (429, "Too many wrong names."), 501],
+    errors=[
+        404, (409, "TooManyLinks: revoke a link first. NeedsVersioning: turn on the bucket's versioning first."),
+        (429, "You have tried too many names of users or groups that do not exist."), 501,
+    ],
 )  # fmt: skip
 async def create_share(call: Call, body: Later[NewShare]) -> Share:
-    """Let whoever has the link read an object, or all objects below a prefix, without credentials.
+    """Create a share link, or share with a user or a group.
 
-    The link acts for you, and never gives more than you may read at the time. It ends once your account is disabled, or
-    the bucket is another tenant's. The root key may make links; access keys with grants may not. The link of a key
-    with policies has the present limits of that key, and ends with it.
+    Anybody who has the link can read the object, or all objects below the prefix, without credentials. The link acts for
+    you, and never gives more than you may read at the time. It ends when your account is disabled, or the bucket goes to
+    another tenant. The root key may make links, but access keys with grants may not. A link made by an access key with
+    policies has the current limits of that key, and ends with it.
 
-    With `user` or `group`, these people get the access instead, with their own credentials, and by default without an
-    end. Sharing the same name with them again changes that share.
+    With `user` or `group`, those people get access instead, with their own credentials, and by default without an end.
+    Sharing the same name with them again changes that share.
 
-    With `receive`, guests send files instead (sendToLinkBelow), which count as yours. You must be allowed to list the
-    folder and to store in it. It is created if it is missing."""
+    With `receive`, guests upload files instead (sendToLinkBelow), which count as yours. You must be allowed to list the
+    folder and to store in it. A missing folder is created.
+    """
     user, asked = _user(call), await body()
     if asked.is_for_people:
         need(call.context.replica.epoch, SHARES_LEVEL)
@@ -159,13 +164,15 @@ async def _need_versions(call: Call, bucket: str) -> None:
 @route("GET /v1/shares", "view_account", Action.Authenticated, errors=[404])
 async def list_shares(
     call: Call, *,
-    bucket: Annotated[str, about("All users' links into this bucket. A new one may take 30 s to appear.")] | None = None,
-    people: Annotated[bool, about("Also shares with users and groups.")] = False,
-    received: Annotated[bool, about("Instead: what others share with you and your groups.")] = False,
+    bucket: Annotated[str, about("List all users' links into this bucket. New ones may take 30 s to appear.")] | None = None,
+    people: Annotated[bool, about("Also list shares with users and groups.")] = False,
+    received: Annotated[bool, about("List instead what others share with you and your groups.")] = False,
 ) -> Shares:  # fmt: skip
-    """Your share links, the newest first. Those that expired are listed for a month.
+    """List your share links, the newest first.
 
-    Without `bucket`, an access key with policies only finds the links that it binds."""
+    Expired links stay in the list for a month. Without `bucket`, an access key with policies finds only the links that
+    inherit its limits.
+    """
     user, links = _user(call), call.context.accounts.links
     if received:
         return Shares([one for one in await _received(call) if bucket in (None, one.bucket)])
@@ -241,12 +248,17 @@ async def _received(call: Call) -> list[Share]:
 
 @route(
     "PATCH /v1/shares/{share}", "change_account", Action.Authenticated,
-    errors=[(403, "The link outlasts your access key."), 404, (409, "LinkEnded: its files are gone. NeedsVersioning.")],
+    errors=[
+        (403, "The link would outlast your access key."), 404,
+        (409, "LinkEnded: the link's files are gone. NeedsVersioning: `edit` needs a bucket that keeps versions."),
+    ],
 )  # fmt: skip
 async def change_share(call: Call, share: Named, body: ShareChange) -> Share:
-    """Change the end or the password of your link, also after it has expired; or the end or `edit` of your share.
+    """Change a link's expiry or password, or a share's expiry or `edit`.
 
-    A link's address stays, and within 5 seconds all peers go by the change. That of a share holds at once."""
+    You can change a link even after it has expired. Its address stays the same, and all peers apply the change within 5
+    seconds. A change of a share with people applies at once.
+    """
     user = _user(call)
     call.audit("share.change", share if len(share) == ID_CHARACTERS else "")
     links, key_ends_us = call.context.accounts.links, await _with_key(call, 0)
@@ -281,10 +293,11 @@ async def change_share(call: Call, share: Named, body: ShareChange) -> Share:
 
 @route("DELETE /v1/shares/{share}", "change_account", Action.Authenticated)
 async def revoke_share(call: Call, share: Named) -> None:
-    """End a link; within 5 seconds no peer opens it. Or end a share with people, at once.
+    """Revoke a link, or end a share with people.
 
-    A share of another member of your tenant can be ended, too, if you could have made it. So can a share that was
-    given to you, but not one for your group."""
+    Within 5 seconds no peer opens the link. A share ends at once. You can also end a share of another member of your tenant
+    if you could have made it, and a share that was given to you, but not one that was given to your group.
+    """
     user, accounts = _user(call), call.context.accounts
     call.audit("share.revoke", share if len(share) == ID_CHARACTERS else "")
     known = await accounts.shares.find(share)

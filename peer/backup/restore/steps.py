@@ -31,15 +31,16 @@ class Entry(Struct):
     version: str = ""
     """The id of the object's version."""
     null: bool = False
-    """Whether it is the null version of S3, which is written while versioning is not enabled."""
+    """Whether the entry is the null version of S3, which is written while versioning is not enabled."""
     hash: str = ""
     """BLAKE3 of the content, in hex. Without it only the size is checked."""
     size: Annotated[int, Meta(ge=0, le=2**62)] | None = None
-    """Null if it has no content."""
+    """The size of the content; null if the entry has none."""
     current: bool = False
-    """Whether it was the newest version of its key."""
+    """Whether the entry was the newest version of its object."""
     elsewhere: bool = False
-    """Whether it is restored under another bucket or key than it has in the backup. It then loses its ACL."""
+    """Whether the entry is restored under another bucket or name than it has in the backup. The object then loses its
+    ACL."""
 
 
 class Note(Struct):
@@ -131,10 +132,10 @@ class Reader(Struct):
 
     who: str
     is_new: bool
-    """Whether they may have been unable to read the source."""
+    """Whether this reader may have been unable to read the source."""
     link: str = ""
-    """If they have access through a link: its key in ".accounts". The command can repeat the step with the saved link as an
-    entry. If that link already gave them this access, they no longer count as new."""
+    """If the reader has access through a link: the link's key in ".accounts". The command can repeat the step with the
+    saved link as an entry. If that link already gave this access, the reader no longer counts as new."""
 
 
 class EndedShare(Struct):
@@ -150,17 +151,18 @@ class EndedShare(Struct):
     edit: bool
     """Whether the recipient could also change the files."""
     left_s: int
-    """The seconds until it would expire, or 0 if it never would."""
+    """The seconds until the link or share would expire, or 0 if it never would."""
     downloads: int
     """The remaining downloads, or 0 if they were unlimited."""
     receive: int
-    """The bytes that could still be uploaded through it, or 0 if it accepted no uploads."""
+    """The bytes that could still be uploaded through the link, or 0 if it accepted no uploads."""
     password: bool
-    """Whether it had a password."""
+    """Whether the link had a password."""
     is_limited: bool
-    """Whether it was created with a restricted access key, whose policies then limited it, too."""
+    """Whether the link was created with a restricted access key, whose policies then limited it, too."""
     lost_files: bool
-    """Whether it had already stopped working before the bucket was removed, because its files had been deleted."""
+    """Whether the link or share had already stopped working before the bucket was removed, because its files had been
+    deleted."""
 
 
 class Outcome(Struct):
@@ -195,4 +197,5 @@ class Outcomes(Struct):
     """The answer to a step."""
 
     outcomes: list[Outcome]
-    """One for each entry after `account`, `bucket`, `bucket-done`, `version`, `mend` and `delete`. Otherwise exactly one."""
+    """One outcome for each entry after `account`, `bucket`, `bucket-done`, `version`, `mend` and `delete`. Otherwise
+    exactly one."""

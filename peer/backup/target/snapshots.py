@@ -39,21 +39,22 @@ Time = Annotated[int, Meta(ge=0, le=2**62)]
 # base       detects lost or backdated files. Ordinary writes are dated after `since_us`, and leave it alone.
 # removals, access  detect the changes that a second run of the restore would not apply.
 class Snapshot(Struct, frozen=True):
-    """What a target held at some moment. The digests are sums, in hex."""
+    """A fingerprint of what a backup's target held at some moment. The digests are sums, in hex."""
 
     serial: Text = ""
     """The name of the writer's last serial; empty if there is none."""
     since_us: Time = 0
-    """The time of a claim. Whatever is copied after a claim is dated after it."""
+    """The time of a claim, which is the file that states that the backup is complete. Whatever is copied after a claim
+    is dated after it."""
     pruned_us: Time = 0
     latest: Text = ""
     """The digest of the newest state."""
     base: Text = ""
     """The digest of the state at `since_us`."""
     removals: Text = ""
-    """The digest of the versions that were removed since then, or got another ACL, lock or tag."""
+    """The digest of the versions that were removed since `since_us`, or got another ACL, lock or tag."""
     access: Text = ""
-    """The digest of the changes to accounts, links and existing buckets since then."""
+    """The digest of the changes to accounts, links and existing buckets since `since_us`."""
 
 
 async def read_serial(store: Store) -> tuple[str, int]:

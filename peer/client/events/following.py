@@ -36,7 +36,7 @@ CONNECTED, UNREACHABLE = "connected", "unreachable"
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """One event. `kind` is a type from docs/internals/formats.md, `data` its JSON."""
+    """An event of the cluster. `kind` is a type of GET /v1/events, or `connected` or `unreachable`. `data` is its JSON."""
 
     kind: str
     data: Mapping[str, Any]

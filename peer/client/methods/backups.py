@@ -24,17 +24,17 @@ class BackupInfo:
     name: str
     to: str
     state: str
-    """complete, partial (up to date, but it leaves something out), copying, late, failing, held or damaged."""
+    """One of complete, partial (up to date, but something is left out), copying, late, failing, held and damaged."""
     message: str
     copied_up_to: datetime | None
     """Every change before this time is at the target, except what is left out. None during the first copy."""
     as_of: datetime
-    """When the state was read, by the same clock."""
+    """When the state was read, by the same clock as `copied_up_to`."""
     raw: Mapping[str, Any] = field(repr=False)
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> BackupInfo:
-        """Make it from the API's JSON for a backup."""
+        """Make a BackupInfo from the API's JSON for a backup."""
         up_to = parse_time(entry["copied_up_to"]) if entry.get("copied_up_to") else None
         texts = (str(entry[name]) for name in ("name", "to", "state", "message"))
         name, to, state, message = texts
@@ -46,8 +46,11 @@ class BackupOperations:
 
     @Operation
     def backups(self, *, at_target: bool = False) -> Call[Sequence[BackupInfo]]:
-        """All backups with their states, sorted by name. For operators. With `at_target`, `copied_up_to` is what
-        the target itself says to a restore, or None; asking so has it renewed within seconds."""
+        """List all backups with their states, sorted by name. For operators.
+
+        With `at_target`, `copied_up_to` is read from the target itself, as a restore would read it, and may be None. Asking
+        has the value at the target renewed within seconds.
+        """
         path = f"{PATH}?at_target=true" if at_target else PATH
         return read(path, "backups", lambda answer: list(map(BackupInfo.from_json, answer["backups"])))
 
@@ -57,13 +60,15 @@ class BackupOperations:
         encrypt_to: str | None = None, plain: bool = False, buckets: Sequence[str] | None = None,
         keep_s: int | None = None, bytes_per_s: int | None = None, local: bool = False, confirm: bool = False,
     ) -> Call[BackupInfo]:  # fmt: skip
-        """Add a backup, or change what is given of an existing one. The target is tried first. For operators.
+        """Add a backup, or change the given settings of an existing one. The target is tested first. For operators.
 
-        `to`: https://HOST/BUCKET[/PREFIX], /FOLDER or MACHINE:/FOLDER. `credentials`: the target's `access_key` and
-        `secret_key`, and perhaps `region` and `ca`. A new backup needs `encrypt_to`, a public key of age, or `plain`.
-        `buckets`: empty for all. `local` goes with `to`, which otherwise takes it back. `confirm`: go on after
-        `atoll recover epoch`, or take over the target of a cluster that was restored here.
-        Raises Invalid, NotFound, Conflict, and UnknownOutcome after a lost answer.
+        `to` is https://HOST/BUCKET[/PREFIX], /FOLDER or MACHINE:/FOLDER. `credentials` has the target's `access_key` and
+        `secret_key`, and optionally `region` and `ca`. A new backup needs either `encrypt_to`, a public key of age, or
+        `plain`. An empty `buckets` means all buckets. `local` allows a target at an address of the peers' own machines;
+        give it again whenever you give `to`. `confirm` resumes the backup after `atoll recover epoch`, or takes over the
+        target of a cluster that was restored here.
+
+        Raises Invalid, NotFound or Conflict, and UnknownOutcome after a lost answer.
         """
         if isinstance(buckets, str):
             raise invalid_argument("buckets is a list of names, not one name")
@@ -77,8 +82,8 @@ class BackupOperations:
 
     @Operation
     def check_backup(self, name: str, *, everything: bool = False) -> Call[BackupInfo]:
-        """Begin a check, which compares the target with the cluster and reads a sample back, or `everything`. Its
-        progress and findings are in `raw["check"]` of `backups`. For operators. Raises NotFound."""
+        """Start a check, which compares the target with the cluster and reads a sample back, or with `everything` all data.
+        Its progress and findings are in `raw["check"]` of the result of `backups`. For operators. Raises NotFound."""
         path, body = f"{_path(name)}/check", {"all": everything}
         return send("POST", path, f"check backup {name}", body, BackupInfo.from_json, wire.Repeat.SAME_RESULT)
 

@@ -36,16 +36,16 @@ class BucketOperations:
 
     @Operation
     def buckets(self, *, tenant: str | None = None) -> Steps[list[BucketInfo]]:
-        """The buckets of your tenant, sorted by name; for an access key with grants, only those that it has a grant
-        for. Operators can ask for those of another tenant."""
+        """List the buckets of your tenant, sorted by name. An access key with grants gets only those that it has a grant
+        for. Operators can name another `tenant`."""
         return (
             yield from every("/v1/buckets", "list buckets", "buckets", BucketInfo.from_json, tenant=tenant)
         )
 
     @Operation
     def usage(self, *, everybody: bool = False) -> Steps[list[UsageInfo]]:
-        """How much your tenant, your user and your buckets hold, and their limits. An access key with grants gets only
-        its buckets. `everybody`, for operators: all buckets and the 1,000 largest tenants, but no users."""
+        """Return how much your tenant, your user and your buckets hold, and their quotas. An access key with grants gets
+        only its buckets. With `everybody`, an operator gets all buckets and the 1,000 largest tenants, but no users."""
         found: list[UsageInfo] = []
         after = None
         while True:
@@ -62,8 +62,8 @@ class BucketOperations:
 
     @Operation
     def bucket(self, name: str, *, brief: bool = False) -> Call[BucketInfo]:
-        """One bucket. Raises NotFound if your tenant has no bucket of this name. Operators find those of all tenants.
-        With `brief`, the request is tried at most once at each known peer."""
+        """Return one bucket. Raises NotFound if your tenant has no bucket of this name. Operators find those of all
+        tenants. With `brief`, the request is tried at most once at each known peer."""
         call = read(wire.bucket_path(name), f"bucket {name}", BucketInfo.from_json)
         return without_retries(call) if brief else call
 
@@ -72,9 +72,9 @@ class BucketOperations:
         """Create a bucket. Returns True if it is new, and False if you have it already; it is not changed then. After a
         lost answer, a peer of an earlier version may answer False although the first attempt created it.
 
-        `shards`: into how many shards its keys are divided, for good; None: the peers' default. With `tenant`, an
-        operator acts as a user of that tenant. Raises Conflict if another tenant has a bucket of this name, and Invalid
-        if the name is malformed.
+        `shards` is the number of shards into which its object names are divided. It cannot be changed later, and None uses
+        the peers' default. With `tenant`, an operator acts as a user of that tenant. Raises Conflict if another tenant has
+        a bucket of this name, and Invalid if the name is malformed.
         """
         if shards is not None and shards < 1:
             raise invalid_argument(f"{shards} shards: a bucket has at least one")
@@ -88,11 +88,11 @@ class BucketOperations:
 
     @Operation
     def set_versioning(self, name: str, *, enabled: bool) -> Call[BucketInfo]:
-        """Have a bucket keep the versions that writes replace, or stop keeping them. A bucket with object lock cannot
-        stop: that raises Conflict.
+        """Make a bucket keep the versions that writes replace, or stop keeping them. A bucket with object lock cannot stop,
+        and raises Conflict.
 
-        Versions kept so far stay, except the version "null" of a key, which was written without versioning. Once the
-        bucket has stopped, the next write to that key replaces it for good.
+        Versions that were kept so far stay. The exception is an object's version "null", which was written without
+        versioning: once versioning is suspended, the next write to that name replaces it permanently.
         """
         body = {"versioning": "enabled" if enabled else "suspended"}
         return _change(name, "versioning", f"set the versioning of {name}", body)
@@ -110,9 +110,8 @@ class BucketOperations:
 
     @Operation
     def encrypt_bucket(self, name: str) -> Call[BucketInfo]:
-        """Encrypt a bucket: new objects from now on, and the objects that it has, in the background. This cannot be
-        undone. Raises Conflict if a peer that answers lacks the newest master key, and Unavailable if no peer has
-        any."""
+        """Encrypt a bucket. New objects are encrypted from now on, and existing ones in the background. This cannot be
+        undone. Raises Conflict if a peer that answers lacks the newest master key, and Unavailable if no peer has any."""
         return _change(name, "encryption", f"encrypt {name}", {"encrypted": True})
 
     @Operation
@@ -125,8 +124,8 @@ class BucketOperations:
 
     @Operation
     def rename_bucket(self, name: str, title: str, *, tenant: str | None = None) -> Call[BucketInfo]:
-        """Set the title that the console shows for a bucket; "" for none. The bucket's `name` in the API does not
-        change. `tenant`: as for `create_bucket`. Raises NotFound, Invalid."""
+        """Set the title that the web UI shows for a bucket; an empty one removes it. The bucket's `name` in the API does
+        not change. With `tenant`, an operator acts as a user of that tenant. Raises NotFound or Invalid."""
         body = {"title": wire.text("the title", title)}
         path, query = wire.bucket_path(name), wire.query({"tenant": tenant})
         return send(
@@ -154,22 +153,23 @@ class BucketOperations:
 
     @Operation
     def bucket_setting(self, name: str, setting: str, *, tenant: str | None = None) -> Call[dict[str, Any]]:
-        """A setting of a bucket, such as "policy", "cors", "tagging" or "public-access-block", in the JSON of the API.
-        Raises NotFound if it is not set, and with the code NoSuchPath if the peer has no such setting. `tenant`: as
-        for `create_bucket`."""
+        """Return a setting of a bucket, such as "policy", "cors", "tagging" or "public-access-block", in the JSON of the
+        API. Raises NotFound if it is not set, and with the code NoSuchPath if the peer has no such setting. With `tenant`,
+        an operator acts as a user of that tenant."""
         return _get(name, setting, tenant)
 
     @Operation
     def set_bucket_setting(
         self, name: str, setting: str, value: Mapping[str, Any] | None, *, tenant: str | None = None
     ) -> Call[None]:
-        """Replace a setting of a bucket, given as `bucket_setting` returns it; None removes it. `tenant`: as for
-        `create_bucket`."""
+        """Replace a setting of a bucket, given as `bucket_setting` returns it; None removes it. With `tenant`, an operator
+        acts as a user of that tenant."""
         return _set(name, setting, value, tenant)
 
     @Operation
     def lifecycle(self, name: str) -> Call[dict[str, Any]]:
-        """The rules by which a bucket's objects expire, in the JSON of the API. Raises NotFound if there are none."""
+        """Return the rules by which a bucket's objects expire, in the JSON of the API. Raises NotFound if there are
+        none."""
         return _get(name, "lifecycle")
 
     @Operation
@@ -180,7 +180,7 @@ class BucketOperations:
 
     @Operation
     def notifications(self, name: str) -> Call[dict[str, Any]]:
-        """The rules that say which changes in a bucket are sent to which targets, in the JSON of the API."""
+        """Return the rules that say which changes in a bucket are sent to which targets, in the JSON of the API."""
         return _get(name, "notifications")
 
     @Operation

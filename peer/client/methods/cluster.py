@@ -24,15 +24,15 @@ class ClusterOperations:
 
     @Operation
     def cluster(self) -> Steps[ClusterInfo]:
-        """The state of the cluster, as one peer sees it. For operators and viewers. Also updates the client's list of
-        peers, unless it is pinned."""
+        """Return the state of the cluster, as one peer sees it. For operators and viewers. Also updates the client's list
+        of peers, unless it is pinned."""
         info: ClusterInfo = yield cluster()
         self._core.learn(info)
         return info
 
     @Operation
     def health(self) -> Call[str]:
-        """The verdict about the cluster: "healthy", "degraded" or "unavailable". Needs no credentials."""
+        """Return the health of the cluster: "healthy", "degraded" or "unavailable". Needs no credentials."""
 
         def parse(status: int, headers: Headers, body: bytes) -> str:
             """Read the verdict. If the answer has none, status 503 means "unavailable", and 200 "healthy"."""
@@ -45,7 +45,8 @@ class ClusterOperations:
 
     @Operation
     def ready(self) -> Call[Sequence[str]]:
-        """The reasons why the peer that answers is not ready for clients; [] if it is ready. Needs no credentials."""
+        """Return the reasons why the answering peer is not ready for clients, or an empty list if it is ready. Needs no
+        credentials."""
 
         def parse(status: int, headers: Headers, body: bytes) -> list[str]:
             """Return [] for status 200, else the peer's reasons, or a placeholder if it gives none."""
@@ -60,15 +61,15 @@ class ClusterOperations:
 
     @Operation
     def members(self, *, brief: bool = False) -> Steps[Sequence[NodeInfo]]:
-        """Every peer with its address, and whether it is alive; a suspect counts as alive. The peers of one `atoll
-        serve` appear as one. Open to all users. With `brief`, the request is tried at most once at each known peer,
-        which has two seconds to answer."""
+        """List every peer with its address, and whether it is alive; a suspect counts as alive. The peers of one `atoll
+        serve` appear as one. Open to all users. With `brief`, the request is tried at most once at each known peer, which
+        has two seconds to answer."""
         found: ClusterInfo = yield members(0.0 if brief else None)
         return found.nodes
 
     @Operation
     def nodes(self) -> Call[Sequence[NodeInfo]]:
-        """Every peer with all details in the view of the cluster. For operators and viewers."""
+        """List every peer with all details, as the answering peer sees it. For operators and viewers."""
 
         def parse(answer: Mapping[str, Any]) -> list[NodeInfo]:
             """Read the peers from the answer."""
@@ -78,35 +79,37 @@ class ClusterOperations:
 
     @Operation
     def node(self, name: str) -> Call[NodeInfo]:
-        """One peer, by id, name or "self" (the peer that answers), with figures of its process. Raises NotFound."""
+        """Return one peer, by id, name or "self" (the peer that answers), with figures of its process. Raises NotFound."""
         return read(f"/v1/cluster/nodes/{quote(name, safe='')}", f"node {name}", NodeInfo.from_json)
 
     @Operation
     def ring(self) -> Call[dict[str, Any]]:
-        """The ring, in the JSON of the API: epoch, members, and the owners of every partition."""
+        """Return the ring, in the JSON of the API: epoch, members, and the owners of every partition."""
         return read("/v1/cluster/ring", "ring", dict[str, Any])
 
     @Operation
     def lookup(
         self, bucket: str, key: str | None = None, *, chunks: bool = False, after: int = 0
     ) -> Call[dict[str, Any]]:
-        """The partition and the owners of a key, in the JSON of the API; without `key`, those of the bucket's first
-        shard. With `key` and `chunks`, also those of up to 100 of the object's chunks, beginning with the chunk of
-        number `after`. For operators."""
+        """Return the partition and the owners of an object name, in the JSON of the API. For operators.
+
+        Without `key`, the bucket's first shard is looked up. With `key` and `chunks`, the result also covers up to 100 of
+        the object's chunks, beginning with chunk number `after`.
+        """
         return lookup(bucket, key, chunks_from=after if chunks else None)
 
     @Operation
     def epochs(self) -> Call[dict[str, Any]]:
-        """The latest epochs of the ring that the answering peer has used, oldest first, in the JSON of the API."""
+        """Return the latest epochs of the ring that the answering peer has used, oldest first, in the JSON of the API."""
         return read("/v1/cluster/epochs", "epochs", dict[str, Any])
 
     @Operation
     def encryption(self, *, new_buckets: bool | None = None) -> Call[dict[str, Any]]:
-        """Whether new buckets are encrypted, with which master key, and which peers have that key, in the JSON of the
-        API.
+        """Return whether new buckets are encrypted, with which master key, and which peers have that key, in the JSON of
+        the API.
 
-        If `new_buckets` is given, that setting is changed first. Turning it on raises Conflict if a peer that answers
-        lacks the newest master key. Any change raises Unavailable if no peer has a master key.
+        If `new_buckets` is given, that setting is changed first. Turning it on raises Conflict if a peer that answers lacks
+        the newest master key. Any change raises Unavailable if no peer has a master key.
         """
         path, what = "/v1/cluster/encryption", "encryption"
         if new_buckets is None:
@@ -116,9 +119,11 @@ class ClusterOperations:
 
     @Operation
     def rotate_cluster_key(self, *, plan: bool = False, start: str = "") -> Call[dict[str, Any]]:
-        """Put the first key of the peers' key files in use, and seal the stored secrets with it. While the answer has a
-        `next`, call it again with that as `start`. With `plan` the peers only read their files. Raises Conflict if these
-        have no new key, or differ."""
+        """Put the first cluster key of the peers' key files in use, and encrypt the stored secrets with it.
+
+        As long as the result has a `next`, call the method again with that value as `start`. With `plan`, the peers only
+        read their key files. Raises Conflict if the files have no new key, or differ.
+        """
         path, what = "/v1/cluster/key/rotate", "replace the cluster key"
         body = {"plan": plan, "start": start}
         return send(
@@ -143,21 +148,21 @@ class ClusterOperations:
 
     @Operation
     def workers(self) -> Call[dict[str, Any]]:
-        """The background workers of the peers that answer, in the JSON of the API."""
+        """Return the background workers of the peers that answer, in the JSON of the API."""
         return read("/v1/cluster/workers", "workers", dict[str, Any])
 
     @Operation
     def damaged(
         self, *, after: str | None = None, limit: int = 1000
     ) -> Call[tuple[list[dict[str, Any]], str | None]]:
-        """One page of the objects whose bytes are lost, each with `bucket`, `key` and `version`; and the `after` for the
-        next page, None at the end. A page may be empty although more follow. For operators."""
+        """Return one page of the objects whose bytes are lost, and the `after` of the next page, which is None on the last.
+        Each entry has `bucket`, `key` and `version`. A page may be empty although more follow. For operators."""
         path = "/v1/cluster/damaged" + wire.query({"after": after, "limit": limit})
         return read(path, "damaged objects", lambda answer: (list(answer["objects"]), answer.get("next")))
 
     @Operation
     def views(self) -> Call[dict[str, Any]]:
-        """Which peers believe which others alive, in the JSON of the API."""
+        """Return which peers each peer believes to be alive, in the JSON of the API."""
         return read("/v1/cluster/views", "views", dict[str, Any])
 
     @Operation
@@ -168,8 +173,8 @@ class ClusterOperations:
 
     @Operation
     def history(self) -> Call[dict[str, Any]]:
-        """Rates, errors and latencies of requests in the last hour: a sample for every 10 s, oldest first, in the JSON
-        of the API."""
+        """Return the rates, errors and latencies of requests in the last hour, in the JSON of the API. There is a sample
+        for every 10 s, oldest first."""
         return read("/v1/cluster/history", "history", dict[str, Any])
 
     @Operation
@@ -182,18 +187,22 @@ class ClusterOperations:
         per_second: float | None = None,
         bytes_per_s: int | None = None,
     ) -> Call[dict[str, Any]]:
-        """Control background workers, on every peer or only on `node`. `worker`: the name of one, or "all". `verb` is
-        "pause", "resume", "start" or "throttle", which limits them to `per_second` items a second (0: no limit).
-        With `bytes_per_s` instead, it limits what all workers of each machine move to or from other machines (0: no limit).
-        `failed` in the result names the peers that did not answer or could not execute the command. Raises NotFound."""
+        """Control the background workers of every peer, or only those of `node`.
+
+        `worker` is a worker's name, or "all". `verb` is "pause", "resume", "start" or "throttle". Throttling limits the
+        workers to `per_second` items a second. With `bytes_per_s` instead, it limits what all workers of each machine move
+        to or from other machines. In both cases, 0 means no limit.
+
+        `failed` in the result names the peers that did not answer or could not execute the command. Raises NotFound.
+        """
         query = wire.query({"node": node, "per_second": per_second, "bytes_per_s": bytes_per_s})
         path = f"/v1/cluster/workers/{quote(worker, safe='')}/{quote(verb, safe='')}{query}"
         return send("POST", path, f"{verb} {worker}", None, dict[str, Any])
 
     @Operation
     def faults(self) -> Call[dict[str, Any]]:
-        """The faults that were caused on purpose. `dev` says whether `atoll dev` runs this cluster, `peers` has the
-        peers' states; it is empty in any other cluster."""
+        """Return the faults that were caused on purpose. In the result, `dev` says whether `atoll dev` runs this cluster.
+        `peers` has the peers' states, and is empty in any other cluster."""
         return read("/v1/dev", "failures on purpose", dict[str, Any])
 
     @Operation
@@ -212,9 +221,9 @@ class ClusterOperations:
         self, name: str, action: str, body: Mapping[str, Any] | None = None, *, plan: bool = False
     ) -> Call[dict[str, Any]]:
         """Change a peer in the ring. `action` is "drain", "undrain", "remove" or "set"; for "set", `body` has
-        `capacity_bytes`, `zone` or both. The others also take a machine's name, for all its peers. Returns before the data
-        has moved. With `plan` nothing changes, and the result has the partitions and bytes that would move. Raises
-        NotFound, Conflict."""
+        `capacity_bytes`, `zone` or both. The other actions also take a machine's name, for all its peers. Returns before
+        the data has moved. With `plan` nothing changes, and the result has the partitions and bytes that would move. Raises
+        NotFound or Conflict."""
         return _change_ring(f"nodes/{quote(name, safe='')}/{action}", f"{action} {name}", body, plan=plan)
 
     @Operation
@@ -225,9 +234,12 @@ class ClusterOperations:
 
     @Operation
     def set_code(self, code: str, *, plan: bool = False) -> Steps[dict[str, Any]]:
-        """Set the erasure code of large chunks: "auto", data+parity fragments as in "4+2", or "off" for copies. Returns
-        before the stored data is recoded. With `plan` nothing changes. The result's `outlook` has usable space and
-        losses survived, `before` and `after`. Raises Invalid, and Conflict if the code or the data does not fit."""
+        """Set the erasure code of large chunks: "auto", data+parity fragments as in "4+2", or "off" for copies.
+
+        Returns before the stored data is recoded. With `plan` nothing changes. The result's `outlook` has the usable space
+        and the losses that the cluster survives, `before` and `after`. Raises Invalid for a malformed erasure code, and
+        Conflict if it does not suit the cluster or the data would not fit.
+        """
         try:
             answer: dict[str, Any] = yield _change_ring(
                 "ring/code", "set the code", {"code": code}, plan=plan
@@ -244,8 +256,8 @@ class ClusterOperations:
 
     @Operation
     def set_root_key(self, access_key: str, secret_key: str) -> Call[int | None]:
-        """Replace the root key by this one. For operators. Returns how many share links of the former key have ended; None
-        if some may be left. After UnknownOutcome, either key may be the valid one."""
+        """Replace the root key with the given one. For operators. Returns how many share links of the former key have
+        ended, or None if some may be left. After UnknownOutcome, either key may be the valid one."""
         body = {"access_key": access_key, "secret_key": secret_key}
         return send(
             "PUT",
@@ -259,16 +271,17 @@ class ClusterOperations:
 
     @Operation
     def switch_root_key_off(self) -> Call[int | None]:
-        """Have no root key. Returns as `set_root_key`. Raises Conflict unless an operator can get in."""
+        """Switch the root key off. Returns how many of its share links have ended, or None if some may be left. Raises
+        Conflict if no operator could get in afterwards."""
         return send("DELETE", "/v1/root-key", "switch the root key off", None, _links_ended, Repeat.NEVER)
 
     @Operation
     def upgrade_ring(self, *, plan: bool = False) -> Call[dict[str, Any]]:
-        """Raise the ring's format level to the highest that the answering peer reads, if it is lower. After that no
-        peer can go back to a version that cannot read it. With `plan` nothing changes.
+        """Raise the cluster's format level to the highest that the answering peer can read. Afterwards no peer can go back
+        to a version that cannot read that level. With `plan` nothing changes.
 
-        If the level has to rise, raises Conflict during another change of the ring, or unless every peer is known to
-        read the higher level. That also holds with `plan`.
+        If the level has to rise, every peer must be known to read the higher level, and no other change of the ring may be
+        in progress. Otherwise the method raises Conflict, even with `plan`.
         """
         return _change_ring("ring/upgrade", "upgrade the ring", None, Repeat.SAME_RESULT, plan=plan)
 

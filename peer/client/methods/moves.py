@@ -34,7 +34,7 @@ class MoveProblem:
 
 @dataclass(frozen=True, slots=True)
 class MoveInfo:
-    """A move. It has succeeded if `state` is "done" and `left` is 0."""
+    """A move of objects and folders. The move has succeeded if `state` is "done" and `left` is 0."""
 
     id: str
     bucket: str
@@ -42,7 +42,7 @@ class MoveInfo:
     steps: tuple[MoveStep, ...]
     state: Literal["running", "done", "stopped"]
     total: int | None
-    """None while the cluster counts."""
+    """The number of objects to move; None while the cluster is counting them."""
     moved: int
     left: int
     """How many objects could not be moved. `problems` has the first ones."""
@@ -60,7 +60,7 @@ class MovePreview:
     bytes: int
     complete: bool
     backup_bytes: int
-    """What a backup would send again."""
+    """The bytes that a backup would send again."""
     locked: str | None
     """The first object whose lock keeps it from moving."""
 
@@ -70,10 +70,11 @@ class MoveOperations:
     def start_move(
         self, bucket: str, steps: Mapping[str, str], *, to_bucket: str | None = None, replace: bool = False
     ) -> Call[MoveInfo]:
-        """Have the cluster rename objects and folders, with their share links. Returns at once; see `moves`.
+        """Have the cluster rename objects and folders, with their share links. Returns at once; `moves` shows the progress.
 
-        `steps`: keys, or folders with a final slash, each with its new name. Raises Conflict if they overlap a running
-        move. Needs format level 13."""
+        `steps` pairs each old name with its new name. The name of a folder ends with a slash. Raises Conflict if the names
+        overlap a running move. Needs format level 13.
+        """
         body = _body(bucket, steps, to_bucket, replace) | {"id": secrets.token_hex(8)}
         what = f"move in {bucket}"
         return send("POST", "/v1/moves", what, body, lambda move: _as(MoveInfo, move), Repeat.SAME_RESULT)
@@ -82,7 +83,7 @@ class MoveOperations:
     def preview_move(
         self, bucket: str, steps: Mapping[str, str], *, to_bucket: str | None = None
     ) -> Call[MovePreview]:
-        """Count what `start_move` would move, or raise its refusal. Changes nothing."""
+        """Count what `start_move` would move, or raise the error that it would raise. Changes nothing."""
         return send(
             "POST",
             "/v1/moves/preview",
@@ -95,7 +96,8 @@ class MoveOperations:
 
     @Operation
     def moves(self, id: str | None = None) -> Call[list[MoveInfo]]:
-        """Your running and recent moves, oldest first. With `id` only that one, after waiting up to 1 s for its end."""
+        """List your running and recent moves, oldest first. With `id`, return only that move, after waiting up to 1 s for
+        its end."""
         path = "/v1/moves" + wire.query({"id": id})
         return read(path, "list moves", lambda answer: _as(list[MoveInfo], answer["moves"]))
 

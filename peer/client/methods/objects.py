@@ -61,7 +61,7 @@ class ObjectOperations:
 
     @Operation
     def stat(self, bucket: str, key: str, *, version: str | None = None) -> Call[ObjectInfo]:
-        """Size, ETag, metadata and so on of an object, or of one of its versions. Raises NotFound."""
+        """Return the size, ETag, metadata and other properties of an object, or of one of its versions. Raises NotFound."""
 
         def parse(status: int, headers: Headers, body: bytes) -> ObjectInfo:
             """Make the ObjectInfo from the answer's headers."""
@@ -82,8 +82,9 @@ class ObjectOperations:
         metadata: bool = False,
         at: datetime | None = None,
     ) -> Steps[Page]:
-        """One page of a listing, sorted by the keys' bytes. For the next page, pass the `next` of this one as `after`.
-        A page may be short or empty although more follow. `limit`: the most entries, from 1 to 1,000.
+        """Return one page of a listing, in the byte order of the object names. For the next page, pass the `next` of this
+        one as `after`. A page may be short or empty although more follow. `limit` is the maximum number of entries, from 1
+        to 1,000.
 
         With `metadata`, objects have their user metadata. Peers of older versions leave it out.
 
@@ -119,11 +120,11 @@ class ObjectOperations:
     def delete(
         self, bucket: str, key: str, *, if_match: str | None = None, version: str | None = None
     ) -> Call[Deleted]:
-        """Remove an object. It is no error if there is none, but a missing bucket raises NotFound. With `if_match`,
-        raises NotFound if there is no object, and Conflict if it has another ETag.
+        """Remove an object. A missing object is not an error, but a missing bucket raises NotFound. With `if_match`, raises
+        NotFound if there is no object, and Conflict if it has another ETag.
 
-        In a bucket that keeps versions, the object stays as an older version behind a delete marker. While versioning
-        is suspended, the "null" version is lost instead. With `version`, that version is removed for good; a locked one
+        In a bucket that keeps versions, the object stays as an older version behind a delete marker. While versioning is
+        suspended, the "null" version is lost instead. With `version`, that version is removed permanently; a locked one
         raises Denied. The result does not say whether the object existed (`existed` is None).
         """
         conditions = wire.conditions(if_match, None)
@@ -140,13 +141,13 @@ class ObjectOperations:
 
     @Operation
     def delete_many(self, bucket: str, keys: Iterable[str | tuple[str, str]]) -> Steps[Sequence[Deleted]]:
-        """Remove many objects as `delete` does, up to 1,000 with one request. Returns a result for each, in no
-        particular order.
+        """Remove many objects as `delete` does, up to 1,000 with one request. Returns a result for each, in no particular
+        order.
 
-        An object that could not be removed has an `error` in its result. A pair of a key and a version's id removes
-        that version for good. If the peers are too old for this request, plain keys are removed one by one, and pairs
-        raise the peer's error. Raises NotFound if there is no such bucket, Invalid for a malformed key, and Denied for
-        a key that your grants do not cover. After an error, objects that were deleted before stay deleted.
+        An object that could not be removed has an `error` in its result. A pair of a key and a version's id removes that
+        version permanently. If the peers are too old for this request, plain keys are removed one by one, and pairs raise
+        the peer's error. Raises NotFound if there is no such bucket, Invalid for a malformed key, and Denied for a key that
+        your grants do not cover. After an error, objects that were deleted before stay deleted.
         """
         found: list[Deleted] = []
         for page in pages(bucket, keys):
@@ -215,11 +216,11 @@ class ObjectOperations:
         """Move an object to another key or bucket. It is copied as by `copy`, then removed as by `delete`, so its older
         versions do not move. After a crash or an error in between, both objects are there.
 
-        A source that was replaced or changed meanwhile, even in its tags, stays (`Moved.removed` is False). Conditions
-        and errors are those of `copy`. Raises Invalid if source and target are the same.
+        A source that was replaced or changed meanwhile, even in its tags, stays (`Moved.removed` is False). Conditions and
+        errors are those of `copy`. Raises Invalid if source and target are the same.
 
-        With `rename` the object keeps its time and its user, and the version is removed from the old name, so that it
-        needs no room. Calling it again finishes an interrupted rename. A locked version is refused (Denied).
+        With `rename` the object keeps its time and its user, and the version is removed from the old name, so that it needs
+        no extra space. Calling it again finishes an interrupted rename. A locked version is refused (Denied).
         """
 
         def parse(answer: Mapping[str, Any]) -> Moved:
@@ -251,19 +252,22 @@ class ObjectOperations:
         after: str | None = None,
         as_of: datetime | None = None,
     ) -> Call[RewindPage]:
-        """Make the keys that begin with `prefix`, or the one `key`, what they were at the time `to`: one page of them.
-        For the next page, pass the `next` of this one as `after`. A time without a zone is local.
+        """Rewind one page of objects to their state at the time `to`: those whose names begin with `prefix`, or the one
+        named `key`. For the next page, pass the `next` of this one as `after`. A time without a zone is local.
 
-        Without `as_of` nothing changes: that is the preview. To act, go through the pages again with the `as_of` of the
-        preview's first page. Keys that were written after it are left alone; they and others that fail have an `error`.
-        Only versions and delete markers are added, and a repeated call adds none. Keys go last, and none after a failed
-        addition; pages may be empty. Raises Denied, before anything changes, if it would exceed twice a quota.
+        Without `as_of`, the call is a preview and changes nothing. To rewind, go through the pages again with the `as_of`
+        of the preview's first page. Objects that were written after that time are left alone. They have an `error`, as do
+        others that fail.
+
+        A rewind only adds versions and delete markers, and a repeated call adds none. Deletions come last, and are skipped
+        after a failed addition. Pages may be empty. If the rewind would exceed twice a quota, it raises Denied before
+        anything changes.
         """
         return past.rewind_page(bucket, to, prefix, key, after, as_of)
 
     @Operation
     def tags(self, bucket: str, key: str, *, version: str | None = None) -> Call[Mapping[str, str]]:
-        """The tags of an object, or of one of its versions. Raises NotFound."""
+        """Return the tags of an object, or of one of its versions. Raises NotFound."""
         path = wire.object_path(bucket, key, version, route="tags")
         return read(path, f"tags of {bucket}/{key}", lambda answer: dict(answer.get("tags") or {}))
 
@@ -272,7 +276,7 @@ class ObjectOperations:
         self, bucket: str, key: str, tags: Mapping[str, str], *, version: str | None = None
     ) -> Call[None]:
         """Replace all tags of an object, or of one of its versions: at most 10, with names of up to 128 characters and
-        values of up to 256. Raises NotFound, Invalid."""
+        values of up to 256. Raises NotFound or Invalid."""
         path = wire.object_path(bucket, key, version, route="tags")
         body = {"tags": dict(tags)}
         trace = Trace(path, lambda found: found is not None and found.get("tags") == body["tags"])
@@ -291,13 +295,17 @@ class ObjectOperations:
         downloads: int | None = None,
         receive: int | None = None,
     ) -> Call[ShareInfo]:
-        """Create a link with which people without an account can read an object, or all with a `prefix`.
+        """Create a link with which people without an account can read an object, or all objects below a `prefix`.
 
-        The link expires after `life`; None: never. If your access key expires earlier, the link expires with it.
-        `password`: visitors have to enter it. `downloads`: the most downloads, counted over all peers. Raises NotFound,
-        Invalid, Conflict if you have 1,000 links, and Denied if your access key has only some of your rights.
+        The link expires after `life`, or never if that is None. If your access key expires earlier, the link expires with
+        it. Visitors have to enter the `password`, if you give one. `downloads` limits the number of downloads, counted over
+        all peers.
 
-        With `receive`, the link shows nothing: visitors send files into the folder `prefix`, up to so many bytes in all.
+        With `receive`, the link shows nothing. Instead, visitors upload files into the folder `prefix`, up to that many
+        bytes in all.
+
+        Raises NotFound or Invalid; Conflict if you have 1,000 links; and Denied if your access key has only some of your
+        rights.
         """
         asked = given(
             key=key, prefix=prefix, version=version, password=password, downloads=downloads, receive=receive
@@ -339,9 +347,11 @@ class ObjectOperations:
     def shares(
         self, *, people: bool = False, received: bool = False, bucket: str | None = None, brief: bool = False
     ) -> Call[Sequence[ShareInfo]]:
-        """Your share links, the newest first, including those that expired in the last 30 days. `people`: also your shares
-        with users and groups. `received`: instead, what others share with you. `bucket`: those of all users into it.
-        With `brief`, the request is tried at most once at each known peer."""
+        """List your share links, the newest first, including those that expired in the last 30 days.
+
+        `people` adds your shares with users and groups. `received` lists instead what others share with you. `bucket` lists
+        all users' links into that bucket. With `brief`, the request is tried at most once at each known peer.
+        """
 
         def parse(answer: Mapping[str, Any]) -> Sequence[ShareInfo]:
             """Read the links from the answer."""
@@ -364,9 +374,9 @@ class ObjectOperations:
     ) -> Call[Sequence[Mapping[str, Any]]]:
         """Let the share links of all users follow objects that you `move` with `rename`.
 
-        `steps`: up to 1,000 keys, or folders with a final slash, each with its new name, or None if you delete it.
-        `stage`: "begin" before the first object goes, "end" after the last, or "plan" to change nothing. Returns the
-        links concerned, as POST /v1/shares/moves does.
+        `steps` pairs up to 1,000 old names with their new names, or with None if you delete them. The name of a folder ends
+        with a slash. `stage` is "begin" before the first object is moved, "end" after the last, or "plan" to change
+        nothing. Returns the affected links, as POST /v1/shares/moves does.
         """
         listed = [{"key": key, "to_key": to} for key, to in steps.items()]
         asked = {"bucket": bucket, "to_bucket": to_bucket, "steps": listed, "stage": stage}
@@ -377,7 +387,8 @@ class ObjectOperations:
 
     @Operation
     def uploads(self, bucket: str, prefix: str = "") -> Steps[Sequence[UploadInfo]]:
-        """The unfinished uploads in parts to keys that begin with `prefix`. Sorted by key, then the oldest first."""
+        """List the unfinished uploads in parts whose object names begin with `prefix`. They are sorted by name, and then
+        oldest first."""
         found: list[UploadInfo] = []
         after: Mapping[str, str] | None = {}
         while after is not None:

@@ -74,9 +74,12 @@ class ClientBase:
 
     @classmethod
     def from_profile(cls, name: str | Profile | None = None, **options: Any) -> Self:
-        """A client for a profile in config.toml, which is in ~/.config/atoll by default; without a name, for the
-        default profile, or the only one. `name` may also be a Profile. `options`: further arguments of the client, such
-        as `pin`. Raises NotFound if there is no such profile, and Invalid for a mistake in it or in the file."""
+        """Make a client from a profile in config.toml, which is in ~/.config/atoll by default.
+
+        `name` is the name of a profile, or a Profile. Without it, the default profile is used, or the only one. `options`
+        are further arguments of the client, such as `pin`. Raises NotFound if there is no such profile, and Invalid for a
+        mistake in it or in the file.
+        """
         profile = name if isinstance(name, Profile) else load_profile(name)
         return cls(
             profile.endpoints,
@@ -88,9 +91,10 @@ class ClientBase:
         )
 
     def on_trouble(self, tell: Callable[[str], None]) -> None:
-        """Register `tell` for messages to the user, in place of an earlier one. A Client may call it from any thread.
+        """Register the callback `tell` for messages to the user, in place of an earlier one. A Client may call it from any
+        thread.
 
-        It is called when a retry has to pause or a write in doubt is sent again, every 2 s at most; retries of
+        The callback is called when a retry has to pause or a write in doubt is sent again, every 2 s at most; retries of
         downloads are not reported. It also gets the messages about resumed and unfinished uploads.
         """
         self._core.on_trouble = tell

@@ -21,21 +21,21 @@ _EARLIER_PEER = (
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What a rewind does to one key, which a rename may have taken outside its range."""
+    """What a rewind does to one object. After a rename, the object's name may be outside the range that is rewound."""
 
     bucket: str
     key: str
     change: str
-    """The object "returns", "changes" or "goes"."""
+    """What happens to the object: it "returns", "changes" or "goes" (is deleted)."""
     size: int
     renamed: tuple[str, str] | None = None
-    """The bucket and key of the object's other name, if this undoes a rename."""
+    """The bucket and key of the object's other name, if this change undoes a rename."""
     error: AtollError | None = None
-    """Why the key is left as it is."""
+    """Why the object is left as it is."""
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> Change:
-        """Make it from an entry of `changes`."""
+        """Make a Change from an entry of the API's `changes`."""
         bucket, key, error = str(entry["bucket"]), str(entry["key"]), entry.get("error")
         problem = wire.error_of_one(error, f"{bucket}/{key}") if error else None
         size = int(entry.get("size") or 0)
@@ -63,17 +63,17 @@ class RewindPage:
     as_of: datetime
     changes: tuple[Change, ...]
     looked: int
-    """How many keys were looked at."""
+    """How many object names were examined."""
     warnings: tuple[str, ...]
     next: str | None
     refusal: AtollError | None = None
     """On one page of a preview: why the rewind would be refused."""
     adds_first: bool = True
-    """False from a peer before 0.21, which removes also after a failed addition."""
+    """Whether deletions are skipped after a failed addition. False from a peer before version 0.21."""
 
     @classmethod
     def from_json(cls, answer: Mapping[str, Any]) -> RewindPage:
-        """Make it from the API's answer."""
+        """Make a RewindPage from the API's answer."""
         return cls(
             parse_time(answer.get("as_of")),
             tuple(map(Change.from_json, answer.get("changes", ()))),

@@ -41,31 +41,33 @@ class UserInfo(Record):
     email: str
     phone: str
     role: str
-    """user, viewer or operator."""
+    """One of user, viewer and operator."""
     tenant: str
     """The tenant whose buckets the user shares."""
     state: str
-    """new (the e-mail address is not confirmed yet), active or disabled."""
+    """One of new (the e-mail address is not confirmed yet), active and disabled."""
     created: datetime
     max_bytes: int = 0
-    """The most bytes that this user may store; 0: no limit. `max_objects` likewise."""
+    """The user's quota of bytes. Here and in `max_objects`, 0 means no limit."""
     max_objects: int = 0
     password: bool = False
     """Whether the user has a password."""
     factors: tuple[str, ...] = ()
     """The kinds of the user's second factors. If there are any, one is needed to sign in."""
     signed_in: datetime | None = None
-    """The last sign-in, to a minute. None: never, or before peers recorded it."""
+    """The time of the last sign-in, to the minute; None if none was recorded."""
     policies: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()
     confined: bool = False
-    """Whether the user may do nothing, instead of everything in its tenant, without policies and groups."""
+    """If true, a user without policies and groups may do nothing, instead of everything in the tenant."""
     warning: str = ""
-    """Only from `change_user`: that no policy limits the user any more, or that a provider's rules will undo it."""
+    """From `change_user`: a warning that no policy limits the user any more, or that a provider's rules will undo the
+    change."""
     sso: bool = False
     """Whether the user signs in through a provider."""
     lapsed: bool = False
-    """Whether the last sign-in is older than the provider's lapse, so that no session or key works until the next."""
+    """Whether the last sign-in is older than the provider's `lapse_s`. No session or access key then works until the next
+    one."""
 
     _IF_SET = ("policies", "groups", "confined", "sso", "warning", "lapsed")
 
@@ -80,17 +82,17 @@ class TenantInfo(Record):
 
     name: str
     state: str
-    """active or disabled."""
+    """Either active or disabled."""
     created: datetime
     max_bytes: int = 0
-    """The most bytes that all its buckets together may hold; 0: no limit. `max_objects` likewise."""
+    """The quota of bytes for all buckets of the tenant together. Here and in `max_objects`, 0 means no limit."""
     max_objects: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class Grant(Record):
-    """A right of an access key: to read or write the objects whose keys begin with `prefix`, in one bucket, or in all
-    buckets of the tenant (None)."""
+    """A permission of an access key: to read or write the objects whose names begin with `prefix`. It applies to one bucket
+    or, if `bucket` is None, to all buckets of the tenant."""
 
     bucket: str | None = None
     prefix: str = ""
@@ -108,18 +110,19 @@ class KeyInfo(Record):
     created: datetime
     expires: datetime | None
     grants: tuple[Grant, ...] | None
-    """All that the key allows; None: everything that the user may do."""
+    """Everything that the access key allows; None if it has all of its user's rights."""
     secret_key: str | None = None
-    """Only the result of `create_access_key` has it."""
+    """The secret key. Only the result of `create_access_key` has it."""
     unlock: bool = False
-    """Whether it may lift legal holds and bypass governance where it may write."""
+    """Whether the access key may lift legal holds and bypass governance retention where it may write."""
     policies: tuple[str, ...] = ()
     policy: str = ""
-    """The text of a policy of its own."""
+    """The text of the access key's own policy."""
     made_by: str = ""
-    """The key with policies that made it. It has the present limits of that key as well, and ends with it."""
+    """The access key with policies that created this one. This key has the current limits of that key too, and ends with
+    it."""
     warning: str = ""
-    """Only from `create_access_key`: that some actions in its policy have no effect."""
+    """From `create_access_key`: a warning that some actions in the key's policy have no effect."""
     lapsed: bool = False
     """Only from `access_keys`: whether the key does not work until its user signs in again."""
 
@@ -168,9 +171,9 @@ class TargetInfo(Record):
     name: str
     url: str = ""
     local: bool = False
-    """Whether its address may be a loopback or link-local one."""
+    """Whether the webhook may have a loopback or link-local address."""
     tenant: str | None = None
-    """The tenant whose buckets may use it; None: all tenants."""
+    """The tenant whose buckets may use the webhook; None for all tenants."""
     created: datetime | None = None
     secret: str | None = None
     """The key with which notifications are signed. Only the result of `create_target` has it."""
@@ -187,13 +190,12 @@ class AccountOperations:
     def sign_in(
         self, user: str, password: str, code: Callable[[tuple[str, ...]], str] | None = None
     ) -> Steps[str]:
-        """Sign a user in, and act for this user from now on. Returns the session's token, for `token=` of other
-        clients.
+        """Sign a user in, and act for this user from now on. Returns the session's token, for `token=` of other clients.
 
-        If a code is needed as well, `code(factors)` is called. It gets the kinds of factors that are accepted, and
-        returns a code of one of them. After many wrong passwords, even a user without a second factor may need a mailed
-        code. Raises Denied for a wrong name, password or code, for a disabled account, and if a code is needed but
-        `code` is None. Raises Unavailable (TooManyTries) after too many wrong tries.
+        If a one-time code is needed as well, `code(factors)` is called. That function gets the kinds of factors that are
+        accepted, and returns a code of one of them. After many wrong passwords, even a user without a second factor may
+        need a mailed code. Raises Denied for a wrong name, password or code, for a disabled account, and if a code is
+        needed but `code` is None. Raises Unavailable (TooManyTries) after too many wrong tries.
         """
         # A repeated request makes a second session. Nobody can use the first, whose token was lost with the answer.
         body = {"user": user, "password": password}
@@ -211,7 +213,7 @@ class AccountOperations:
 
     @Operation
     def sign_in_providers(self) -> Call[list[str]]:
-        """The names of the providers through which people can sign in. Needs no credentials."""
+        """Return the names of the providers through which people can sign in. Needs no credentials."""
 
         def parse(status: int, headers: Headers, body: bytes) -> list[str]:
             return [str(one["name"]) for one in parse_json(body, "providers").get("providers", ())]
@@ -220,7 +222,8 @@ class AccountOperations:
 
     @Operation
     def sign_in_by_link(self, code: str, verifier: str) -> Steps[str]:
-        """As `sign_in`, with the code that single sign-on has sent to a command, and its verifier. A code works once."""
+        """Sign in with the one-time code that single sign-on has sent to a command, and its verifier. Returns the session's
+        token, as `sign_in` does."""
         body = {"link": code, "verifier": verifier}
         token = yield Call(json_request("POST", "/v1/auth/link", "sign in", body, Repeat.NEVER), _token)
         self._core.act_with(token)
@@ -247,11 +250,11 @@ class AccountOperations:
         kind: str | None = None,
         after: str | None = None,
     ) -> Call[tuple[list[dict[str, Any]], str | None]]:
-        """One page of the audit log, for operators, and the `after` for the next page, None at the end. A page may be
-        empty although more follow.
+        """Return one page of the audit log, oldest first, and the `after` of the next page, which is None on the last. A
+        page may be empty although more follow. For operators.
 
-        The oldest entry comes first. `user`: only entries about what this user did, or what was done to the user.
-        `kind`: only kinds that begin with this text, as in "session". Times without a time zone are local times.
+        `user` selects the entries about what this user did, or what was done to the user. `kind` selects the kinds that
+        begin with this text, such as "session". Times without a time zone are local times.
         """
         asked = {
             "since": format_time(since), "until": None if until is None else format_time(until),
@@ -262,8 +265,11 @@ class AccountOperations:
 
     @Operation
     def users(self, *, tenant: str | None = None, search: str | None = None) -> Steps[Sequence[UserInfo]]:
-        """All users, by name. `tenant`: only its users. `search`: only users with this text in their name or e-mail
-        address. Giving both raises Invalid. For operators, like all methods that change users and tenants."""
+        """List the users, sorted by name. For operators, like all methods that change users and tenants.
+
+        `tenant` selects the users of one tenant, and `search` those with this text in their name or e-mail address. Giving
+        both raises Invalid.
+        """
         found = yield from every(
             "/v1/users", "users", "users", UserInfo.from_json, tenant=tenant, search=search
         )
@@ -271,7 +277,7 @@ class AccountOperations:
 
     @Operation
     def user(self, name: str) -> Call[UserInfo]:
-        """One user, by name or e-mail address. For operators. Raises NotFound."""
+        """Return one user, by name or e-mail address. For operators. Raises NotFound."""
         return read(_path("users", name), f"user {name}", UserInfo.from_json)
 
     @Operation
@@ -346,7 +352,7 @@ class AccountOperations:
     @Operation
     def set_user_password(self, name: str, password: str) -> Call[None]:
         """Set a user's password. All sessions of the user end within 5 seconds; access keys and share links stay valid.
-        Raises NotFound, Invalid."""
+        Raises NotFound or Invalid."""
         path, what = f"{_path('users', name)}/password", f"set the password of {name}"
         return Call(json_request("PUT", path, what, {"password": password}), nothing, ok=(204,))
 
@@ -372,13 +378,13 @@ class AccountOperations:
 
     @Operation
     def tenants(self) -> Steps[Sequence[TenantInfo]]:
-        """All tenants, sorted by name. For operators."""
+        """List all tenants, sorted by name. For operators."""
         found = yield from every("/v1/tenants", "tenants", "tenants", TenantInfo.from_json)
         return sorted(found, key=lambda tenant: tenant.name.casefold())
 
     @Operation
     def tenant(self, name: str) -> Call[TenantInfo]:
-        """One tenant. For operators. Raises NotFound."""
+        """Return one tenant. For operators. Raises NotFound."""
         return read(_path("tenants", name), f"tenant {name}", TenantInfo.from_json)
 
     @Operation
@@ -411,9 +417,9 @@ class AccountOperations:
 
     @Operation
     def access_keys(self, *, user: str | None = None, everybody: bool = False) -> Steps[Sequence[KeyInfo]]:
-        """Your access keys, the oldest first, including those that expired in the last week. Operators can ask for
-        those of another user, or of all users (`everybody`). Raises Denied if your key has grants, and Invalid for the
-        root key without one of these arguments."""
+        """List your access keys, the oldest first, including those that expired in the last week. Operators can ask for
+        those of another user, or of all users (`everybody`). Raises Denied if your key has grants, and Invalid for the root
+        key without one of these arguments."""
         asked = {"user": user, "all": "true" if everybody else None}
         found = yield from every("/v1/keys", "access keys", "keys", KeyInfo.from_json, **asked)
         return sorted(found, key=lambda key: key.created)
@@ -432,12 +438,12 @@ class AccountOperations:
     ) -> Call[KeyInfo]:
         """Create an access key, with which a program can act for you. Only this result has its secret.
 
-        `grants`: all that the key allows; None: everything that you may do. `expires` needs a time zone. If you act
-        with a key that expires, the new one expires with it by default, and a later time raises Denied. Operators can
-        create a key for another user. Raises Invalid, Conflict if the user has 100 keys (recently expired ones count),
-        and Denied if your key has grants.
+        `grants` lists everything that the key allows. With None, the key has all your rights. `expires` needs a time zone.
+        If you act with a key that expires, the new one expires with it by default, and a later time raises Denied.
+        Operators can create a key for another user. Raises Invalid, Conflict if the user has 100 keys (recently expired
+        ones count), and Denied if your key has grants.
 
-        `unlock` lets a key with grants lift legal holds and bypass governance where it may write. `policies`
+        `unlock` lets a key with grants lift legal holds and bypass governance retention where it may write. `policies`
         (names) and `policy` (a text) narrow the key to what one of them allows.
         """
         if expires is not None and expires.tzinfo is None:
@@ -469,13 +475,15 @@ class AccountOperations:
         policies: Iterable[str] | None = None,
         policy: str | None = None,
     ) -> Steps[GivenKey]:
-        """Give a user an access key that a program has already. For operators. Said twice, it changes nothing.
+        """Give a user an access key that a program already uses. For operators. Repeating the call changes nothing.
 
-        `lifetime_s` counts from the key's creation. `grants`: all that the key allows; empty: everything that the user
-        may do. `replace`: change a key that exists and differs; what is None stays as it is. `plan`: only find the
-        result. Raises Conflict for the root key, another user's key, and a revoked one (KeyRevoked).
+        `lifetime_s` counts from the key's creation. `grants` lists everything that the key allows; if it is empty, the key
+        has all of its user's rights. `policies` and `policy` are as for `create_access_key`, and empty ones remove those
+        that the key has.
 
-        `policies` and `policy` are as for `create_access_key`; empty ones remove those that the key has.
+        `replace` changes a key that exists and differs; arguments that are None leave their settings as they are. `plan`
+        only reports what the result would be. Raises Conflict for the root key, another user's key, and a revoked one
+        (KeyRevoked).
         """
         body = given(
             user=user, secret_key=secret_key, label=label, lifetime_s=lifetime_s, unlock=unlock or None
@@ -500,9 +508,12 @@ class AccountOperations:
     def note_applied(
         self, file: str, entries: Mapping[str, str], *, done: bool = False, newest: bool = False
     ) -> Call[list[str]]:
-        """Tell the cluster of a file of `atoll apply`, and return those of its entries that are still to be applied. For
-        operators. `file` and the values of `entries` are digests. `done`: these entries were just applied. `newest`: the
-        file is newer than all others, even if it was seen before."""
+        """Record a file of `atoll apply` in the cluster, and return those of its entries that are still to be applied. For
+        operators.
+
+        `file` and the values of `entries` are digests. `done` says that these entries were just applied. `newest` treats
+        the file as newer than all others, even if it was seen before.
+        """
         body = {"file": file, "entries": dict(entries), "done": done, "newest": newest}
         return send(
             "POST",
@@ -520,7 +531,7 @@ class AccountOperations:
 
     @Operation
     def targets(self) -> Steps[Sequence[TargetInfo]]:
-        """The webhooks that your buckets may notify, sorted by name. Operators get all webhooks, with their
+        """List the webhooks that your buckets may notify, sorted by name. Operators get all webhooks, with their
         addresses."""
         found = yield from every("/v1/targets", "targets", "targets", TargetInfo.from_json)
         return sorted(found, key=lambda target: target.name)
@@ -531,7 +542,7 @@ class AccountOperations:
     ) -> Call[TargetInfo]:
         """Allow a webhook as a target of notifications. Only this result has its secret. For operators.
 
-        `local`: its address may be a loopback or link-local one. `tenant`: only buckets of this tenant may use it.
+        `local` allows a loopback or link-local address. With `tenant`, only the buckets of that tenant may use the webhook.
         Raises Invalid, Conflict, NotFound for an unknown tenant, and UnknownOutcome after a lost answer.
         """
         body = {"name": name, "url": url, "local": local} | given(tenant=tenant)
@@ -550,8 +561,8 @@ class AccountOperations:
 
     @Operation
     def test_target(self, name: str) -> Call[str]:
-        """Send a test event to a webhook. Returns "" if the webhook took it, else the reason why not. For operators.
-        Raises NotFound."""
+        """Send a test event to a webhook. Returns an empty string if the webhook accepted it, and otherwise the reason. For
+        operators. Raises NotFound."""
 
         def parse(answer: Mapping[str, Any]) -> str:
             """Read why the webhook did not take the event; "" if it did."""

@@ -25,13 +25,14 @@ class PolicyInfo(Record):
     name: str
     tenant: str
     text: str
-    """Its JSON, as it was given."""
+    """The policy's JSON, as it was given."""
     built_in: bool = False
     created: datetime | None = None
     new: bool | None = field(default=None, compare=False)
-    """Only from `set_policy`, like the next, and not if its answer was lost: whether it was created."""
+    """Whether `set_policy` created the policy. None from other methods, and if the answer was lost."""
     warning: str = ""
-    """That parts of it have no effect, or that another tenant's may have been meant."""
+    """From `set_policy`: a warning that parts of the policy have no effect, or that another tenant's may have been
+    meant."""
 
     _READ_ONLY = ("new", "warning")
     _CALLED: ClassVar = {"text": "policy"}
@@ -46,9 +47,9 @@ class GroupInfo(Record):
     policies: tuple[str, ...]
     created: datetime
     members: tuple[str, ...] | None = None
-    """Only `groups` tells them; at most 1,000."""
+    """The names of at most 1,000 members. Only the result of `groups` has them."""
     new: bool | None = field(default=None, compare=False)
-    """Only from `set_group`, like the next, and not if its answer was lost: whether it was created."""
+    """Whether `set_group` created the group. None from other methods, and if the answer was lost."""
     warning: str = ""
 
     _IF_SET = ("members",)
@@ -81,7 +82,8 @@ class PolicyOperations:
 
     @Operation
     def policies(self, *, tenant: str | None = None) -> Steps[Sequence[PolicyInfo]]:
-        """The policies: the built-in ones, then the others by name."""
+        """List the policies of your tenant: the built-in ones, then the others by name. Operators can name another
+        `tenant`."""
         return (yield from every("/v1/policies", "policies", "policies", PolicyInfo.from_json, tenant=tenant))
 
     @Operation
@@ -93,7 +95,7 @@ class PolicyOperations:
 
     @Operation
     def delete_policy(self, name: str, *, tenant: str | None = None) -> Call[None]:
-        """Remove a policy. For operators. Raises Conflict, which says where, while it is attached."""
+        """Remove a policy. For operators. If the policy is in use, raises Conflict, whose message says where."""
         return remove(
             path_of("policies", name, tenant), f"delete policy {name}", _listed("policies", name, tenant)
         )
@@ -102,8 +104,8 @@ class PolicyOperations:
     def check_access_key(
         self, access_key: str, action: str, bucket: str = "", key: str = ""
     ) -> Call[AccessCheck]:
-        """Whether one of your access keys may take an action such as `s3:GetObject`, and why; operators can check any.
-        For a listing, `key` is the prefix. Nothing is done."""
+        """Check whether one of your access keys may take an action such as `s3:GetObject`, and why, without taking it.
+        Operators can check any access key. For a listing, `key` is the prefix."""
         body = {
             "action": wire.text("an action", action),
             "bucket": wire.text("a bucket", bucket),
@@ -116,14 +118,14 @@ class PolicyOperations:
 
     @Operation
     def groups(self, *, tenant: str | None = None) -> Steps[Sequence[GroupInfo]]:
-        """The groups, by name. For operators."""
+        """List the groups of your tenant, or of another `tenant`, sorted by name. For operators."""
         return (yield from every("/v1/groups", "groups", "groups", GroupInfo.from_json, tenant=tenant))
 
     @Operation
     def set_group(
         self, name: str, policies: Iterable[str] = (), *, tenant: str | None = None
     ) -> Call[GroupInfo]:
-        """Create a group, or replace its policies. Users join by `change_user`. For operators."""
+        """Create a group, or replace its policies. Add users to it with `change_user`. For operators."""
         body = {"policies": names(policies)}
         return _set("groups", name, tenant, f"set group {name}", body, GroupInfo.from_json)
 

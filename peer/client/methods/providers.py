@@ -19,7 +19,8 @@ class ProviderOperations:
 
     @Operation
     def providers(self, *, check: bool = False) -> Call[Sequence[dict[str, Any]]]:
-        """The providers, by name. With `check` the answering peer tries each, and lists its `problems`."""
+        """List the OpenID Connect providers, sorted by name. With `check`, the answering peer tries each, and lists its
+        `problems`."""
         path, silence_s = (
             PROVIDERS + "?check=true" * check,
             wire.STREAM_SILENCE_S if check else wire.SILENCE_S,
@@ -36,8 +37,9 @@ class ProviderOperations:
 
     @Operation
     def set_provider(self, /, name: str, *, plan: bool = False, **settings: Any) -> Call[dict[str, Any]]:
-        """Create a provider, or replace all its settings; `secret` and `lapse_s` stay if left out. The result has the
-        `redirect_urls` to register, and the `changes`. With `plan` nothing is changed."""
+        """Create an OpenID Connect provider, or replace all its settings, which are the fields of PUT
+        /v1/providers/{provider}. `secret` and `lapse_s` stay as they are if left out. The result has the `redirect_urls` to
+        register, and the `changes`. With `plan` nothing is changed."""
         path, repeat = (
             path_of("providers", name) + "?plan=true" * plan,
             Repeat.FREELY if plan else Repeat.ONCE,
@@ -46,7 +48,7 @@ class ProviderOperations:
 
     @Operation
     def delete_provider(self, name: str) -> Call[None]:
-        """Remove a provider, which ends its temporary keys. Its people keep their accounts. Raises NotFound."""
+        """Remove a provider, which ends its temporary keys. The provider's users keep their accounts. Raises NotFound."""
 
         def lacks(found: Mapping[str, Any] | None) -> bool:
             return found is not None and all(one["name"] != name for one in found["providers"])

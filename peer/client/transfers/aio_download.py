@@ -29,8 +29,8 @@ Wait = Callable[[str, Attempts], Waiting]
 
 
 class AsyncDownload(DownloadBase):
-    """The bytes of one object: iterate over its blocks, or call `read` or `save`. Each closes it at the end. If a peer
-    fails, another one delivers the rest. `Download` lists the errors."""
+    """The bytes of one object: iterate over its blocks, or call `read` or `save`. Each of these closes the download at the
+    end. If a peer fails, another one delivers the rest. `Download` lists the errors."""
 
     _answer: aiohttp.ClientResponse | None = None
 

@@ -21,14 +21,13 @@ BLOCK_BYTES = 256 * 1024
 
 
 class Download(DownloadBase):
-    """The bytes of one object: iterate over its blocks, or call `read`, `save` or `write_to`. Each closes it at the
-    end.
+    """The bytes of one object: iterate over its blocks, or call `read`, `save` or `write_to`. Each of these closes the
+    download at the end.
 
-    `info` describes the object, and `length` is the number of bytes to come. Errors can be raised while reading:
-    Corrupt if the bytes do not match the ETag, Conflict if it has to go on at another peer and the object was replaced
-    (NotFound if it was deleted), Unavailable if no peer can deliver the rest. Blocks that were returned before may then
-    be wrong; `save` leaves no file. A download is also closed when its iteration is left, or when it is
-    garbage-collected.
+    `info` describes the object, and `length` is the number of bytes to come. Errors can be raised while reading: Corrupt if
+    the bytes do not match the ETag, Conflict if the download has to go on at another peer and the object was replaced
+    (NotFound if it was deleted), Unavailable if no peer can deliver the rest. Blocks that were returned before may then be
+    wrong; `save` leaves no file. A download is also closed when its iteration is left, or when it is garbage-collected.
     """
 
     _answer: Answer | None = None
@@ -51,8 +50,8 @@ class Download(DownloadBase):
         self._open()
 
     def on_progress(self, progress: Progress) -> None:
-        """Call `progress` from now on with the number of bytes of each block, in place of an earlier callback. For
-        callers that need `length` first."""
+        """From now on, call `progress` with the size of each block, in place of an earlier callback. Use this if you need
+        `length` before you set up the callback."""
         self._progress = progress
 
     def __iter__(self) -> Iterator[bytes]:
