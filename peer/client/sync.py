@@ -45,10 +45,12 @@ class Client(AllOperations, BlockingClient):
 
     Methods raise subclasses of AtollError: NotFound, Denied, Conflict (a condition does not hold, a name is taken, a
     bucket is not empty), Invalid (the request is wrong), Unavailable (no peer could do it, with retries for
-    `patience_s`), UnknownOutcome (a write may or may not have been done), Full and Corrupt. If an answer is lost, reads
-    and unconditional puts, copies and deletes of objects are sent again. If one is then refused, it raises UnknownOutcome,
-    whose `__cause__` is the refusal. A write that could undo another client's change or make a second thing is not sent
-    again: it raises UnknownOutcome, unless the client can read that it was done.
+    `patience_s`), UnknownOutcome (a write may or may not have been done), Full and Corrupt.
+
+    If an answer is lost, the client repeats reads, and unconditional puts, copies and deletes of objects. If the repeated
+    write is refused, the method raises UnknownOutcome, whose `__cause__` is the refusal. The client does not repeat a write
+    that could undo another client's change or create a duplicate. It raises UnknownOutcome instead, unless it can read that
+    the write was done.
     """
 
     def __init__(

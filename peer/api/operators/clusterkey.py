@@ -14,7 +14,9 @@ from peer.base.shapes import Count, about
 from peer.clusterkey.stored import RESEALED, UNREADABLE
 from peer.errors import invalid_argument
 
-_REFUSED: Final = "ClusterKeyNotReady: the peers' key files have no new key, or differ. ChangeUnderWay: the ring is changing."
+_REFUSED: Final = (
+    "ClusterKeyNotReady: the key files have no new key, or differ. ChangeUnderWay: the ring is changing."
+)
 
 
 class KeyRotation(Struct):

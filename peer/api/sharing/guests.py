@@ -175,10 +175,10 @@ async def open_link(
     call: Call, token: Token, key: Below = b"", *,
     after: Annotated[bytes, about("For a list: continue after this name.")] = b"",
     limit: Annotated[int, Meta(ge=1, le=MAX_LIMIT, description="For a list: the maximum number of names.")] = MAX_LIMIT,
-    delimiter: Annotated[str, about("For a list: group names at this text; empty to list all names below the folder.")] = "/",
+    delimiter: Annotated[str, about("For a list: group names at this text; empty to list all below the folder.")] = "/",
     download: Annotated[bool, about("For an object: send the bytes as an attachment, even to a browser.")] = False,
-    show: Annotated[bool, about("For a picture, video, sound or PDF: send it for display in the link's web page.")] = False,
-    zip_: Annotated[bool, about("For a folder: send everything in it as one zip file, which counts as one download.")] = False,
+    show: Annotated[bool, about("For a picture, video, sound or PDF: send it for display in a web page.")] = False,
+    zip_: Annotated[bool, about("For a folder: send it as a zip file, which counts as one download.")] = False,
     preview: PreviewSize = None,
 ) -> Opened:  # fmt: skip
     """Open a share link.
