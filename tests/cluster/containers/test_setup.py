@@ -343,9 +343,9 @@ def test_a_kit_has_the_key_of_a_command_and_rows_on_an_ssd_change_their_owner(si
 
 
 def test_a_user_with_sudo_follows_the_s3_page_and_then_works_without_sudo(site):
-    page = ROOT / "docs/s3.md"
-    first_lines = fences(page, "sh")[0]
-    lines = {name: re.search(rf"\| {name} \| `(.+?)`", page.read_text())[1] for name in ("rclone", "restic")}
+    first_lines = fences(ROOT / "docs/s3.md", "sh")[0]
+    recipes = fences(ROOT / "docs/s3-clients.md", "sh")
+    lines = {name: next(block for block in recipes if f"{name} $" in block) for name in ("rclone", "restic")}
     (own_profile,) = (block for block in fences(ROOT / "docs/use.md", "sh") if "sudo" in block)
     debians = {f"/usr/bin/{name}": Path(shutil.which(name, path="/usr/bin")) for name in lines}
     server = Server(site, 1, disks("s3", 1), folders=debians)

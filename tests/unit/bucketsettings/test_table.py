@@ -62,5 +62,6 @@ def test_the_page_names_only_settings_of_the_table() -> None:
 
 
 def test_the_manual_lists_every_setting() -> None:
-    section = (ROOT / "docs/use.md").read_text().partition("## Settings of a bucket")[2].partition("\n## ")[0]
+    page = (ROOT / "docs/buckets.md").read_text()
+    section = page.partition("## Settings of a bucket")[2].partition("\n## ")[0]
     assert set(re.findall(r"^\| `([a-z-]+)` \|", section, re.MULTILINE)) == ROUTED
