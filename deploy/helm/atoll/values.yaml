@@ -20,7 +20,7 @@ disks:
 
 # A Secret with the entries cluster-key (64 hex digits), root-access-key and root-secret-key. It is mounted at /secrets.
 existingSecret: ""
-# Or the same as values. To replace the cluster key, see docs/security.md; the root key counts only for the founding.
+# Or the same as values. To replace the cluster key, see docs/replace-keys.md; the root key counts only for the founding.
 clusterKey: ""
 rootAccessKey: ""
 rootSecretKey: ""
