@@ -64,18 +64,18 @@ def test_the_commands_for_the_local_cluster(tmp_path: Path) -> None:
         wait_until(lambda: dev.poll() is not None or "Ctrl-C stops them" in log.read_text())
         assert dev.poll() is None, log.read_text()
         with Terminal(tmp_path, ["bash", "-c", "\n".join(script)], environment, rows=100) as terminal:
-            terminal.wait_for("peer-2 killed")
-            screen = terminal.wait_for(*status.splitlines())
-            assert screen.count(HELLO) == 3 and '"key": "LICENSE", "size": 13' in screen
             terminal.wait_for("atoll top", "HEALTHY", "4 of 4", "extra")
             terminal.press("3")
-            terminal.wait_for("256 partitions")
+            terminal.wait_for("Each band is one copy")
             terminal.press("q")
             terminal.wait_for("Type extra to remove it")
             terminal.press("extra", "Enter")
             wait_until(lambda: terminal.exit_code is not None)
             assert terminal.exit_code == 0
-            listed = re.findall(r"^[\d-]{10} [\d:]{8} +\d+ (\S+)$", terminal.screen(), re.MULTILINE)
+            screen = terminal.screen()
+            assert screen.count(HELLO) == 3 and '"key": "LICENSE", "size": 13' in screen
+            assert status in screen
+            listed = re.findall(r"^[\d-]{10} [\d:]{8} +\d+ (\S+)$", screen, re.MULTILINE)
             assert listed == ["LICENSE", "README.md", "from-aws.md", "hello.txt"]
     finally:
         dev.terminate()
