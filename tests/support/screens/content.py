@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import struct
 import zlib
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
@@ -106,11 +107,11 @@ class Content:
         self.call("PUT", path, content, USER, **{"Content-Type": TYPES.get(key.rpartition(".")[2], "")})
 
 
-def fill(world: ClusterWorld, mark: str = "", *, small: bool = False) -> Content:
+def fill(world: ClusterWorld, mark: str = "", *, small: bool = False, usb: Path | None = None) -> Content:
     """Create users, drives, files with old versions, a deleted file, and links.
 
     `mark` is added to all names, for clusters that others use as well. `small` makes files of about 100 bytes and leaves
-    out OTHERS.
+    out OTHERS. `usb` is the folder of the backup, by default one beside the peers' directories.
     """
     content = Content(world, mark)
     content.account(OPERATOR, "operator")
@@ -153,7 +154,7 @@ def fill(world: ClusterWorld, mark: str = "", *, small: bool = False) -> Content
     _set_up(content)
     _policies(content)
     if not small:
-        (folder := world.layout.data.with_name("usb")).mkdir()
+        (folder := usb or world.layout.data.with_name("usb")).mkdir()
         recipient = str(x25519.Identity.generate().to_public())
         with Provider() as provider:
             content.call("PUT", "/v1/providers/keycloak", provider.settings(label="Keycloak"))

@@ -57,10 +57,12 @@ def main(file: Path, port: int, seconds: int) -> None:
     scene = next(scene for scene in SCENES if scene.name == "overview-down")
     with (
         tempfile.TemporaryDirectory(prefix="atoll-picture-") as directory,
+        # On the peers' own disk, the backup would get a warning.
+        tempfile.TemporaryDirectory(prefix="atoll-picture-", dir="/dev/shm") as other_disk,
         dev_cluster(Path(directory), port) as world,
         world.client(0, 2, 3, 4) as client,
     ):
-        content = fill(world)
+        content = fill(world, usb=Path(other_disk, "usb"))
         client.create_bucket("work")
         for number in range(FILMS):
             client.put("work", f"films/{number}", os.urandom(FILM_BYTES))
