@@ -48,10 +48,14 @@ MAX_HEADERS = 2304
 class AsyncClient(AllOperations, CoroutineClient):
     """Access to an Atoll cluster from an asyncio program. `Client` describes peers, retries and errors.
 
-        async with AsyncClient("http://127.0.0.1:7401", access_key="...", secret_key="...") as client:
-            await client.put("photos", "a.jpg", Path("a.jpg"))
-            async with await client.get("photos", "a.jpg") as download:
-                async for block in download: ...
+        from pathlib import Path
+        from atoll import AsyncClient
+
+        async def main() -> None:
+            async with AsyncClient("http://127.0.0.1:7401", access_key="...", secret_key="...") as client:
+                await client.put("photos", "a.jpg", Path("a.jpg"))
+                async with await client.get("photos", "a.jpg") as download:
+                    async for block in download: ...
 
     A client belongs to the event loop on which it is first used. After that loop is closed, or in a forked process, it
     can be used on another one, so one client can serve several `asyncio.run` in turn. After a put was cancelled, the

@@ -34,6 +34,9 @@ T = TypeVar("T")
 class Client(AllOperations, BlockingClient):
     """Access to an Atoll cluster. Thread-safe. Use it as a context manager, or call `close`.
 
+        from pathlib import Path
+        from atoll import Client
+
         with Client("http://127.0.0.1:7401", access_key="...", secret_key="...") as client:
             client.create_bucket("photos")
             client.put("photos", "a.jpg", Path("a.jpg"))

@@ -99,7 +99,7 @@ def _docstring(value: Any) -> str:
             blocks.append(f"```python\n{re.sub('(?m)^    ', '', paragraph)}\n```")
         else:
             blocks.append(" ".join(paragraph.split()))
-    return "\n\n".join(blocks)
+    return "\n\n".join(blocks).replace("```\n\n```python\n", "\n")  # an example may have blank lines
 
 
 def _class(cls: type) -> Iterator[str]:

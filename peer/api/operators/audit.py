@@ -23,7 +23,7 @@ class AuditEvent(Struct):
     who: str
     """Who acted. `(nobody)` stands for a sign-in with a name that has no account."""
     about: str
-    """Whom or what the action was about. In entries about other people's use of shared files, only the bucket is named."""
+    """Whom or what the action was about. Other people's entries about shared files name only the bucket."""
     network: str
     """Where the request came from."""
     result: str

@@ -453,7 +453,7 @@ def test_operations_have_signatures_and_docstrings_on_both_clients(
     found = inspect.signature(client.users)
     assert list(found.parameters) == ["self", "tenant", "search"]
     assert found.return_annotation == "Sequence[UserInfo]"
-    assert (client.users.__doc__ or "").startswith("All users, by name.")
+    assert (client.users.__doc__ or "").startswith("List the users, sorted by name.")
     assert get_type_hints(client.create_access_key)["return"] is KeyInfo
     assert inspect.iscoroutinefunction(client.users) == (client is AsyncClient)
 
