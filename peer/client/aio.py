@@ -51,11 +51,13 @@ class AsyncClient(AllOperations, CoroutineClient):
         from pathlib import Path
         from atoll import AsyncClient
 
+
         async def main() -> None:
             async with AsyncClient("http://127.0.0.1:7401", access_key="...", secret_key="...") as client:
                 await client.put("photos", "a.jpg", Path("a.jpg"))
                 async with await client.get("photos", "a.jpg") as download:
-                    async for block in download: ...
+                    async for block in download:
+                        ...
 
     A client belongs to the event loop on which it is first used. After that loop is closed, or in a forked process, it
     can be used on another one, so one client can serve several `asyncio.run` in turn. After a put was cancelled, the

@@ -6,6 +6,7 @@ import dataclasses
 import inspect
 import json
 import re
+import textwrap
 from collections.abc import Iterator
 from typing import Any
 
@@ -94,12 +95,12 @@ def _is_error(value: object) -> bool:
 def _docstring(value: Any) -> str:
     """The docstring in Markdown: indented paragraphs are examples."""
     blocks = []
-    for paragraph in inspect.cleandoc(value.__doc__ or "").split("\n\n"):
-        if paragraph.startswith("    "):
-            blocks.append(f"```python\n{re.sub('(?m)^    ', '', paragraph)}\n```")
+    for part in re.split(r"(?m)((?:^    .*\n*)+)", inspect.cleandoc(value.__doc__ or "")):
+        if part.startswith("    "):
+            blocks.append(f"```python\n{textwrap.dedent(part).strip()}\n```")
         else:
-            blocks.append(" ".join(paragraph.split()))
-    return "\n\n".join(blocks).replace("```\n\n```python\n", "\n")  # an example may have blank lines
+            blocks += [" ".join(paragraph.split()) for paragraph in part.strip().split("\n\n")]
+    return "\n\n".join(filter(None, blocks))
 
 
 def _class(cls: type) -> Iterator[str]:
