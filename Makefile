@@ -169,7 +169,7 @@ types: $(DEV)
 	$(BIN)/mypy
 	cd peer/console/web && $(abspath $(BIN))/deno check --quiet . && $(abspath $(BIN))/deno test --quiet .
 
-# The pictures in README and docs, taken of live clusters of five (ports from 7500 on). The first takes a quarter of an hour.
+# The pictures in README and docs, taken of live clusters of five (ports from 7500 on).
 picture: $(DEV)
 	$(BIN)/python -m tests.support.screens.first docs/control-room.png
 	$(BIN)/python -m tests.support.screens.manual docs

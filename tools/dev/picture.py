@@ -23,7 +23,7 @@ from tui.source import Live
 
 CAPACITIES = ("8TB", "8TB", "4TB", "4TB", "12TB")
 """One for each peer. They differ, so that the picture shows shares in proportion to the disks."""
-SIZE = (100, 22)
+SIZE = (110, 28)
 DEADLINE_S = 120.0
 FONTS = '"Fira Code", "DejaVu Sans Mono", Menlo, Consolas, monospace'
 

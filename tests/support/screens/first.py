@@ -22,7 +22,7 @@ from tests.support.screens.scenes import SCENES
 from tests.support.screens.taking import SignedInBrowser, shrink
 from tools.lab.sim.background import Background
 
-SIZE = (1440, 1020)
+SIZE = (1440, 826)
 OBJECT_BYTES = 20_000
 KEYS = 40
 FILMS, FILM_BYTES = 50, 10_000_000
@@ -51,7 +51,7 @@ class Reader(Background):
 @click.command()
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 @click.option("--port", type=click.IntRange(1, 65000), default=7600, show_default=True, help="First port.")
-@click.option("--seconds", default=450, show_default=True, help="How long clients work before the death.")
+@click.option("--seconds", default=30, show_default=True, help="How long clients work before the death.")
 def main(file: Path, port: int, seconds: int) -> None:
     """Save the control room of a cluster that has just lost a peer as FILE, a PNG."""
     scene = next(scene for scene in SCENES if scene.name == "overview-down")
