@@ -1,20 +1,20 @@
-"""What every HTTP surface of a peer shares. May import `peer.objects`, `peer.tls` and the base.
+"""The HTTP code that a peer's API port and S3 port share. May import `peer.objects`, `peer.tls` and the base.
 
-Start at `server`; a surface (`peer.api`, `peer.s3`) derives from its `Server`.
+Start at `server`; each port (`peer.api`, `peer.s3`) subclasses its `Server`.
 
-server        one port: listening, request ids, errors, stopping
-sharing       a port that all peers of a machine accept from
+server        the server of a port: listening, request ids, errors, graceful shutdown
+sharing       balances a listening socket among the peers of a machine ("siblings")
 protocol      aiohttp's protocol, changed where its defaults would mislead a client
 context       what handlers get: the parts of a peer, and one request (`Call`)
-proxies       the client of a request that has passed reverse proxies
+proxies       finds the client's address and scheme behind reverse proxies
 sites         the host names of websites
-limits        seconds and bytes that clients may take
+limits        timeouts and size limits
 bodies        request and response bodies, and the limits for clients that stall
-outflow       the sending side of a connection: room, progress, reset
+outflow       the sending side of a connection: backpressure, progress, reset
 sending       sends an object to a client
 urls          paths and queries
 headers       the headers of an object
-formparts     fields of HTML forms that hold files
+formparts     file fields of HTML forms
 dispositions  file names in Content-Disposition
 digests       hashes of the body that clients send with a request
 conditions    If-Match, If-None-Match, and the conditions with dates
@@ -22,5 +22,5 @@ ranges        the Range header
 errors        errors specific to HTTP
 accounting    counts requests and their outcomes
 accesslog     a line of JSON for each request
-trial         tries the installed aiohttp in memory
+trial         a self-test of the installed aiohttp
 """

@@ -26,11 +26,11 @@ from peer.objects.callers import ADDRESS
 
 Fields = dict[str, object]
 _CLIENT_TEXT = re.compile(r"""(?<!\w)b?['"].*['"]|(?<!\S)\S*[=&%]\S*""", re.DOTALL)
-"""From the first quotation mark to the last, and pieces of a query."""
+"""Matches what an error may quote from the request: text between quotation marks, and pieces of a query."""
 _SIGNED_QUERY = re.compile(r"(?is)((?:signature|signed|security-token|customer-key)(?:=|%3D)).+")
 """The secrets of a signed URL. They become part of a name if a program encodes the URL once more."""
-_OF_API = ("s", "v1")
-"""What the S3 port takes for the bucket in a path of the API. The rest may be a link's token."""
+_API_PATH_ROOTS = ("s", "v1")
+"""First segments of API paths. The S3 port would log the rest as a key, but it may be a share link's token."""
 
 
 class AccessLog:
@@ -40,7 +40,7 @@ class AccessLog:
 
     def open(self, path: str) -> None:
         try:
-            self.writer = LineWriter(path, lambda count: _line(_stamp() | {"dropped": count}))
+            self.writer = LineWriter(path, lambda count: _line(_time_and_peer() | {"dropped": count}))
         except OSError as error:
             raise _unwritable(path, error.strerror) from error
 
@@ -52,7 +52,7 @@ class AccessLog:
     def request(
         self, call: Call[Context], response: web.StreamResponse | None, status: int, took_s: float
     ) -> None:
-        """Log a request that has ended. A key of a bulk deletion without a result gets the request's status."""
+        """Log a finished request. In a bulk deletion, a key that has no result gets the request's status."""
         for subject, result in zip_longest(call.unwanted, call.deleted):
             if result is None:
                 self.item(call, subject, status, call.error)
@@ -75,7 +75,7 @@ class AccessLog:
     def item(
         self, call: Call[Context], subject: Subject, status: int, error: BaseException | None = None
     ) -> None:
-        """Log one of the many keys that a request changes."""
+        """Log one key of a request that changes many keys."""
         if self.writer is not None:
             self._add(_fields(call, subject, status, error) | {"item": True})
 
@@ -84,7 +84,7 @@ class AccessLog:
     ) -> None:
         """Log one file of a move, which outlives its request."""
         if self.writer is not None:
-            fields = _stamp()
+            fields = _time_and_peer()
             fields.update(request_id=request_id, api="api", user=sender.name, key_id=sender.access_key)
             fields.update(
                 address=ADDRESS.get(), method="POST", operation="copy_object", action="POST /v1/moves"
@@ -96,9 +96,11 @@ class AccessLog:
             self._add(fields)
 
     def unparsed(self, request_id: str, api: str, status: int, code: str) -> None:
-        """Log bytes that were refused before they became a request."""
+        """Log input that was rejected before it could be parsed as a request."""
         sender: Fields = {"request_id": request_id, "api": api, "address": ADDRESS.get()}
-        self._add(_stamp() | sender | {"operation": OTHER, "status": status, "error": code, "cause": code})
+        self._add(
+            _time_and_peer() | sender | {"operation": OTHER, "status": status, "error": code, "cause": code}
+        )
 
     def _add(self, fields: Fields) -> None:
         if self.writer is not None:
@@ -121,11 +123,11 @@ def check_target(path: str) -> None:
         raise _unwritable(path, "no permission, or a read-only file system")
 
 
-def _unwritable(path: str, why: str | None) -> StartupError:
-    return StartupError(f"the access log {path!r} cannot be written ({why}); choose another --access-log")
+def _unwritable(path: str, reason: str | None) -> StartupError:
+    return StartupError(f"the access log {path!r} cannot be written ({reason}); choose another --access-log")
 
 
-def _stamp() -> Fields:
+def _time_and_peer() -> Fields:
     return {"time": datetime.now(UTC), "peer": PEER.name}
 
 
@@ -150,7 +152,7 @@ def _fields(call: Call[Context], subject: Subject, status: int, error: BaseExcep
         "operation": call.operation,
         "action": action._name_ if isinstance(action, Action) else action,
         "bucket": bucket,
-        "key": "" if bucket in _OF_API else _text(key),
+        "key": "" if bucket in _API_PATH_ROOTS else _text(key),
         "version": version,
         "status": status,
     }
@@ -175,7 +177,7 @@ def _text(key: bytes) -> str:
 
 
 def _cause(error: AtollError, bucket: str) -> str:
-    """Why a request failed, also if its sender was told less. An error's notes are for the operator alone."""
+    """Return why a request failed, in more detail than the client may get: an error's notes are only logged."""
     if isinstance(error.__context__, Denied):
         error = error.__context__
     if notes := getattr(error, "__notes__", None):
@@ -188,7 +190,7 @@ def _cause(error: AtollError, bucket: str) -> str:
 
 
 def _line(fields: Fields) -> bytes:
-    """ASCII only, so that no name can steer a terminal. Texts are halved until the line fits, a long cause first."""
+    """Encode a line as ASCII, so that names cannot inject terminal escapes. Halves long fields until it fits."""
     try:
         line = msgspec.json.encode(fields)
     except UnicodeEncodeError:

@@ -15,28 +15,26 @@ from peer.base.durations import REQUEST_S, Durations
 from peer.errors import Lost
 
 OTHER = "other"
-"""The operation of requests that match no other one, such as one for an unknown path, and of bytes that are no HTTP
-request."""
+"""The operation name for unknown paths and the like, and for input that is not HTTP."""
 STREAMS = "events"
 """The operation of event streams. They are counted when they end, and have no duration."""
 HEALTH = "health"
-"""The operation of health probes. Their 503 says that a peer is not ready; no client's work has failed."""
+"""The operation of health probes. Their 503 only means "not ready", so it does not count as a failed request."""
 GONE = 499
 """The status counted for a request whose client disconnected before the answer, as in nginx. It is never sent."""
 STREAMED_BYTES = ContextVar("streamed_bytes", default=0)
-"""How much of its answer's body the running request has sent itself."""
-ERRORS = 400
+"""Body bytes that the current request has streamed so far."""
+MIN_ERROR_STATUS = 400
 TIMED = ("GET", "PUT")
-"""The kinds whose durations a peer reports to other peers."""
+"""The kinds of operation whose durations a peer reports to other peers."""
 
 
 class Operation:
-    """One operation's requests: how many ended with which status, and how long they took."""
+    """The status codes and durations of one operation's requests."""
 
     __slots__ = ("codes", "took")
 
     def __init__(self) -> None:
-        """Begin with no requests counted."""
         self.codes: dict[int, int] = {}
         self.took = Durations(REQUEST_S)
 
@@ -51,8 +49,7 @@ class Requests:
     """
 
     def __init__(self, api: str, kinds: Mapping[str, str]) -> None:
-        """`api`: the port's label in the metrics. `kinds`: name of an operation -> the kind under which `summary`,
-        and so `atoll status` and the events, count it; "" if they do not."""
+        """`api` is the port's metrics label. `kinds` maps each operation to its group in `summary`, or to "" for none."""
         self.api = api
         self.operations = {name: Operation() for name in kinds}
         self.begun = 0
@@ -62,19 +59,18 @@ class Requests:
         self.clients_gone = 0
         self.idle_bodies = 0
         self.lost = Counter[str]()
-        """By operation, the requests that failed because the data is lost, which is no fault of this peer."""
+        """Requests that failed because the data is lost, by operation. They are not this peer's fault."""
         self._kinds = kinds
 
     @property
     def in_flight(self) -> int:
         """The number of requests that have begun and not ended, including open event streams."""
-        return self.begun - sum(one.took.count for one in self.operations.values())
+        return self.begun - sum(operation.took.count for operation in self.operations.values())
 
     def end(self, operation: str, code: int, took_s: float) -> None:
-        """Count the end of a request: it was answered with the status `code`, or its client disconnected (GONE). The
-        caller has raised `begun` at the request's start."""
-        one = self.operations[operation]
-        codes, took = one.codes, one.took
+        """Count a finished request by its status (GONE if the client left). The caller must have incremented `begun`."""
+        stats = self.operations[operation]
+        codes, took = stats.codes, stats.took
         codes[code] = codes[code] + 1 if code in codes else 1
         # The same as `observe`, without a call, because this runs for each request.
         took.counts[bisect_left(REQUEST_S, took_s)] += 1
@@ -84,21 +80,23 @@ class Requests:
         """Return the counts that are not 0: ended requests by kind, errors by status ("status 404"), `clients_gone` and
         `idle_bodies`. An operation without a kind adds only its errors. GONE and the answers to health probes do not
         count as errors."""
-        found = {"clients_gone": self.clients_gone, "idle_bodies": self.idle_bodies}
-        for name, one in self.operations.items():
-            if one.codes and (kind := self._kinds[name]):
-                found[kind] = found.get(kind, 0) + sum(one.codes.values())
-            for code, count in one.codes.items():
-                if code >= ERRORS and code != GONE and name != HEALTH:
-                    found[f"status {code}"] = found.get(f"status {code}", 0) + count
-        return {kind: count for kind, count in found.items() if count}
+        counts = {"clients_gone": self.clients_gone, "idle_bodies": self.idle_bodies}
+        for name, stats in self.operations.items():
+            if stats.codes and (kind := self._kinds[name]):
+                counts[kind] = counts.get(kind, 0) + sum(stats.codes.values())
+            for code, count in stats.codes.items():
+                if code >= MIN_ERROR_STATUS and code != GONE and name != HEALTH:
+                    counts[f"status {code}"] = counts.get(f"status {code}", 0) + count
+        return {kind: count for kind, count in counts.items() if count}
 
     def answered(self, code: int) -> dict[str, int]:
-        """Return how many requests of each operation have ended with this status, also if the answer had begun and was
-        broken off. Zeros, health probes and requests for lost data are left out."""
-        found = {name: one.codes[code] for name, one in self.operations.items() if code in one.codes}
-        found.pop(HEALTH, None)
-        return dict(Counter(found) - self.lost) if code == Lost.status else found
+        """Count the requests that ended with this status, by operation. Omits zeros, health probes and lost data.
+
+        A response that was aborted midway counts with the status of its error.
+        """
+        counts = {name: stats.codes[code] for name, stats in self.operations.items() if code in stats.codes}
+        counts.pop(HEALTH, None)
+        return dict(Counter(counts) - self.lost) if code == Lost.status else counts
 
     def traffic(self) -> dict[str, int]:
         """Return the bytes of bodies received and sent, not counting event streams."""
@@ -107,15 +105,15 @@ class Requests:
     def durations(self) -> dict[str, list[int]]:
         """Return, for each kind in TIMED, a histogram of request durations: one count for each bound in REQUEST_S, and
         one for longer requests."""
-        of = {
-            kind: [self.operations[name] for name, one in self._kinds.items() if one == kind]
+        by_kind = {
+            kind: [self.operations[name] for name, group in self._kinds.items() if group == kind]
             for kind in TIMED
         }
-        return {kind: _columns(one.took.counts for one in some) for kind, some in of.items()}
+        return {kind: _sum_histograms(op.took.counts for op in ops) for kind, ops in by_kind.items()}
 
 
 class AllPorts:
-    """The requests of all ports of a peer together."""
+    """Sums the `Requests` of all ports of a peer."""
 
     def __init__(self, ports: Sequence[Requests]) -> None:
         self.ports = ports
@@ -125,31 +123,25 @@ class AllPorts:
         return sum(port.begun for port in self.ports)
 
     def summary(self) -> dict[str, int]:
-        """The sum of `Requests.summary`."""
-        return _sum(port.summary() for port in self.ports)
+        return _sum_counts(port.summary() for port in self.ports)
 
     def answered(self, code: int) -> dict[str, int]:
-        """The sum of `Requests.answered`."""
-        return _sum(port.answered(code) for port in self.ports)
+        return _sum_counts(port.answered(code) for port in self.ports)
 
     def traffic(self) -> dict[str, int]:
-        """The sum of `Requests.traffic`."""
-        return _sum(port.traffic() for port in self.ports)
+        return _sum_counts(port.traffic() for port in self.ports)
 
     def durations(self) -> dict[str, list[int]]:
-        """The sum of `Requests.durations`."""
-        told = [port.durations() for port in self.ports]
-        return {kind: _columns(one[kind] for one in told) for kind in TIMED}
+        by_port = [port.durations() for port in self.ports]
+        return {kind: _sum_histograms(histograms[kind] for histograms in by_port) for kind in TIMED}
 
 
-def _columns(rows: Iterable[Sequence[int]]) -> list[int]:
-    """Add up histograms that have the bounds REQUEST_S, element by element."""
+def _sum_histograms(rows: Iterable[Sequence[int]]) -> list[int]:
     return [sum(column) for column in zip([0] * (len(REQUEST_S) + 1), *rows, strict=True)]
 
 
-def _sum(counts: Iterable[dict[str, int]]) -> dict[str, int]:
-    """Add up counts that have the same name."""
-    found = Counter[str]()
-    for one in counts:
-        found.update(one)
-    return dict(found)
+def _sum_counts(counts: Iterable[dict[str, int]]) -> dict[str, int]:
+    total = Counter[str]()
+    for port_counts in counts:
+        total.update(port_counts)
+    return dict(total)

@@ -1,7 +1,7 @@
-"""Request and response bodies, and the limits after which a client that stalls is cut off.
+"""Request and response bodies, and the timeouts for stalled clients.
 
-A peer has few buffers for chunks. A stalled upload that keeps one makes other requests wait. So `Transfers` looks for such
-clients several times a second (`server.SWEEP_S`). Downloads give their buffers back by themselves (`sending`).
+A peer has few buffers for chunks. A stalled upload that holds a buffer makes other requests wait. So `Transfers` looks for such
+clients several times a second (`server.SWEEP_S`). Downloads release their buffers on their own (`sending`).
 """
 
 from __future__ import annotations
@@ -33,22 +33,21 @@ BODY_ERRORS = (
 )
 """What reading a request's body may raise because of the client: it disconnected, or sent a malformed body."""
 FEW_BYTES = 4096
-SLOWEST_BYTES_S = 64 * 1024
-"""An upload below this rate, in bytes a second, may be cut off while it keeps a buffer that other requests wait for."""
+MIN_UPLOAD_BYTES_S = 64 * 1024
+"""An upload slower than this may be aborted if it holds a buffer that other requests wait for."""
 MAX_QUEUED_BYTES = 48 * 1024 * 1024
-"""Memory outside the pool that a port's connections may keep while the peer waits for their clients."""
+"""The limit on memory outside the buffer pool that a port's connections hold while waiting for their clients."""
 
 
 class Transfers:
     """All bodies that are being transferred on one port, in both directions."""
 
     def __init__(self, objects: Objects, requests: Requests, limits: HttpLimits) -> None:
-        """`objects` tells whether requests wait for buffers. `requests` counts received bytes and stalled clients."""
         self.moving: dict[Transfer, None] = {}
         self.outflows: Collection[Outflow] = ()
         """The sending sides of all the port's connections, so that every kind of answer is watched."""
         self.copied_bytes = 0
-        """What downloads hold in copies of buffers (SEND-3)."""
+        """Bytes that downloads have copied out of pool buffers. The total is capped (SEND-3)."""
         self.requests = requests
         self._objects = objects
         self.limits = limits
@@ -56,9 +55,9 @@ class Transfers:
     def cut_idle(self) -> None:
         """Abort the connections whose client has kept the peer waiting for more than `idle_body_s`.
 
-        While requests wait for buffers, also abort the uploads that hold one and stall for `pressed_body_s`. That limit
-        drops to a fifth once uploads have starved for `pressed_body_s`, so that many stalled clients lose their buffers
-        soon. Beyond MAX_QUEUED_BYTES, abort the clients that have stalled longest, if for `pressed_body_s`.
+        While requests wait for buffers, also abort uploads that hold a buffer and stall for `pressed_body_s`. That timeout
+        drops to a fifth once the shortage has lasted `pressed_body_s`, so that many stalled clients are cleared quickly.
+        Above MAX_QUEUED_BYTES, abort the clients that have stalled longest, provided that is over `pressed_body_s`.
         """
         limits = self.limits
         starved_s = self._objects.uploads.starved_s if self.moving else None
@@ -66,7 +65,7 @@ class Transfers:
         if starved_s is not None and starved_s > pressed_s:
             pressed_s /= 5
         queued_bytes = 0
-        for waited_s, client in sorted(self._waiting(), key=lambda pair: pair[0]):
+        for waited_s, client in sorted(self._waiting_clients(), key=lambda pair: pair[0]):
             queued_bytes += (own_bytes := client.queued_bytes)
             if waited_s > limits.idle_body_s:
                 self._cut(client, f"no byte of the body came for {limits.idle_body_s:g} s")
@@ -75,7 +74,7 @@ class Transfers:
             elif (
                 starved_s is not None
                 and isinstance(client, Body)
-                and client.lent
+                and client.has_buffer
                 and client.stalls(pressed_s)
             ):
                 self._cut(client, "the body came too slowly while other requests waited for its buffer")
@@ -86,19 +85,18 @@ class Transfers:
             self._cut(outflow)
         return stalls
 
-    def _waiting(self) -> Iterator[tuple[float, Body | Outflow]]:
+    def _waiting_clients(self) -> Iterator[tuple[float, Body | Outflow]]:
         now_s = time.monotonic()
         yield from ((body.waited_s(), body) for body in self.moving if isinstance(body, Body))
         yield from ((outflow.stalled_s(now_s), outflow) for outflow in self.outflows if outflow.waits)
 
-    def _cut(self, client: Body | Outflow, why: str = "") -> None:
-        """`why` is for the code that reads a Body."""
+    def _cut(self, client: Body | Outflow, reason: str = "") -> None:
         if isinstance(client, Outflow) and client.is_delivered:
             client.abort(reset=False)
             return
         self.requests.idle_bodies += 1
         if isinstance(client, Body):
-            client.cut(why)
+            client.cut(reason)
         else:
             client.abort()
 
@@ -118,7 +116,7 @@ class Transfer:
         outflow_of(self._request).abort()
 
     def done(self) -> None:
-        """Stop watching for stalls, because the body is complete or given up. Does not release a buffer."""
+        """Stop watching for stalls, because the body is complete or abandoned. Does not release a buffer."""
         self._transfers.moving.pop(self, None)
 
     def __enter__(self) -> Self:
@@ -128,7 +126,7 @@ class Transfer:
         self.done()
 
     async def send(self, response: web.StreamResponse, piece: bytes) -> None:
-        """Write a piece of an answer that has begun, and count it as traffic."""
+        """Write part of a response whose headers are sent, and count it as traffic."""
         await response.write(piece)
         self.count_sent(len(piece))
 
@@ -138,25 +136,27 @@ class Transfer:
 
 
 class Body(Transfer):
-    """The body of a request. Checks its length and the hashes that the client sent; answers `Expect: 100-continue` before
-    the first read. Code that reads it otherwise calls `waits` before it waits for the client, and `moved` afterwards."""
+    """A request body. Checks its length and the client's hashes, and answers `Expect: 100-continue` before the first read.
+
+    Code that bypasses `read` must call `waits` before it waits for the client, and `moved` afterwards.
+    """
 
     __slots__ = (
-        "_collected_bytes", "_digests", "_expected", "_held_bytes", "_held_s", "_left", "_since_s", "_why", "lent", "size",
+        "_collected_bytes", "_cut_reason", "_digests", "_expects_continue", "_held_bytes", "_held_s", "_left",
+        "_waiting_since_s", "has_buffer", "size",
     )  # fmt: skip
 
     def __init__(self, request: web.BaseRequest, transfers: Transfers) -> None:
-        """Register the body with `transfers`; nothing is read yet. `size` is its Content-Length, or None without one."""
         super().__init__(request, transfers)
         self.size = request.content_length
         self._left = self.size
-        self._why = ""
-        self._since_s = math.inf
-        self.lent = False  # whether it fills a buffer, which only an abort can free
+        self._cut_reason = ""
+        self._waiting_since_s = math.inf
+        self.has_buffer = False  # whether it is filling a pool buffer, which only an abort can free
         self._collected_bytes: int | None = 0  # received before it first needed a buffer; None afterwards
         self._held_bytes = 0  # received since the upload began to fill a buffer
         self._held_s = 0.0  # how long the peer has waited for the client since then
-        self._expected = request.headers.get("Expect", "").lower() == "100-continue"
+        self._expects_continue = request.headers.get("Expect", "").lower() == "100-continue"
         self._digests: list[Digest] = []
 
     def expect(self, *digests: Digest | None) -> None:
@@ -164,63 +164,64 @@ class Body(Transfer):
         Content-Length is 0, check them now. A second call replaces the first."""
         self._digests = [digest for digest in digests if digest is not None]
         if self.size == 0:  # an empty body is never read
-            self._check()
+            self._check_digests()
 
-    def _check(self) -> None:
-        """Raise Invalid (BadDigest) if the bytes read do not have the hashes given to `expect`."""
+    def _check_digests(self) -> None:
         for digest in self._digests:
             digest.check()
 
     def holds_buffer(self, yes: bool) -> None:
-        """Note whether the upload is filling a buffer from now on. This restarts the measurement of its rate (see
-        `stalls`)."""
-        self.lent = yes
+        """Record whether the upload is filling a buffer, and restart the rate measurement for `stalls`."""
+        self.has_buffer = yes
         self._held_bytes, self._held_s = 0, 0.0
         if yes:
             self._collected_bytes = None
 
     @property
     def queued_bytes(self) -> int:
-        """About how much memory outside the pool it keeps while the peer waits for the client."""
-        if self._collected_bytes is None or self._since_s == math.inf:
+        """Estimate the memory outside the pool that this body holds while the peer waits for the client."""
+        if self._collected_bytes is None or self._waiting_since_s == math.inf:
             return 0
         return min(self._collected_bytes, self._transfers.limits.json_bytes)
 
     def waits(self) -> None:
-        """Note that the peer begins to wait for the client."""
-        self._since_s = time.monotonic()
+        """Start the stall timer."""
+        self._waiting_since_s = time.monotonic()
 
     def waited_s(self) -> float:
-        """Return for how many seconds the peer has waited for the client; 0 or less if it does not wait now."""
-        return time.monotonic() - self._since_s
+        """Seconds on the stall timer; 0 or less if it is stopped."""
+        return time.monotonic() - self._waiting_since_s
 
-    def cut(self, why: str) -> None:
-        """Abort the connection of a client that stalls. The error of the body's reader gives `why` as the reason."""
-        self._why = why
+    def cut(self, reason: str) -> None:
+        """Abort the connection of a stalled client. The body's reader raises an error with this reason."""
+        self._cut_reason = reason
         self.abort()
 
     def moved(self, count: int = 0) -> None:
-        """Count `count` received bytes, and note that the peer no longer waits for the client."""
-        if self.lent:
+        """Count received bytes, and stop the stall timer."""
+        if self.has_buffer:
             self._held_s += max(0.0, self.waited_s())
             self._held_bytes += count
         if self._collected_bytes is not None:
             self._collected_bytes += count
         self._transfers.requests.body_bytes_in += count
-        self._since_s = math.inf
+        self._waiting_since_s = math.inf
 
     def stalls(self, limit_s: float) -> bool:
-        """Whether no byte came for `limit_s`, or the upload fills its buffer too slowly: the waits for the client add
-        up to more than `limit_s`, and the rate during them is below SLOWEST_BYTES_S."""
+        """Whether no byte arrived for `limit_s`, or the upload has waited that long in total, below SLOWEST_BYTES_S."""
         waited_s = max(0.0, self.waited_s())
         held_s = self._held_s + waited_s
-        return waited_s > limit_s or (held_s > limit_s and self._held_bytes < held_s * SLOWEST_BYTES_S)
+        return waited_s > limit_s or (held_s > limit_s and self._held_bytes < held_s * MIN_UPLOAD_BYTES_S)
 
     def ask(self) -> None:
-        """Send `100 Continue` if the client waits for it. Call it once no reason is left to refuse the request unread."""
-        if self._expected and self._request.transport is not None and self._request.version >= HttpVersion11:
+        """Send `100 Continue` if the client expects it. Call this after all checks that do not need the body."""
+        if (
+            self._expects_continue
+            and self._request.transport is not None
+            and self._request.version >= HttpVersion11
+        ):
             self._request.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-        self._expected = False
+        self._expects_continue = False
 
     async def read(self, *, few: bool = False) -> bytes:
         """Return the next bytes, b"" at the end. Raises Invalid if the client disconnected or stalled, or if the body
@@ -228,7 +229,7 @@ class Body(Transfer):
 
         With `few`, return at most 4 KiB: for callers that only want to know whether more follows.
         """
-        if self._expected and self.size != 0:
+        if self._expects_continue and self.size != 0:
             self.ask()
         self.waits()
         try:
@@ -248,16 +249,15 @@ class Body(Transfer):
             for digest in self._digests:
                 digest.update(piece)
             if not piece or self._left == 0:
-                self._check()
+                self._check_digests()
         return piece
 
     def ended(self, error: BaseException) -> Invalid:
-        """Return the Invalid (IncompleteBody) to raise for `error`, one of BODY_ERRORS: the body stopped coming, or is
-        not framed as HTTP."""
+        """Convert one of BODY_ERRORS, caused by a truncated or malformed body, to Invalid (IncompleteBody)."""
         if isinstance(error, ConnectionError):
             short = f", {self._left} bytes short of its Content-Length" if self._left else ""
-            why = self._why or f"the connection ended before the body did{short}"
+            reason = self._cut_reason or f"the connection ended before the body did{short}"
         else:
-            told = " ".join(str(error).split())[:200]
-            why = f"the body is not valid HTTP/1.1 ({told}); check its Content-Length or its chunks"
-        return Invalid(f"{why}; nothing was stored", code="IncompleteBody")
+            detail = " ".join(str(error).split())[:200]
+            reason = f"the body is not valid HTTP/1.1 ({detail}); check its Content-Length or its chunks"
+        return Invalid(f"{reason}; nothing was stored", code="IncompleteBody")

@@ -1,4 +1,4 @@
-"""Conditions of requests: If-Match, If-None-Match, and the ones with dates (RFC 9110, section 13)."""
+"""Conditional requests: If-Match, If-None-Match, If-Modified-Since, If-Unmodified-Since (RFC 9110, section 13)."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ _GZIP = re.compile(r"(?<=[0-9a-f])-gzip\Z")
 
 
 def without_gzip(etag: str) -> str:
-    """An unquoted ETag without the suffix that Apache appends when it compresses an answer.
+    """Strip the suffix that Apache appends to an ETag (unquoted here) when it compresses a response.
 
-    Not for If-Range: that client has compressed bytes, which a range of the stored ones would not continue."""
+    Do not use it for If-Range: that client has compressed bytes, which a range of the stored ones would not continue."""
     return _GZIP.sub("", etag)
 
 
@@ -36,7 +36,7 @@ def parse_etags(header: str | None, name: str, *, weak: bool = False) -> frozens
         return frozenset()
     if header.strip() == "*":
         return frozenset("*")
-    found = set()
+    etags = set()
     at = 0
     while at < len(header):
         match = _ETAG.match(header, at)
@@ -45,11 +45,11 @@ def parse_etags(header: str | None, name: str, *, weak: bool = False) -> frozens
                 f'{name}: {header[:80]!r} is not * or a list of quoted ETags, as in "abc-1"'
             )
         tag = without_gzip(match.group(3) if match.group(2) is None else match.group(2))
-        found.add(f"W/{tag}" if match.group(1) and not weak else tag)
+        etags.add(f"W/{tag}" if match.group(1) and not weak else tag)
         at = match.end()
-    if not found:
+    if not etags:
         raise invalid_argument(f'{name} is empty; give * or quoted ETags, as in "abc-1"')
-    return frozenset(found)
+    return frozenset(etags)
 
 
 def write_conditions(headers: Any) -> Conditions | None:
@@ -77,8 +77,8 @@ def read_status(headers: Any, etag: str, modified_us: int, file_us: int | None =
     no quotes. Dates are compared in whole seconds, and an unreadable one is ignored. Raises Invalid for a malformed
     If-Match or If-None-Match.
 
-    `file_us`: the file's own time, if that is sent as Last-Modified. New content may have any such time, so no date gives
-    304 then."""
+    `file_us` is the file's mtime, if that is sent as Last-Modified. New content can have any mtime, so If-Modified-Since
+    is then ignored."""
     if not (
         hdrs.IF_NONE_MATCH in headers
         or hdrs.IF_MATCH in headers
@@ -93,8 +93,8 @@ def read_status(headers: Any, etag: str, modified_us: int, file_us: int | None =
             return 412
     else:
         since = parse_date(headers.get("If-Unmodified-Since"))
-        is_shown = file_us is not None and file_us // 1_000_000 == since
-        if since is not None and not is_shown and max(modified_us, file_us or 0) // 1_000_000 > since:
+        equals_mtime = file_us is not None and file_us // 1_000_000 == since
+        if since is not None and not equals_mtime and max(modified_us, file_us or 0) // 1_000_000 > since:
             return 412
     none_match = header_of(headers, "If-None-Match")
     if none_match is not None:

@@ -1,4 +1,4 @@
-"""What request handlers get: the parts of a peer that every HTTP surface uses, and one request."""
+"""What request handlers get: the parts of a peer that both HTTP ports use, and one request."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ from peer.tls.certificates import Certificates
 
 @dataclass(slots=True, kw_only=True)
 class Context:
-    """One HTTP port of a peer. A surface extends it with the parts that only its own handlers use."""
+    """One HTTP port of a peer. The API and S3 subclass it to add what only their handlers use."""
 
     objects: Objects
-    """For the port's own machinery. Handlers reach it through a permit (GATE-1)."""
+    """For the server's own use. Handlers must go through a permit, which limits the buckets they see (GATE-1)."""
     accounts: Accounts
     replica: Replica
     requests: Requests
@@ -52,17 +52,18 @@ class Context:
 
 
 SLOW_BODY_S = 1.0
-"""After a JSON or XML body that took this long, the request is judged again. Such a body can be dragged out for
-months, and the request would outlive a revoked key."""
-FROM_HEADERS = {"aws:referer": "Referer", "aws:useragent": "User-Agent"}
-OF_CONNECTION = {name.lower(): name for name in ("aws:SourceIp", "aws:SecureTransport", "s3:TlsVersion")}
+"""If a JSON or XML body takes this long, the request is authorized again. Otherwise a client could drag it out for
+months, and outlive a revoked key.
+"""
+HEADER_KEYS = {"aws:referer": "Referer", "aws:useragent": "User-Agent"}
+CONNECTION_KEYS = {name.lower(): name for name in ("aws:SourceIp", "aws:SecureTransport", "s3:TlsVersion")}
 Subject = tuple[str, bytes, str | None]
 """Bucket, key and version."""
 ContextT_co = TypeVar("ContextT_co", bound=Context, covariant=True)
 
 
 class SlowBody(Exception):
-    """Makes the server start a request again, with the body that it has read (SLOW_BODY_S)."""
+    """Makes the server restart a request, reusing the body that it has read (see SLOW_BODY_S)."""
 
 
 @dataclass(slots=True)
@@ -81,27 +82,28 @@ class Call(Generic[ContextT_co]):
     principal: Principal = ANONYMOUS
     """The sender of the request, once it is authenticated."""
     permit: Permit = field(init=False)
-    """For the action of the request's route or operation, unless its handler asks the gate itself."""
+    """The permit for the route's or operation's action. Unset if the handler asks the gate itself."""
     extra_headers: dict[str, str] = field(default_factory=dict)
     """Headers that are added to the answer, even if it is an error."""
     audited: tuple[str, str] | None = None
-    """The action for the audit log, and what it is done to (see `audit`); None if the request is not audited."""
+    """The action and its target for the audit log (see `audit`); None if the request is not audited."""
     audit_detail: str = ""
-    """What exactly is changed, in words that continue the row's sentence (`peer.accounts.wording`)."""
+    """Details of the change, worded to continue the audit row's sentence (`peer.accounts.wording`)."""
     forwarded: bool = False
-    """Whether a trusted proxy has said who the client is, or how it has connected."""
+    """Whether a trusted proxy supplied the client's address or scheme."""
     received: dict[bytes, Any] = field(default_factory=dict)
+    """Caches the shares that were read for this request (`peer.access.received`)."""
     whole_body: bytes | None = None
-    """What `read_once` has read."""
+    """The body that `read_once` has cached."""
 
     # Only the access log reads the rest.
     action: Action | str | None = None
     """More exact than `operation`: the action of S3 or STS, or the API's route."""
     subject: Subject | None = None
-    """What the request is about; by default what it first needs a permit for."""
+    """The request's target; by default that of the first permit it asks for."""
     source: Subject | None = None
     unwanted: Sequence[Subject] = ()
-    """The keys of a bulk deletion. `deleted` has their results, unless the request fails before."""
+    """The keys of a bulk deletion. `deleted` has their results, unless the request fails first."""
     deleted: Sequence[Deleted | AtollError] = ()
     claimed_key: str = ""
     """An access key that exists, although the signature may be wrong."""
@@ -110,7 +112,7 @@ class Call(Generic[ContextT_co]):
     error: BaseException | None = None
 
     def act_for(self, principal: Principal) -> None:
-        """Record `principal` as the sender. That opens no bucket: only a permit does."""
+        """Record `principal` as the sender. This grants no access: only a permit does."""
         self.principal = principal
 
     def need(
@@ -134,18 +136,20 @@ class Call(Generic[ContextT_co]):
 
     @property
     def objects(self) -> Objects:
-        """The objects, by way of `permit`."""
+        """The object store, restricted by `permit`."""
         return self.permit.objects
 
     def fact(self, key: str) -> str | tuple[str, ...] | None:
-        """What the request's connection or headers say for a policy's condition key (`peer.access.facts`)."""
-        if key in OF_CONNECTION:
-            self.context.proxies.warn_if_hidden(self.request, OF_CONNECTION[key], believed=self.forwarded)
+        """Return the value of a policy condition key from the connection or the headers (`peer.access.facts`)."""
+        if key in CONNECTION_KEYS:
+            self.context.proxies.warn_if_hidden(self.request, CONNECTION_KEYS[key], believed=self.forwarded)
         return self._fact(key)
 
     def facts(self) -> dict[str, str]:
-        """All facts of the request, for work that outlives it."""
-        return {key: fact for key in (*OF_CONNECTION, *FROM_HEADERS) if (fact := self._fact(key)) is not None}
+        """Return the values of all condition keys, for work that outlives the request."""
+        return {
+            key: fact for key in (*CONNECTION_KEYS, *HEADER_KEYS) if (fact := self._fact(key)) is not None
+        }
 
     def _fact(self, key: str) -> str | None:
         if key == "aws:sourceip":
@@ -153,10 +157,10 @@ class Call(Generic[ContextT_co]):
         if key == "aws:securetransport":
             return str(self.request.secure).lower()
         if key == "s3:tlsversion" and self.request.secure:
-            # That of a proxy's client, or of a closed connection, is unknown. It counts as the oldest that a peer accepts.
+            # The version is unknown behind a proxy or after a close. Assume the oldest that a peer accepts.
             tls = None if self.forwarded else self.request.get_extra_info("ssl_object")
             return str((tls and tls.version()) or "1.2").removeprefix("TLSv")
-        return self.request.headers.get(FROM_HEADERS[key]) if key in FROM_HEADERS else None
+        return self.request.headers.get(HEADER_KEYS[key]) if key in HEADER_KEYS else None
 
     def audit(self, kind: str, about: str = "") -> None:
         """Mark the request for the audit log. A second call replaces the first. `kind` is subject and verb, as in
@@ -173,7 +177,6 @@ class Call(Generic[ContextT_co]):
         return Origin(network_of(self.request.remote), self.request.headers.get("User-Agent", "")[:200])
 
     def argument(self, name: str, default: str = "") -> str:
-        """Return a query parameter; `default` if it is missing."""
         return self.query.get(name, default)
 
     def only(self, *names: str) -> None:

@@ -20,16 +20,15 @@ _SHA256 = re.compile(r"(?:^|,)\s*sha-256\s*=\s*:([^:]*):\s*(?:[;,]|$)")
 class Digest:
     """A hash that a body must have. `header` names the header that gave it."""
 
-    __slots__ = ("_hash", "_wanted", "header")
+    __slots__ = ("_expected", "_hash", "header")
 
     def __init__(self, header: str, encoded: str, algorithm: str = "") -> None:
-        """Without `algorithm`, `header` is MD5 or SHA256 and selects it. Raises Invalid if `encoded` is not the base64
-        of such a hash."""
+        """Raises Invalid unless `encoded` is a base64 hash. Without `algorithm`, `header` (MD5 or SHA256) selects it."""
         self.header = header
         self._hash = hashlib.new(algorithm or ("md5" if header == MD5 else "sha256"), usedforsecurity=False)
-        self._wanted = from_base64(encoded)
+        self._expected = from_base64(encoded)
         size = self._hash.digest_size
-        if len(self._wanted) != size:
+        if len(self._expected) != size:
             raise Invalid(
                 f"{header}: {encoded[:80]!r} is not the base64 of its hash, which has {-(-size // 3) * 4} characters",
                 code="InvalidDigest",
@@ -38,22 +37,21 @@ class Digest:
     @property
     def encoded(self) -> str:
         """The hash that the client sent, in base64."""
-        return base64.b64encode(self._wanted).decode()
+        return base64.b64encode(self._expected).decode()
 
     def update(self, piece: bytes) -> None:
-        """Hash the next bytes of the body."""
         self._hash.update(piece)
 
     def check(self) -> None:
         """Compare the hashes at the end of the body. Raises Invalid (BadDigest) if they differ."""
-        if self._hash.digest() != self._wanted:
+        if self._hash.digest() != self._expected:
             raise Invalid(
                 f"the body does not have the hash in {self.header}; send it again", code="BadDigest"
             )
 
 
 def from_base64(text: str, altchars: bytes | None = None) -> bytes:
-    """The bytes that a client has sent in base64; b"" if the text is malformed."""
+    """Decode base64 from a client; b"" if it is malformed."""
     try:
         return base64.b64decode(text, altchars, validate=True)
     except ValueError:
@@ -67,15 +65,14 @@ def md5_in(headers: Mapping[str, str]) -> Digest | None:
 
 
 def sha256_in(headers: Mapping[str, str]) -> Digest | None:
-    """Return the SHA-256 in Content-Digest, or None if it has none: hashes of other algorithms are not checked. Raises
-    Invalid if it is malformed."""
+    """Return the SHA-256 in Content-Digest, or None; other algorithms are ignored. Raises Invalid if it is malformed."""
     given = headers.get(SHA256)
     if given is None:
         return None
-    found = _SHA256.search(given)
-    if found is None and "sha-256" in given:
+    match = _SHA256.search(given)
+    if match is None and "sha-256" in given:
         raise Invalid(f"{SHA256}: {given[:80]!r} is malformed; write sha-256=:BASE64:", code="InvalidDigest")
-    return None if found is None else Digest(SHA256, found[1])
+    return None if match is None else Digest(SHA256, match[1])
 
 
 def owncloud_in(headers: Mapping[str, str]) -> Digest | None:

@@ -8,14 +8,13 @@ from urllib.parse import quote, unquote
 
 from aiohttp.multipart import BadContentDispositionHeader, BadContentDispositionParam
 
-# aiohttp reads this header, too, when it reads the parts of a form, and warns about forms of it that `names_in` knows.
+# aiohttp also parses this header in forms, and warns about variants that `names_in` accepts.
 warnings.filterwarnings("ignore", category=BadContentDispositionHeader)
 warnings.filterwarnings("ignore", category=BadContentDispositionParam)
 
 _PARAMETER = r'\s*([^\s=;"]+)\s*=\s*(?:"(%s)"|([^";]*))\s*(?:;\s*|$)'
-_FORMS = tuple(re.compile(_PARAMETER % value, re.DOTALL) for value in (r'(?:[^"\\]|\\.)*', r'[^"]*'))
-"""The two forms of a parameter: a backslash escapes the next character, as in RFC 9110, or it stands for itself, as browsers
-write it."""
+_QUOTING_STYLES = tuple(re.compile(_PARAMETER % value, re.DOTALL) for value in (r'(?:[^"\\]|\\.)*', r'[^"]*'))
+"""The two quoting styles: a backslash escapes the next character (RFC 9110), or is literal (browsers)."""
 _ESCAPED = re.compile(r'(?:[^\\]|\\[\\"])*')
 _EXTENDED = re.compile(r"utf-8'[^']*'(.*)", re.IGNORECASE | re.DOTALL)
 
@@ -25,40 +24,36 @@ def names_in(header: str) -> tuple[str, str]:
     header is malformed. A `filename*` in UTF-8 takes precedence over `filename`.
 
     Browsers and curl write a quote as %22, a line break as %0D and %0A, and everything else as it is. `curl --form-escape`
-    and older programs put a backslash before quotes and backslashes. A value that fits both forms is read with escapes.
+    and older programs put a backslash before quotes and backslashes. A value that fits both styles is read with escapes.
     """
-    for form in _FORMS:
-        found = _parameters(header, form)
-        if found:
-            extended = _EXTENDED.fullmatch(found.get("filename*", ""))
+    for style in _QUOTING_STYLES:
+        parameters = _parameters(header, style)
+        if parameters:
+            extended = _EXTENDED.fullmatch(parameters.get("filename*", ""))
             name = (
                 unquote(extended[1], errors="surrogateescape")
                 if extended
-                else _plain(found.get("filename", ""))
+                else _unescape(parameters.get("filename", ""))
             )
-            return _plain(found.get("name", "")), name
+            return _unescape(parameters.get("name", "")), name
     return "", ""
 
 
-def _parameters(header: str, form: re.Pattern[str]) -> dict[str, str]:
-    """Return the parameters after the first semicolon, keyed by lower-case name; {} unless all match `form`."""
-    found = {}
+def _parameters(header: str, style: re.Pattern[str]) -> dict[str, str]:
+    """Return the parameters after the first semicolon, keyed by lower-case name; {} unless all match `style`."""
+    parameters = {}
     at = header.find(";") + 1
     while 0 < at < len(header):
-        match = form.match(header, at)
+        match = style.match(header, at)
         if match is None:
             return {}
-        found[match[1].lower()] = match[3] if match[2] is None else match[2]
+        parameters[match[1].lower()] = match[3] if match[2] is None else match[2]
         at = match.end()
-    return found
+    return parameters
 
 
-def _plain(value: str) -> str:
-    """Undo the escapes in the value of a parameter.
-
-    %22, %0D and %0A are decoded, unless the value has a quote after a backslash. Backslash escapes are undone only if
-    every backslash escapes a quote or a backslash.
-    """
+def _unescape(value: str) -> str:
+    """Decode %22, %0D and %0A unless quotes are backslash-escaped, and backslash escapes if all of them are valid."""
     if '\\"' not in value:
         value = re.sub("%(22|0[AaDd])", lambda match: chr(int(match[1], 16)), value)
     return re.sub(r'\\([\\"])', r"\1", value) if _ESCAPED.fullmatch(value) else value

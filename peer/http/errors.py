@@ -11,13 +11,12 @@ RETRY_AFTER_S = "1"
 
 
 class MethodNotAllowed(Invalid):
-    """405. `allowed` are the methods that the path has."""
+    """405. `allowed` is the value of the Allow header."""
 
     code = "MethodNotAllowed"
     status = 405
 
     def __init__(self, method: str, allowed: Iterable[str]) -> None:
-        """Word the refusal of `method`, and keep `allowed` as the value of the Allow header."""
         self.allowed = ", ".join(allowed)
         super().__init__(f"{method[:20]} is not allowed here; allowed: {self.allowed}")
 
@@ -29,15 +28,13 @@ class RangeNotSatisfiable(Invalid):
     status = 416
 
     def __init__(self, header: str, size: int) -> None:
-        """`header` is the value of the request's Range header, for the message."""
         super().__init__(f"the object has {size} bytes; none of them lies in {header[:80]}")
         self.size = size
         self.with_details(RangeRequested=header[:80], ActualObjectSize=size)
 
 
 def error_headers(error: AtollError) -> dict[str, str]:
-    """Return the headers that go with this error, if any: Retry-After, Content-Range, Allow, or WWW-Authenticate for
-    the password of a link."""
+    """Return the error's headers: Retry-After, Content-Range, Allow, or WWW-Authenticate for a link's password."""
     headers = {}
     if isinstance(error, Unavailable) or error.retry:
         headers["Retry-After"] = RETRY_AFTER_S

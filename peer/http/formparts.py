@@ -1,4 +1,4 @@
-"""The fields of HTML forms that hold files, read like the body of a put."""
+"""The file fields of HTML forms, read like the body of a put."""
 
 from __future__ import annotations
 
@@ -12,12 +12,10 @@ from peer.http.urls import parse_int
 
 
 class FormPart:
-    """One field of a form, read like the body of a put. Checks the field's Content-Length, and the SHA-256 in its
-    Content-Digest."""
+    """One field of a form. Checks the field's Content-Length, and the SHA-256 in its Content-Digest."""
 
     def __init__(self, part: BodyPartReader, body: Body, content: StreamReader) -> None:
-        """`body` and `content` are those of the whole request. Raises Invalid if the field's Content-Length or
-        Content-Digest is malformed."""
+        """`body` and `content` belong to the whole request. Raises Invalid for a malformed length or digest."""
         self._part = part
         self._content = content
         self._body = body
@@ -42,15 +40,10 @@ class FormPart:
         return piece
 
     def holds_buffer(self, yes: bool) -> None:
-        """Tell the request's body whether the upload is filling a buffer from now on."""
         self._body.holds_buffer(yes)
 
     def _check_end(self) -> None:
-        """Raise Invalid if the field was cut short, or does not have its Content-Length.
-
-        aiohttp reports the end of a field also if the request's body ends within it. A complete field is followed by a
-        boundary, so the field was cut short if nothing of the body is left to read.
-        """
+        # aiohttp also ends a field when the body is truncated. A complete field is followed by a boundary.
         if self._content.at_eof():
             raise Invalid("the form ends in the middle of a field; send it again", code="IncompleteBody")
         if self._left:

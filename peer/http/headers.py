@@ -21,24 +21,24 @@ _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 
 
 def header_of(headers: Any, name: str) -> str | None:
-    """Return a header that may be a list, its lines joined with commas. None if there is none."""
+    """Return a header's lines joined with commas; None if it is missing."""
     if name not in headers:
         return None
     return ", ".join(headers.getall(name))
 
 
 def cookie_of(headers: Any, name: str) -> str:
-    """Return the value of a cookie; "" if there is none. Only semicolons separate cookies here, as in browsers. aiohttp also
-    finds a name after a blank within a value, which a neighbouring host can set."""
-    pairs = (one.strip(" ").partition("=") for one in ";".join(headers.getall("Cookie", ())).split(";"))
-    return next((value for found, _, value in pairs if found == name), "")
+    """Return the value of a cookie; "" if there is none. Only semicolons separate cookies, as in browsers. aiohttp would also
+    accept a name after a space inside a value, which a neighbouring host could inject."""
+    pairs = (cookie.strip(" ").partition("=") for cookie in ";".join(headers.getall("Cookie", ())).split(";"))
+    return next((value for cookie_name, _, value in pairs if cookie_name == name), "")
 
 
 def content_type_of(headers: Any, default: str) -> str:
     """Return the Content-Type to store; `default` if it is missing or empty. Raises Invalid if it is too long, is not
     UTF-8, or has characters that no header may have."""
     value: str = headers.get("Content-Type", "") or default
-    if len(_header_bytes("Content-Type", value)) > MAX_TYPE_BYTES:
+    if len(_validated_bytes("Content-Type", value)) > MAX_TYPE_BYTES:
         raise invalid_argument(f"Content-Type may have {MAX_TYPE_BYTES} bytes; shorten it")
     return value
 
@@ -52,20 +52,20 @@ def metadata_of(headers: Any, prefix: str) -> dict[str, str] | None:
     if either part takes more than 2 KiB, if a name is reserved, or if a name or value could not be sent as a header.
     """
     if prefix not in " ".join(headers).lower() and not any(map(headers.__contains__, HEADERS.values())):
-        return None  # as for most puts; found without a loop in Python
-    found: dict[str, str] = {}
+        return None  # the usual case, detected without a Python loop
+    metadata: dict[str, str] = {}
     for name, value in headers.items():
         lower = name.lower()
         if lower.startswith(prefix):
             key = lower[len(prefix) :]
-            found[key] = f"{found[key]}, {value}" if key in found else value
-    total = sum(len(key) + len(_header_bytes(prefix + key, value)) for key, value in found.items())
+            metadata[key] = f"{metadata[key]}, {value}" if key in metadata else value
+    total = sum(len(key) + len(_validated_bytes(prefix + key, value)) for key, value in metadata.items())
     if total > MAX_METADATA_BYTES:
         raise Invalid(
             f"user metadata has {total} bytes, and the limit is {MAX_METADATA_BYTES}; put the rest into the object",
             code="MetadataTooLarge",
         ).with_details(Size=total, MaxSizeAllowed=MAX_METADATA_BYTES)
-    for key in found:
+    for key in metadata:
         if not key:
             raise invalid_argument(f"the header {prefix} needs a name after its last dash")
         if not _TOKEN.fullmatch(key):
@@ -74,28 +74,26 @@ def metadata_of(headers: Any, prefix: str) -> dict[str, str] | None:
             raise invalid_argument(
                 f"{prefix}{key[:80]} is a reserved name; send the header {key[len(RESERVED_PREFIX) :][:80]} itself"
             )
-    return found | _described(headers) or None
+    return metadata | _content_headers(headers) or None
 
 
-def _described(headers: Any) -> dict[str, str]:
-    """Return the headers that describe the content, such as Content-Encoding, keyed by the names under which a head
-    stores them. Raises Invalid if they are too long together, or if one could not be sent as a header."""
-    found = {key: value for key, name in HEADERS.items() if (value := header_of(headers, name))}
-    if not found.get(RESERVED_PREFIX + REDIRECT, "/").startswith(("/", "http://", "https://")):
+def _content_headers(headers: Any) -> dict[str, str]:
+    """Return Content-Encoding and the like, by their stored names. Raises Invalid if they are too long or malformed."""
+    stored = {key: value for key, name in HEADERS.items() if (value := header_of(headers, name))}
+    if not stored.get(RESERVED_PREFIX + REDIRECT, "/").startswith(("/", "http://", "https://")):
         raise Invalid(
             f"the header {REDIRECT} must begin with /, http:// or https://", code="InvalidRedirectLocation"
         )
-    total = sum(len(_header_bytes(HEADERS[key], value)) for key, value in found.items())
+    total = sum(len(_validated_bytes(HEADERS[key], value)) for key, value in stored.items())
     if total > MAX_METADATA_BYTES:
         raise Invalid(
-            f"{', '.join(HEADERS[key] for key in found)} take {total} bytes; shorten them to {MAX_METADATA_BYTES}",
+            f"{', '.join(HEADERS[key] for key in stored)} take {total} bytes; shorten them to {MAX_METADATA_BYTES}",
             code="MetadataTooLarge",
         ).with_details(Size=total, MaxSizeAllowed=MAX_METADATA_BYTES)
-    return found
+    return stored
 
 
-def _header_bytes(name: str, value: str) -> bytes:
-    """Return the value as UTF-8. Raises Invalid if it is not valid text, or has characters that no header may have."""
+def _validated_bytes(name: str, value: str) -> bytes:
     if not value.isprintable() and _CONTROL.search(value):
         raise invalid_argument(f"{name[:80]}: a value must not have control characters")
     try:
@@ -105,7 +103,7 @@ def _header_bytes(name: str, value: str) -> bytes:
 
 
 UNTRUSTED = {"Content-Security-Policy": "sandbox", "X-Content-Type-Options": "nosniff"}
-"""Headers for users' objects at an address where browsers hold credentials: no script in an object may run there."""
+"""Headers for serving user content from an origin where browsers hold credentials. They keep its scripts from running."""
 
 
 def http_time(us: int) -> str:
@@ -115,19 +113,17 @@ def http_time(us: int) -> str:
 
 @lru_cache(4096)
 def _http_second(second: int) -> str:
-    """Format seconds since 1970, capped at LAST_SECOND, as an HTTP date. Cached, because objects that are read together
-    were often stored within the same few seconds."""
+    """Cached, because objects that are read together were often stored within the same few seconds."""
     return email.utils.formatdate(min(second, LAST_SECOND), usegmt=True)
 
 
 def sendable(value: str) -> str:
-    """Return the value with spaces for the characters that no header may have: ASCII control characters except tab."""
+    """Replace the characters that headers must not contain (ASCII control characters except tab) with spaces."""
     return value if value.isprintable() else _CONTROL.sub(" ", value)
 
 
 def object_headers(head: Head, prefix: str) -> dict[str, str]:
-    """Return the headers that describe an object in an answer, without its length and version. Those of the user's
-    metadata begin with `prefix`."""
+    """Return an object's response headers, except length and version. User metadata gets `prefix`."""
     headers = {
         "ETag": f'"{head.etag}"',
         "Last-Modified": http_time(head.modified_us),
@@ -135,7 +131,7 @@ def object_headers(head: Head, prefix: str) -> dict[str, str]:
         "Accept-Ranges": "bytes",
     }
     if head.metadata:
-        described, own = split(head.metadata)
-        headers |= {name: sendable(value) for name, value in described.items()}
-        headers |= {prefix + name: sendable(value) for name, value in own.items()}
+        content_headers, user_metadata = split(head.metadata)
+        headers |= {name: sendable(value) for name, value in content_headers.items()}
+        headers |= {prefix + name: sendable(value) for name, value in user_metadata.items()}
     return headers

@@ -1,4 +1,4 @@
-"""The limits of a peer's HTTP ports; each one is an option (`peer.runtime.settings.PeerConfig` has their bounds)."""
+"""The limits of a peer's HTTP ports. Each is a setting (`peer.runtime.settings.PeerConfig` has their bounds)."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class HttpLimits:
-    """Seconds, bytes and counts.
+    """Timeouts and size limits.
 
     `idle_body_s`        a client whose body makes no progress is cut off after this time
-    `pressed_body_s`     the same for a body that keeps a buffer while other requests wait for one
+    `pressed_body_s`     the same for a body that holds a buffer while other requests wait for one
     `idle_connection_s`  a connection without a request is closed after this time
-    `drain_s`            how long a peer that stops waits for its requests to end
-    `json_bytes`         largest JSON body
-    `form_fields`        most fields in a form
+    `drain_s`            how long a stopping peer waits for its requests to end
+    `json_bytes`         maximum size of a JSON body
+    `form_fields`        maximum number of fields in a form
     """
 
     idle_body_s: float = 60.0

@@ -1,14 +1,14 @@
 """aiohttp's HTTP protocol, changed where its defaults would mislead a client.
 
-- Bytes that are no HTTP request are refused with an error in the surface's own format.
+- Input that is not HTTP is refused with an error in the port's own format.
 - A client gets its last answer even if invalid input or queued requests follow.
 - An offer of `h2c` is ignored. A request for another upgrade, or with a trailer, is the last of its connection.
-- The last answer of a connection says so in its head.
+- The last answer of a connection has `Connection: close`.
 - A target in absolute form (`GET http://host/path`) reaches the handler as a path and a Host header.
 - A client that closes its sending side too early (a short body) still gets its answer.
 - A body whose chunks are malformed fails at once. aiohttp would wait for its rest.
 - Bodies are not decompressed, whatever their Content-Encoding is.
-- A server that stops announces it on open connections, and still reads the bodies of the requests that it answers.
+- A stopping server announces the close on open connections, and still reads the bodies of requests in progress.
 """
 
 from __future__ import annotations
@@ -37,8 +37,7 @@ MAX_LINE_BYTES = 16_384
 MAX_HEADERS = 2304
 """Enough for 2,048 bytes of user metadata in the shortest possible entries."""
 MAX_HEAD_BYTES = 128 * 1024
-"""The limit for request line and headers together. aiohttp limits only each of them, and keeps all until the last has
-come."""
+"""The limit for the request line and headers together. aiohttp limits each line, but buffers all of them."""
 TOO_LARGE = 431, "RequestHeaderFieldsTooLarge"
 _END_WITHOUT_TRAILER = b"\n0\r\n\r\n"
 _H2C = b"\r\nUpgrade: h2c\r\n"
@@ -46,8 +45,7 @@ _ABSOLUTE_TARGET = re.compile(r"(?i)(https?)://(?:[^/?#]*@)?([^/?#]*)/?(.*)")
 
 
 def encoded(response: web.Response) -> bytes:
-    """Return a response as HTTP/1.1 bytes with `Connection: close`, for refusals that are written directly to the
-    socket."""
+    """Serialize a response with `Connection: close`, for errors that are written directly to the socket."""
     body = response.body or b""
     assert isinstance(body, bytes), "refusals are short"
     headers = "".join(f"{name}: {value}\r\n" for name, value in response.headers.items())
@@ -56,7 +54,7 @@ def encoded(response: web.Response) -> bytes:
     return head.encode("ascii") + body
 
 
-def _note_address(transport: asyncio.BaseTransport) -> None:
+def _set_client_address(transport: asyncio.BaseTransport) -> None:
     address = transport.get_extra_info("peername")
     ADDRESS.set(str(address[0]) if address else "")
 
@@ -64,7 +62,7 @@ def _note_address(transport: asyncio.BaseTransport) -> None:
 def _without_h2c(data: bytes) -> bytes:
     """Remove the offer of HTTP/2, which Java's HttpClient makes with each request. `data` must begin within a head."""
     at = data.find(_H2C, 0, MAX_LINE_BYTES)
-    # Behind an empty line it is part of a body. That line may have begun in the previous read.
+    # After an empty line it would be part of a body. That line may have begun in the previous read.
     if at < 0 or data[0] in b"\r\n" or b"\n\r\n" in data[: at + 2]:
         return data
     return data.replace(_H2C, b"\r\n", 1)
@@ -77,15 +75,17 @@ def _in_origin_form(message: RawRequestMessage) -> RawRequestMessage:
     if (target := _ABSOLUTE_TARGET.fullmatch(message.path)) is None:
         return message
     scheme, host, path = target.groups()
-    headers, usual_port = message.headers.copy(), ":80" if scheme.lower() == "http" else ":443"
-    # Another spelling of the same host stays, because it may be signed.
-    if headers.get(hdrs.HOST, "").lower().removesuffix(usual_port) != host.lower().removesuffix(usual_port):
+    headers, default_port = message.headers.copy(), ":80" if scheme.lower() == "http" else ":443"
+    # Keep a different spelling of the same host, because it may be signed.
+    if headers.get(hdrs.HOST, "").lower().removesuffix(default_port) != host.lower().removesuffix(
+        default_port
+    ):
         headers[hdrs.HOST] = host
     return message._replace(path=f"/{path}", headers=CIMultiDictProxy(headers))
 
 
 def _remedy(error: BaseException | None, reason: str) -> str:
-    """What a client can do about a request that the parser refuses for this reason."""
+    """Return advice for a client whose request the parser has rejected."""
     if isinstance(error, InvalidURLError):
         return "percent-encode its path"
     if isinstance(error, BadStatusLine) or HTTP_2.search(reason):
@@ -100,16 +100,14 @@ def _remedy(error: BaseException | None, reason: str) -> str:
 class _Request(web.BaseRequest):
     @property
     def keep_alive(self) -> bool:
-        """aiohttp reads this when it makes the head of the answer, which may be long before the handler ends."""
-        return cast(Connection, self.protocol).takes_more_after(self) and super().keep_alive
+        """aiohttp reads this when it writes the response headers, which may be long before the handler returns."""
+        return cast(Connection, self.protocol).can_keep_alive(self) and super().keep_alive
 
 
 class HttpServer(web.Server):
-    """Makes the connections of one port. `refuse(status, code, message)` renders the answer to bytes that are no HTTP
-    request."""
+    """The protocol factory of a port. `refuse(status, code, message)` renders the error for input that is not HTTP."""
 
     def __init__(self, handler: Handler, refuse: Refuse, **options: Any) -> None:
-        """`options` go to aiohttp. This module's limits for a request's head override them, and decompression is off."""
         super().__init__(handler, request_factory=self._request, **options)
         self.refuse = refuse
         self.open = 0
@@ -119,7 +117,7 @@ class HttpServer(web.Server):
         self.on_closed: Callable[[], None] = lambda: None
         self.in_use = asyncio.Event()
         """Set while there is a connection."""
-        self.sheds = False
+        self.closes_connections = False
         """Whether each answer closes its connection."""
         self._all_closed = asyncio.Event()
         self._options = options | {
@@ -130,17 +128,14 @@ class HttpServer(web.Server):
         }
 
     def __call__(self) -> RequestHandler:
-        """Make the protocol object for a new connection."""
         return Connection(self, loop=self._loop, **self._options)
 
     def _request(
         self, message: Any, content: StreamReader, connection: RequestHandler, writer: Any, task: Any
     ) -> web.BaseRequest:
-        """Make the request object, and note its body as that of the request being answered (`connection.owed`). Mark
-        it as the last one of its connection if it asks for an upgrade."""
         assert isinstance(connection, Connection), "every connection was made by __call__"
         connection.begin_answer(content)
-        # aiohttp drops what it read behind an unknown upgrade, so the rest of a body could pass for a request.
+        # Close after an upgrade: aiohttp drops the input after it, so the rest of a body could be parsed as a request.
         if message.upgrade:
             connection.expects_input = True
             message = message._replace(should_close=True)
@@ -149,15 +144,13 @@ class HttpServer(web.Server):
         return _Request(message, content, connection, writer, task, self._loop)
 
     def connection_made(self, handler: RequestHandler, transport: Any) -> None:
-        """Count the connection, and set the context variable ADDRESS to the client's address."""
-        _note_address(transport)  # for the task of this connection, which is made next
+        _set_client_address(transport)  # the connection's task, created next, inherits ADDRESS
         super().connection_made(handler, transport)
         self.open += 1
         self._all_closed.clear()
         self.in_use.set()
 
     def connection_lost(self, handler: RequestHandler, exc: BaseException | None = None) -> None:
-        """Count a connection as closed, and set `_all_closed` if it was the last one."""
         super().connection_lost(handler, exc)
         self.open -= 1
         self.on_closed()
@@ -168,38 +161,39 @@ class HttpServer(web.Server):
     async def farewell(self, within_s: float) -> None:
         """Answer all further requests with `Connection: close`, and wait up to `within_s` for all connections to close.
 
-        If the server closed a connection while a request was on its way, the request would be lost, and its client
-        could not know whether it was done. So the clients close the connections that they use. Connections that are
-        idle afterwards may be closed by the server.
+        If the server closed a connection with a request in transit, the client could not know whether it was executed.
+        So busy connections are left for their clients to close. The server may close those that stay idle.
         """
-        self.sheds = True
+        self.closes_connections = True
         with suppress(TimeoutError):
             async with asyncio.timeout(within_s if self.open else 0):
                 await self._all_closed.wait()
 
     def close_idle(self) -> None:
-        """Close the connections that have no request."""
         for connection in cast(list[Connection], self.connections):
-            if connection.owed is None and not connection._messages and not connection.outflow.is_sending:
+            if (
+                connection.current_body is None
+                and not connection._messages
+                and not connection.outflow.is_sending
+            ):
                 connection.force_close()
 
 
 class Connection(RequestHandler):
-    """One connection of a client."""
+    """A client connection."""
 
     def __init__(self, server: HttpServer, **options: Any) -> None:
-        """`server` renders the refusals of this connection. `options` are those of aiohttp's RequestHandler."""
         super().__init__(server, **options)
         self._server = server
         self._refuse = server.refuse
         self._outflows = server.outflows
         self.outflow: Outflow
-        self._ended = False
-        self.owed: StreamReader | None = None  # the body of the request that is being answered
-        self._newest: StreamReader | None = None  # the body of the newest request
-        self._head_bytes = 0  # received of the next request's head
-        self._last_bytes = b""  # of the input so far
-        self._without_trailer: StreamReader | None = None  # the last body that was seen to end without one
+        self._half_closed = False
+        self.current_body: StreamReader | None = None  # the body of the request that is being answered
+        self._newest_body: StreamReader | None = None  # the body of the newest request
+        self._head_bytes = 0  # bytes received of the next request's head
+        self._last_bytes = b""  # the tail of the input so far
+        self._without_trailer: StreamReader | None = None  # the last body known to have no trailer
         self.expects_input = False  # unparsed input may follow the last request
         self._sent_last_answer = False
         self._linger_timer: asyncio.TimerHandle | None = None
@@ -227,70 +221,70 @@ class Connection(RequestHandler):
     async def shutdown(self, timeout: float | None = 15.0) -> None:
         """Close the connection once its request is answered. After `timeout` s, cancel the handler, whatever the client
         does; None sets no limit. aiohttp alone waits twice as long for a handler that is sending."""
-        late = None if timeout is None else self._loop.call_later(timeout, self._break_off)
+        deadline = None if timeout is None else self._loop.call_later(timeout, self._cancel_handler)
         try:
             await super().shutdown(timeout)
         finally:
-            if late is not None:
-                late.cancel()
+            if deadline is not None:
+                deadline.cancel()
 
-    def _break_off(self) -> None:
-        """Cancel the task that handles this connection's requests."""
+    def _cancel_handler(self) -> None:
         if self._task_handler is not None:
             self._task_handler.cancel()
 
     def begin_answer(self, body: StreamReader) -> None:
-        """Make `body` the `owed` one. If no request waits behind it, look at the input again: the parser may hold some
-        back, which aiohttp does not always resume, and the body may have ended already."""
-        self.owed = body
+        """Make `body` the current body, and run the parser again unless further requests are queued.
+
+        The parser may hold back input that aiohttp does not always resume, and the body may have ended already.
+        """
+        self.current_body = body
         if not self._messages:
             self.data_received(b"")
 
     def data_received(self, data: bytes) -> None:
-        """Parse received bytes, unless they are discarded. Refuse a request whose line and headers are still incomplete
-        after more than MAX_HEAD_BYTES. Bytes that come behind queued requests are not counted."""
+        """Parse input, unless lingering. Refuse a head over MAX_HEAD_BYTES, not counting bytes behind queued requests."""
         if self._linger_timer is not None or self._head_bytes > MAX_HEAD_BYTES:
             return
-        in_head = self._newest is None or self._newest.is_eof()
-        known = len(self._messages)
-        if in_head and not known and data:  # behind queued requests the parser may hold input back
+        in_head = self._newest_body is None or self._newest_body.is_eof()
+        queued = len(self._messages)
+        if in_head and not queued and data:  # behind queued requests the parser may hold input back
             data = _without_h2c(data)
         self._parse(data)
-        if len(self._messages) > known:
+        if len(self._messages) > queued:
             message, content = self._messages[-1]
-            if self._newest is not None and not isinstance(message, RawRequestMessage):
-                self._fail(self._newest, message.exc)
-            self._newest, self._head_bytes = content, 0
+            if self._newest_body is not None and not isinstance(message, RawRequestMessage):
+                self._fail_body(self._newest_body, message.exc)
+            self._newest_body, self._head_bytes = content, 0
         elif in_head and not self._messages:
             self._head_bytes += len(data)
-        self._note_end_of_chunks(data)
-        if self.owed is None:
+        self._detect_missing_trailer(data)
+        if self.current_body is None:
             self._refuse_or_linger()
 
-    def _note_end_of_chunks(self, data: bytes) -> None:
-        """Note `owed` if it is complete, and the input ends with its last chunk. aiohttp reports no trailers."""
+    def _detect_missing_trailer(self, data: bytes) -> None:
+        """Record whether the current body ended without a trailer, because aiohttp does not report trailers."""
         size = len(_END_WITHOUT_TRAILER)
         self._last_bytes = (self._last_bytes + data[-size:])[-size:]
-        body = self.owed
-        if self._last_bytes == _END_WITHOUT_TRAILER and body and body is self._newest and body.is_eof():
+        body = self.current_body
+        if self._last_bytes == _END_WITHOUT_TRAILER and body and body is self._newest_body and body.is_eof():
             self._without_trailer = body
 
-    def _fail(self, content: StreamReader, error: BaseException) -> None:
-        """End a body that will not come completely: a handler that reads it gets `error`. Does nothing if it is complete."""
+    def _fail_body(self, content: StreamReader, error: BaseException) -> None:
+        """End an incomplete body, so that a handler that reads it gets `error`."""
         if content.is_eof():
             return
-        if content is self.owed or any(content is queued for _, queued in self._messages):
+        if content is self.current_body or any(content is queued for _, queued in self._messages):
             content.set_exception(error)  # otherwise its request is answered, and aiohttp only skips the rest
         content.feed_eof()
 
     def _refuse_or_linger(self) -> None:
-        """Between two answers: refuse a head that is too long, and linger if input follows the last answer."""
+        """Between responses, refuse an oversized head, and linger if input follows the last response."""
         transport = self.transport
         if transport is None or transport.is_closing():
             return
         is_too_long = self._head_bytes > MAX_HEAD_BYTES
         if is_too_long and not self._sent_last_answer:
-            _note_address(transport)
+            _set_client_address(transport)
             refusal = self._refuse(
                 *TOO_LARGE, f"request line and headers may have {MAX_HEAD_BYTES} bytes; shorten them"
             )
@@ -298,7 +292,7 @@ class Connection(RequestHandler):
             self._sent_last_answer = True
         if (
             self._sent_last_answer
-            and not self._ended
+            and not self._half_closed
             and (is_too_long or self.expects_input or self._messages)
         ):
             self._linger(transport)
@@ -318,9 +312,8 @@ class Connection(RequestHandler):
                 transport.write_eof()
 
     def _parse(self, data: bytes) -> None:
-        """Pass received bytes to aiohttp's parser. While the server stops, aiohttp would drop them. They are parsed
-        anyway as long as the body of the request being answered is incomplete."""
-        if self.owed is None or self.owed.is_eof() or not (self._close or self._force_close):
+        """Feed aiohttp's parser. During shutdown aiohttp would drop the rest of the current body, so override that."""
+        if self.current_body is None or self.current_body.is_eof() or not (self._close or self._force_close):
             return super().data_received(data)
         close, force_close = self._close, self._force_close
         self._close = self._force_close = False
@@ -331,24 +324,22 @@ class Connection(RequestHandler):
             self._force_close = self._force_close or force_close
 
     def eof_received(self) -> bool:  # type: ignore[override]
-        """Handle the end of the client's input: reads of incomplete bodies fail with ConnectionResetError. Return True,
-        which keeps the connection open, if answers are still due and it does not use TLS."""
+        """Fail incomplete bodies with ConnectionResetError. Without TLS, stay open while responses are pending."""
         contents = [content for _, content in self._messages]
-        if self.owed is not None:
-            contents.append(self.owed)
+        if self.current_body is not None:
+            contents.append(self.current_body)
         for content in contents:
-            self._fail(content, ConnectionResetError("the body ended before its time"))
+            self._fail_body(content, ConnectionResetError("the body ended before its time"))
         half_open = self.transport is not None and self.transport.get_extra_info("sslcontext") is None
-        self._ended = bool(contents) and half_open  # a TLS connection cannot stay half open
-        return self._ended
+        self._half_closed = bool(contents) and half_open  # a TLS connection cannot stay half open
+        return self._half_closed
 
     def _may_have_trailer(self, request: web.BaseRequest) -> bool:
         return hdrs.TRANSFER_ENCODING in request.headers and request.content is not self._without_trailer
 
-    def takes_more_after(self, request: web.BaseRequest) -> bool:
-        """Whether another request may follow. It may not while the server stops or sheds, after an incomplete
-        body, or after a trailer, which aiohttp would make a header of the next request."""
-        if self._server.sheds:
+    def can_keep_alive(self, request: web.BaseRequest) -> bool:
+        """Whether another request may follow. Not after a trailer, which aiohttp would add to the next one's headers."""
+        if self._server.closes_connections:
             return False
         is_complete = request.content.is_eof() and request.content.exception() is None
         return is_complete and not self._may_have_trailer(request)
@@ -359,10 +350,10 @@ class Connection(RequestHandler):
         """Send an answer. After the last one, linger, or close if the client has closed its sending side."""
         self.expects_input |= self._may_have_trailer(request)
         finished = await super().finish_response(request, resp, start_time)
-        self.owed = None
+        self.current_body = None
         self._sent_last_answer = not finished[0].keep_alive
         self._refuse_or_linger()
-        if self._ended and not self._messages:
+        if self._half_closed and not self._messages:
             self._close = True
         return finished
 
@@ -373,19 +364,17 @@ class Connection(RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        """Return a refusal that closes the connection: 431 for too long a line or too many headers, 500 for an error that
-        a handler raises, else 400.
+        """Answer invalid HTTP (400), oversized headers (431) or a handler's exception (500), and close the connection.
 
-        aiohttp calls this for bytes that are no HTTP/1.1 request, and for such an error. Raises ConnectionError if an
-        answer has already begun.
+        Raises ConnectionError if a response has already begun.
         """
         if request.writer.output_size > 0:
             raise ConnectionError("the answer had begun already")
         self.expects_input = True
         if status >= 500 and exc is not None and not isinstance(exc, ConnectionError):
             caught("a request failed outside its handler", exc)
-            told = f"the peer had an internal error ({in_short(exc)}); its log has the details"
-            response = self._refuse(500, "InternalError", told)
+            detail = f"the peer had an internal error ({in_short(exc)}); its log has the details"
+            response = self._refuse(500, "InternalError", detail)
         elif isinstance(exc, LineTooLong):
             response = self._refuse(
                 *TOO_LARGE,
@@ -394,9 +383,9 @@ class Connection(RequestHandler):
         elif TOO_MANY_HEADERS.search(str(exc)):
             response = self._refuse(*TOO_LARGE, f"a request may have {MAX_HEADERS} headers; send fewer")
         else:
-            told = " ".join((message or str(exc)).split())[:200]
-            remedy = _remedy(exc, told)
-            response = self._refuse(400, "BadRequest", f"not a valid HTTP/1.1 request: {remedy} ({told})")
+            detail = " ".join((message or str(exc)).split())[:200]
+            remedy = _remedy(exc, detail)
+            response = self._refuse(400, "BadRequest", f"not a valid HTTP/1.1 request: {remedy} ({detail})")
         response.force_close()
         return response
 
@@ -408,4 +397,4 @@ def outflow_of(request: web.BaseRequest) -> Outflow:
 def may_have_left(request: web.BaseRequest) -> bool:
     """Whether the client has closed the connection, or only its sending side: without TLS both look alike."""
     connection = request.protocol
-    return request.transport is None or (isinstance(connection, Connection) and connection._ended)
+    return request.transport is None or (isinstance(connection, Connection) and connection._half_closed)

@@ -1,4 +1,4 @@
-"""Who the client of a request is, and whether it uses TLS, if reverse proxies stand between it and the peer.
+"""Finds the client's address, and whether it uses TLS, for requests that come through reverse proxies.
 
 PROXY-1  X-Forwarded-For, -Proto and -Prefix count only if the connection comes from a trusted proxy.
 PROXY-2  Each proxy appends the address of its own client to X-Forwarded-For, and the client may have sent anything. So the
@@ -24,11 +24,11 @@ log = logging.getLogger(__name__)
 UNKNOWN: Final = ""
 """The client's address if a trusted proxy names something else, such as `unknown`. It lies in no network."""
 HOPS_MOST: Final = 32
-"""Entries of X-Forwarded-For that are read. A client behind more proxies is UNKNOWN."""
+"""The limit on X-Forwarded-For entries. A client behind more proxies is UNKNOWN."""
 WARN_EVERY_S: Final = 3600.0
-SIGNS: Final = (hdrs.X_FORWARDED_FOR, hdrs.X_FORWARDED_PROTO, hdrs.FORWARDED, "X-Real-IP")
+PROXY_HEADERS: Final = (hdrs.X_FORWARDED_FOR, hdrs.X_FORWARDED_PROTO, hdrs.FORWARDED, "X-Real-IP")
 """Headers that show that a request has passed a proxy."""
-_ENTRY_CHARACTERS: Final = 80
+_MAX_ENTRY_LENGTH: Final = 80
 _WITH_PORT: Final = re.compile(r"\[([^\]]+)\](?::[0-9]+)?|([0-9.]+):[0-9]+")
 
 
@@ -41,12 +41,12 @@ class Proxies:
         note: Callable[[str], None] = lambda warning: None,
         now: Callable[[], float] = time.monotonic,
     ) -> None:
-        """`note` gets each warning besides the log."""
+        """Warnings go to the log and to `note`."""
         self.networks = networks
         self._note = note
         self._now = now
         self._quiet_until_s = now()
-        self._hop = lru_cache(4096)(self._read_hop)
+        self._hop = lru_cache(4096)(self._parse_hop)
 
     def trusts(self, request: web.BaseRequest) -> bool:
         return self._hop(request.remote or UNKNOWN)[1]
@@ -57,23 +57,25 @@ class Proxies:
         client, trusted = self._hop(request.remote or UNKNOWN)
         if not trusted:
             return request
-        passed = 0
-        for entry in reversed(_entries(request, hdrs.X_FORWARDED_FOR)):
-            passed += 1
-            client, trusted = self._hop(entry[:_ENTRY_CHARACTERS] if passed <= HOPS_MOST else UNKNOWN)
+        hops = 0
+        for entry in reversed(_list_header(request, hdrs.X_FORWARDED_FOR)):
+            hops += 1
+            client, trusted = self._hop(entry[:_MAX_ENTRY_LENGTH] if hops <= HOPS_MOST else UNKNOWN)
             if not trusted:
                 break
         scheme = request.scheme
-        if schemes := _entries(request, hdrs.X_FORWARDED_PROTO):
+        if schemes := _list_header(request, hdrs.X_FORWARDED_PROTO):
             # Most proxies replace this header. Where they append, the entry of the client's own proxy counts.
-            scheme = "https" if schemes[-max(passed, 1) :][0].lower() == "https" else "http"
+            scheme = "https" if schemes[-max(hops, 1) :][0].lower() == "https" else "http"
         return request.clone(remote=client, scheme=scheme)
 
     def warn_if_hidden(self, request: web.BaseRequest, key: str, *, believed: bool) -> None:
-        """Warn if a policy's condition `key` is about to be judged by a proxy in place of its client; once in
-        WARN_EVERY_S. `believed`: whether `request` is a copy from `seen_through`."""
+        """Warn, at most every WARN_EVERY_S, if the policy condition `key` would be evaluated against a proxy's connection
+        instead of the client's. `believed` is whether `request` is a copy from `seen_through`."""
         headers = request.headers
-        if (believed and hdrs.X_FORWARDED_FOR in headers) or not any(name in headers for name in SIGNS):
+        if (believed and hdrs.X_FORWARDED_FOR in headers) or not any(
+            name in headers for name in PROXY_HEADERS
+        ):
             return
         if self._now() < self._quiet_until_s:
             return
@@ -91,10 +93,10 @@ class Proxies:
         log.warning("%s", warning)
         self._note(warning)
 
-    def _read_hop(self, entry: str) -> tuple[str, bool]:
-        """The address in an entry, without brackets, port and zone, and whether it is that of a trusted proxy."""
-        if found := _WITH_PORT.fullmatch(entry):
-            entry = found[1] or found[2]
+    def _parse_hop(self, entry: str) -> tuple[str, bool]:
+        """Return the entry's address without brackets, port and zone, and whether it is a trusted proxy."""
+        if match := _WITH_PORT.fullmatch(entry):
+            entry = match[1] or match[2]
         try:
             address = ipaddress.ip_address(entry.partition("%")[0])
         except ValueError:
@@ -104,7 +106,6 @@ class Proxies:
         return str(address), any(address in network for network in self.networks)
 
 
-def _entries(request: web.BaseRequest, name: str) -> list[str]:
-    """The entries of a header that is a list, from all of its lines."""
+def _list_header(request: web.BaseRequest, name: str) -> list[str]:
     entries = (entry.strip() for entry in ",".join(request.headers.getall(name, ())).split(","))
     return [entry for entry in entries if entry]

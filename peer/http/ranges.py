@@ -31,19 +31,21 @@ def parse_range(header: str | None, size: int) -> Span:
     if header is None or (equals and unit.strip().isalpha() and unit.strip().lower() != "bytes"):
         return whole
     ranges = [_RANGE.fullmatch(part) for part in listed.split(",") if part.strip()]
-    found = [match.groups() for match in ranges if match is not None and match.groups() != ("", "")]
-    if not found or len(found) < len(ranges) or unit.lower() != "bytes":
+    bounds = [match.groups() for match in ranges if match is not None and match.groups() != ("", "")]
+    if not bounds or len(bounds) < len(ranges) or unit.lower() != "bytes":
         raise invalid_argument(
             f"Range: {header[:80]!r} is not a range as in bytes=0-99, bytes=100- or bytes=-50"
         )
-    if len(found) > 1:
+    if len(bounds) > 1:
         return whole
-    first, last = found[0]
+    first, last = bounds[0]
     if not first:
-        wanted = _position(last)
-        if wanted == 0:
+        suffix_length = _position(last)
+        if suffix_length == 0:
             raise RangeNotSatisfiable(header, size)
-        return Span(max(0, size - wanted), size, size > 0)  # no Content-Range describes an empty object
+        return Span(
+            max(0, size - suffix_length), size, size > 0
+        )  # no Content-Range describes an empty object
     start = _position(first)
     if last and _position(last) < start:
         raise invalid_argument(f"Range: {header[:80]!r} ends before it begins")

@@ -1,15 +1,15 @@
 """Sends an object to a client, and keeps slow clients from holding buffers that other requests wait for.
 
-SEND-1  A buffer is given back only when the socket has taken all bytes that were written from it: a transport gets only
-    copies. So a client never gets bytes of a buffer that is already used for something else (P5).
-SEND-2  A client that stalls keeps no buffer, read-ahead included. A download gives all back once it has waited STALL_S for
+SEND-1  A buffer is released only when the socket has taken all bytes that were written from it: a transport gets only
+    copies. So a client never gets unverified bytes from a buffer that has been reused (P5).
+SEND-2  A client that stalls holds no buffer, read-ahead included. A download releases them all once it has waited STALL_S for
     room, or HOLD_S on one chunk while requests wait for buffers. It fetches the rest when there is room again.
-SEND-3  What downloads copy out of the buffers that they give back is at most COPIES_BYTES for a port.
+SEND-3  The downloads of a port copy at most COPIES_BYTES out of the buffers that they release.
 
 A download reads in rounds. The first asks for everything, and for a fast client it is the only one. But while requests
 wait for buffers, a client that has not yet shown that it reads begins with FULL_ROUND_BYTES. A later round asks for as much
-as the client took in the one before, or for twice that if it took all. So later rounds ask for at most twice what is sent,
-or for MIN_ROUND_BYTES. Each round must read a compressed chunk whole. To make that rarer, a round that ends before
+as the client accepted in the previous round, or twice that if it accepted all. So later rounds read at most twice
+what is sent, or MIN_ROUND_BYTES. Each round must read a compressed chunk whole. To make that rarer, a round that ends before
 FULL_ROUND_BYTES copies up to the difference out of its buffer, and sends that too.
 """
 
@@ -36,8 +36,8 @@ HOLD_S, STALL_S = 0.05, 2.0
 MIN_ROUND_BYTES, FULL_ROUND_BYTES = 64 * 1024, 512 * 1024
 COPIES_BYTES = 16 * 1024 * 1024
 MIN_TLS_BYTES, MAX_TLS_BYTES, ALL_TLS_BYTES = 32 * 1024, 256 * 1024, 2 * 1024 * 1024
-"""Bytes that are encrypted at once: a share of ALL_TLS_BYTES. A connection keeps the memory of its largest write."""
-OF_304 = ("ETag", "Last-Modified", "Cache-Control", "Expires")
+"""The size of a TLS write is a share of ALL_TLS_BYTES, because a connection retains the memory of its largest write."""
+NOT_MODIFIED_HEADERS = ("ETag", "Last-Modified", "Cache-Control", "Expires")
 """The headers that let a client update its cached copy (RFC 9110, section 15.4.5)."""
 
 BeforeSending = Callable[[], Awaitable[None]]
@@ -56,12 +56,14 @@ async def answer_object(
 
     `headers` describe the object; for a range, Content-Range is added to them in place. `before` is awaited only for a
     GET that gets 200 or 206. A streamed response is already sent when this returns (`send_object`). Raises Invalid for a
-    failed condition (412) or a malformed header, RangeNotSatisfiable, and as `send_object`.
+    failed condition (412) or a malformed header, RangeNotSatisfiable, and whatever `send_object` raises.
     """
     request, head = call.request, found.head
     status = read_status(request.headers, head.etag, head.modified_us, file_us)
     if status == 304:
-        return web.Response(status=304, headers={name: headers[name] for name in OF_304 if name in headers})
+        return web.Response(
+            status=304, headers={name: headers[name] for name in NOT_MODIFIED_HEADERS if name in headers}
+        )
     if status == 412:
         raise Invalid(
             f"the object (ETag {head.etag}) does not meet the request's conditions",
@@ -70,10 +72,10 @@ async def answer_object(
         )
     if request.method == "HEAD":
         return web.Response(headers=headers | {"Content-Length": str(head.size)})
-    wanted = header_of(request.headers, "Range")
-    if wanted is not None and request.headers.get("If-Range", headers["ETag"]) != headers["ETag"]:
-        wanted = None
-    span = parse_range(wanted, head.size)
+    range_header = header_of(request.headers, "Range")
+    if range_header is not None and request.headers.get("If-Range", headers["ETag"]) != headers["ETag"]:
+        range_header = None
+    span = parse_range(range_header, head.size)
     if span.partial:
         headers["Content-Range"] = f"bytes {span.start}-{span.stop - 1}/{head.size}"
     status = 206 if span.partial else 200
@@ -89,7 +91,7 @@ async def send_object(
     call: Call[Context], found: Found, start: int, stop: int, status: int, headers: dict[str, str],
     before: BeforeSending | None = None,
 ) -> web.StreamResponse:  # fmt: skip
-    """Answer with bytes [start, stop) of an object. What a chunk contributes is verified before any of it is sent.
+    """Answer with bytes [start, stop) of an object. The bytes from each chunk are verified before any of them is sent.
 
     Nothing is sent until the first chunk is read and `before`, if given, has returned. So an error of either is raised,
     and can be answered. A later error aborts the connection before it is raised. Up to SMALL_BYTES from one chunk are
@@ -118,17 +120,16 @@ def _first_round_bytes(call: Call[Context]) -> int | None:
 
 
 def next_round_bytes(asked_bytes: int, sent_bytes: int) -> int:
-    """How much a download asks for after a round."""
     return max(MIN_ROUND_BYTES, 2 * sent_bytes if sent_bytes == asked_bytes else sent_bytes)
 
 
 def copy_bytes(sent_bytes: int, copied_bytes: int, transfers: int) -> int:
-    """How much a download may copy after it has sent this much in a round, while others hold `copied_bytes` (SEND-3)."""
+    """How much a download may copy out of its buffer, within the port's limit on such copies (SEND-3)."""
     return max(0, min(FULL_ROUND_BYTES - sent_bytes, COPIES_BYTES // transfers, COPIES_BYTES - copied_bytes))
 
 
 class Sender(Transfer):
-    """An answer with a Content-Length that is streamed. An error that leaves its `with` block resets the connection."""
+    """A streamed response with a Content-Length. An exception in its `with` block resets the connection."""
 
     def __init__(
         self, call: Call[Context], status: int, headers: dict[str, str],
@@ -144,12 +145,12 @@ class Sender(Transfer):
         self._on_sent = on_sent
         self._sent_bytes = 0
         self.round_bytes = _first_round_bytes(call)
-        """What the next round asks for; None for everything."""
+        """Bytes to read in the next round; None for all that remain."""
 
     def __exit__(self, *error: object) -> None:
         if error[0] is not None:
-            # urllib, and http.client, which sends no User-Agent, overlook a short body. Other clients retry after a reset,
-            # but not after a TLS error.
+            # urllib and http.client (no User-Agent) overlook a short body, so they get a TLS error. Other clients retry
+            # after a reset, but not after a TLS error.
             if self._request.headers.get("User-Agent", "Python-urllib").startswith("Python-urllib"):
                 self.outflow.break_tls()
             self.abort()
@@ -161,16 +162,15 @@ class Sender(Transfer):
         await self.response.prepare(self._request)
 
     async def end(self) -> web.StreamResponse:
-        """Finish the response, whose bytes are all written, and return it."""
         await self.response.write_eof()
         self.outflow.end_stream()
         return self.response
 
     async def send_bytes(self, data: bytes) -> None:
-        """Send bytes that belong to no object."""
+        """Send bytes that are not in a pool buffer."""
         view = memoryview(data)
         while view:
-            await self._room()
+            await self._wait_for_room()
             view = view[self._offer(view) :]
 
     async def send_object(
@@ -180,36 +180,36 @@ class Sender(Transfer):
         stop: int,
         begun: tuple[Lease, AsyncGenerator[Lease, None]] | None = None,
     ) -> None:
-        """Send bytes [start, stop) of an object. `begun`: its first piece and the following ones, if it is being read."""
+        """Send bytes [start, stop) of an object. If reading has started, `begun` is the first piece and the rest."""
         try:
             while start < stop:
                 asked = min(self.round_bytes or stop, stop - start)
                 if begun is None:
-                    await self._room()
+                    await self._wait_for_room()
                     ahead = asked > self._objects.pool.chunk_bytes
                     pieces = self._objects.read(found, start, start + asked, ahead=ahead)
                     begun = await anext(pieces), pieces
-                sent = await self._round(*begun)
+                sent = await self._send_round(*begun)
                 start, begun = start + sent, None
                 if sent < asked or asked == self.round_bytes:
                     self.round_bytes = next_round_bytes(asked, sent)
         except AtollError:
-            # The reset would discard the last bytes. A client that resumes needs them to reach the chunk that cannot be
-            # read, and so to learn why.
+            # A reset would discard the last bytes. A resuming client needs them, so that its next request starts at the
+            # unreadable chunk and gets the error.
             await self.outflow.drain(self._transfers.limits.idle_body_s)
             # Atoll's clients check the length, and a reset would cost them the block that they are reading.
             if self._request.headers.get("User-Agent") == "atoll":
                 self.outflow.abort(reset=False)
             raise
 
-    async def _round(self, first: Lease, rest: AsyncGenerator[Lease, None]) -> int:
+    async def _send_round(self, first: Lease, rest: AsyncGenerator[Lease, None]) -> int:
         """Send pieces until they end or the client is too slow, and close `rest`. Return how many bytes were sent."""
         transfers, sent, copy = self._transfers, 0, b""
         piece: Lease | None = first
         try:
             async with contextlib.aclosing(rest):
                 while piece is not None:
-                    taken = await self._lend(piece.data)
+                    taken = await self._send_from_buffer(piece.data)
                     sent += taken
                     if taken < piece.length:
                         allowed = copy_bytes(sent, transfers.copied_bytes, len(transfers.moving))
@@ -223,8 +223,8 @@ class Sender(Transfer):
             transfers.copied_bytes -= len(copy)
         return sent + len(copy)
 
-    async def _lend(self, view: memoryview) -> int:
-        """Send from a buffer for as long as SEND-2 allows. Return how many bytes were sent."""
+    async def _send_from_buffer(self, view: memoryview) -> int:
+        """Send from a pool buffer until the client is too slow to be allowed to hold it (SEND-2). Return the count."""
         sent, waited_s, stalled_s = 0, 0.0, 0.0
         while sent < len(view):
             if self.outflow.has_room:
@@ -240,8 +240,8 @@ class Sender(Transfer):
                 waited_s, stalled_s = waited_s + took_s, stalled_s + took_s
         return sent
 
-    async def _room(self) -> None:
-        """Wait for the client. `Transfers` cuts it off if it makes no progress."""
+    async def _wait_for_room(self) -> None:
+        """Needs no timeout: `Transfers` aborts a client that makes no progress."""
         while not self.outflow.has_room:
             await self.outflow.wait(STALL_S)
 

@@ -1,6 +1,6 @@
-"""A server on one port: listening, request ids, counting, errors, and an orderly stop.
+"""A server on one port: listening, request ids, counting, errors, and graceful shutdown.
 
-A surface derives from `Server` and says how it answers a request (`answer`) and what its errors look like (`render`).
+The API and S3 subclass `Server`, and define how to handle a request (`answer`) and how to format an error (`render`).
 """
 
 from __future__ import annotations
@@ -47,13 +47,13 @@ SWEEP_S = 0.25
 READ_BUFFER_BYTES = 64 * 1024
 """aiohttp stops reading a body when twice this many bytes wait. The socket is read 256 KiB at a time in any case: with four
 times this size a hundred uploads took 130 MiB more memory and were no faster."""
-FAREWELL_S = 0.3
+CLOSE_WAIT_S = 0.3
 """How long a stopping server waits for clients to close their connections (`HttpServer.farewell`). A client that sends
 requests at shorter intervals than this learns in time that the connection ends."""
-PROXY_FAREWELL_S = 1.5
-"""The same behind a proxy. With the files in deploy/, nginx and Apache do not reuse a connection that is idle for 1 s."""
-LAST_CALL_S = 1.0
-"""The time for a TLS handshake or a request that has just begun when a stopping server closes its port or connection."""
+PROXY_CLOSE_WAIT_S = 1.5
+"""CLOSE_WAIT_S behind a proxy. With the files in deploy/, nginx and Apache do not reuse a connection that is idle for 1 s."""
+GRACE_S = 1.0
+"""The grace period for a TLS handshake or request that has just begun when a stopping server closes its socket."""
 BACKLOG = 1024
 MAX_SKIPPED_BYTES = 256 * 1024
 SKIP_S = 1.0
@@ -62,7 +62,7 @@ ContextT = TypeVar("ContextT", bound=Context)
 
 
 class Server(ABC, Generic[ContextT]):
-    """Serves one surface of one peer on one port."""
+    """The HTTP server of one port."""
 
     port_name: ClassVar[str]
     """The port's name in messages. `port_option` is the option that sets the port."""
@@ -89,7 +89,7 @@ class Server(ABC, Generic[ContextT]):
 
     @abstractmethod
     def render(self, error: AtollError, request_id: str, method: str = "") -> web.Response:
-        """Return the answer that reports an error. `method` is that of the request; "" for bytes that are no request."""
+        """Return the response for an error. `method` is the request's, or "" for input that is not HTTP."""
 
     # --- listening
 
@@ -108,7 +108,7 @@ class Server(ABC, Generic[ContextT]):
             keepalive_timeout=limits.idle_connection_s,
         )
         self.context.transfers.outflows = self._server.outflows
-        self._runner = web.ServerRunner(self._server, shutdown_timeout=min(limits.drain_s, LAST_CALL_S))
+        self._runner = web.ServerRunner(self._server, shutdown_timeout=min(limits.drain_s, GRACE_S))
         await self._runner.setup()
         site: web.BaseSite
         tls = None
@@ -134,30 +134,30 @@ class Server(ABC, Generic[ContextT]):
         return int((self._runner.addresses[0] if shared is None else shared.socket.getsockname())[1])
 
     async def stop(self) -> None:
-        """Stop listening, and serve the open connections until they are closed or idle (STOP-3). Requests that still
-        run after `drain_s` are cancelled."""
+        """Stop listening, and serve open connections until they close or go idle, so that no request in transit is lost
+        (STOP-3). Requests that still run after `drain_s` are cancelled."""
         if self._sweeper is not None:
             self._sweeper.cancel()
         if self._runner is None or (server := self._server) is None:
             return
         deadline_s = monotonic() + self.context.limits.drain_s
-        server.sheds = True
+        server.closes_connections = True
         for site in list(self._runner.sites):
             await site.stop()
-        await self._wait_for_pause(server, deadline_s)
+        await self._wait_until_quiet(server, deadline_s)
         await self._runner.cleanup()
 
     async def dismiss_clients(self, shared: SharedPort | None) -> None:
         """Wait up to `drain_s` for the requests to end, then close idle connections if a sibling can take them."""
         if (server := self._server) is not None:
-            server.sheds = True
-            await self._wait_for_pause(server, monotonic() + self.context.limits.drain_s)
-            if shared is not None and shared.is_outdone():
+            server.closes_connections = True
+            await self._wait_until_quiet(server, monotonic() + self.context.limits.drain_s)
+            if shared is not None and shared.has_fitter_sibling():
                 server.close_idle()
 
-    async def _wait_for_pause(self, server: HttpServer, deadline_s: float) -> None:
+    async def _wait_until_quiet(self, server: HttpServer, deadline_s: float) -> None:
         requests = self.context.requests
-        pause_s = PROXY_FAREWELL_S if self.context.proxies.networks else FAREWELL_S
+        pause_s = PROXY_CLOSE_WAIT_S if self.context.proxies.networks else CLOSE_WAIT_S
 
         def is_idle() -> bool:
             return not requests.in_flight and not any(outflow.is_sending for outflow in server.outflows)
@@ -169,8 +169,7 @@ class Server(ABC, Generic[ContextT]):
             await server.farewell(min(pause_s, deadline_s - monotonic()))
 
     async def _sweep(self, server: HttpServer, shared: SharedPort | None) -> None:
-        """Every SWEEP_S while there are connections, cut off the clients that stall, and send the others to a fitter
-        sibling if there is one. Runs until it is cancelled."""
+        """Abort stalled clients, and close connections after each response while leaving or if a sibling is fitter."""
         requests, begun = self.context.requests, 0
         while True:
             await server.in_use.wait()
@@ -178,12 +177,14 @@ class Server(ABC, Generic[ContextT]):
             self.context.transfers.cut_idle()
             if begun != requests.begun:
                 begun = requests.begun
-                server.sheds = self.is_leaving or (shared is not None and shared.is_outdone())
+                server.closes_connections = self.is_leaving or (
+                    shared is not None and shared.has_fitter_sibling()
+                )
 
     # --- requests
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Answer one request: call `answer`, render its error if any, count it, and audit it as `Call.audit` says.
+        """Answer one request: call `answer`, render its error if any, count it, and audit it (`Call.audit`).
 
         The request's id is the client's x-request-id if that is usable, else a new one. A Transfer-Encoding other than
         chunked gets 501. If the request's body has not arrived completely, the answer closes the connection,
@@ -195,9 +196,9 @@ class Server(ABC, Generic[ContextT]):
         began_s = perf_counter()
         requests = self.context.requests
         requests.begun += 1
-        given = request.headers.get(REQUEST_ID)
-        request_id = given if given is not None and is_sane(given) else self._next_id()
-        # It holds for this request, and for every task that it starts.
+        client_id = request.headers.get(REQUEST_ID)
+        request_id = client_id if client_id is not None and is_sane(client_id) else self._next_id()
+        # Every task that this request starts inherits the id.
         CURRENT.set(request_id)
         call = self.call_type(request, self.context, request_id, request.method, {})
         if hdrs.X_FORWARDED_FOR in request.headers or hdrs.X_FORWARDED_PROTO in request.headers:
@@ -207,13 +208,13 @@ class Server(ABC, Generic[ContextT]):
         clocks = self.context.replica.env.clocks
         if clocks.corrects:  # browsers and SDKs set their time by it
             call.extra_headers[hdrs.DATE] = formatdate(self.context.replica.env.wall_us() / 1e6, usegmt=True)
-        code, ended = GONE, OK
+        code, result = GONE, OK
         response: web.StreamResponse | None = None
         try:
             if hdrs.TRANSFER_ENCODING in request.headers:
-                _check_codings(", ".join(request.headers.getall(hdrs.TRANSFER_ENCODING)))
+                _check_transfer_encoding(", ".join(request.headers.getall(hdrs.TRANSFER_ENCODING)))
             if clocks.is_held_back and not clocks.corrects:  # the clock has jumped since the last comparison
-                with suppress(AtollError):  # only a write must not go on without
+                with suppress(AtollError):  # only writes require a confirmed clock
                     await clocks.confirm()
             try:
                 response = await self.answer(call)
@@ -228,7 +229,7 @@ class Server(ABC, Generic[ContextT]):
         except Exception as error:  # noqa: BLE001 - `_failed` logs and answers it
             call.error = error
             response = self._failed(call, error)
-            code, ended = response.status, error.code if isinstance(error, AtollError) else AtollError.code
+            code, result = response.status, error.code if isinstance(error, AtollError) else AtollError.code
             if isinstance(error, Lost):
                 requests.lost[call.operation] += 1
             if code == 400 and isinstance(request.content.exception(), ConnectionError):
@@ -236,7 +237,7 @@ class Server(ABC, Generic[ContextT]):
                 code = GONE
         finally:
             if hasattr(call, "permit"):
-                del call.permit  # it refers to the call, and cycles cost small requests 2 % for the collector
+                del call.permit  # break the reference cycle: collecting it costs small requests 2 %
             took_s = perf_counter() - began_s
             requests.end(call.operation, code, took_s)
             if ACCESS_LOG.writer is not None:
@@ -251,7 +252,7 @@ class Server(ABC, Generic[ContextT]):
                     took_s * 1000,
                 )
         if call.audited is not None:
-            await self._audit(call, call.audited, ended)
+            await self._audit(call, call.audited, result)
         if not response.prepared:
             headers = response.headers
             for name in self.id_headers:
@@ -264,20 +265,18 @@ class Server(ABC, Generic[ContextT]):
                 await _skip_short_body(request)
         return response
 
-    async def _audit(self, call: Call[ContextT], audited: tuple[str, str], ended: str) -> None:
-        """Pass the row that the handler asked for with `Call.audit` to `Audit.note`, which limits failures. `ended` is
-        the request's result: OK, or an error code."""
+    async def _audit(self, call: Call[ContextT], audited: tuple[str, str], result: str) -> None:
+        """Write the audit row that the handler asked for. `result` is OK or an error code."""
         kind, about = audited
         principal, audit = call.principal, self.context.accounts.audit
         network = call.origin.network
         await audit.note(
-            kind, principal.name, about, user=principal.caller.user, network=network, result=ended,
+            kind, principal.name, about, user=principal.caller.user, network=network, result=result,
             access_key=principal.access_key, detail=call.audit_detail,
         )  # fmt: skip
 
     def _failed(self, call: Call[ContextT], error: Exception) -> web.Response:
-        """Return the answer to a request whose handler raised `error`. An error that is not Atoll's own goes to
-        `caught`, and is answered as an internal error (500) with an unknown outcome."""
+        """Render a handler's exception. An unexpected one is logged, and becomes a 500 with an unknown outcome."""
         if isinstance(error, AtollError):
             return self.render(error, call.id, call.method)
         caught(f"request {call.id} {call.method} {without_secrets(call.request.raw_path)} failed", error)
@@ -286,15 +285,13 @@ class Server(ABC, Generic[ContextT]):
         return self.render(failure, call.id, call.method)
 
     def _next_id(self) -> str:
-        """Return a new request id: this server's prefix and a counter in hex."""
         self._requests += 1
         return f"{self._request_prefix}-{self._requests:x}"
 
-    # --- what never becomes a request
+    # --- input that never reaches `handle`
 
     def _refuse(self, status: int, code: str, message: str) -> web.Response:
-        """Return the error answer to bytes that never reach `handle`: they are no HTTP request, or have too large
-        a head. Count them as a request of the operation OTHER."""
+        """Render and count the error for input that is not HTTP, or whose head is too large."""
         request_id = self._next_id()
         response = self.render(Invalid(message, code=code, status=status), request_id)
         response.headers[REQUEST_ID] = request_id
@@ -304,22 +301,21 @@ class Server(ABC, Generic[ContextT]):
         return response
 
     def _refuse_plain(self) -> bytes:
-        """Return the answer to plain HTTP on a port that speaks TLS, and count the request."""
+        """Return the error for plain HTTP on a TLS port."""
         error = Invalid("this port speaks TLS: write https:// in the address", code="TlsRequired")
         return encoded(self._refuse(error.status, error.code, str(error)))
 
 
 async def _skip_short_body(request: web.BaseRequest) -> None:
-    """Discard the rest of a short body that is on its way. If the answer overtook it, nginx would close its client's
-    connection without saying so, and the client's next request would fail."""
+    """Discard the rest of a short body. If the response came first, nginx would silently close its client's connection,
+    and the client's next request would fail."""
     if 0 < (request.content_length or 0) <= MAX_SKIPPED_BYTES and hdrs.EXPECT not in request.headers:
         with suppress(TimeoutError, *BODY_ERRORS):
             async with asyncio.timeout(SKIP_S):
                 await request.release()
 
 
-def _check_codings(codings: str) -> None:
-    """Raise Invalid (501) unless a request's Transfer-Encoding is `chunked` or empty."""
+def _check_transfer_encoding(codings: str) -> None:
     if codings.strip().lower() not in ("", "chunked"):
         raise Invalid(
             f"Transfer-Encoding {codings[:80]!r} is not supported; send the body as it is, or chunked",
@@ -328,12 +324,12 @@ def _check_codings(codings: str) -> None:
         )
 
 
-async def _wait_until_accepted(ports: Iterable[socket.socket]) -> None:
-    """Closing a port would reset the connections that still wait at it (STOP-2)."""
+async def _wait_until_accepted(listeners: Iterable[socket.socket]) -> None:
+    """Wait for empty accept queues, because closing a port resets the connections queued on it (STOP-2)."""
     waiting = select.poll()
-    for port in ports:
-        waiting.register(port, select.POLLIN)
-    await poll_until(lambda: not waiting.poll(0), LAST_CALL_S)
+    for listener in listeners:
+        waiting.register(listener, select.POLLIN)
+    await poll_until(lambda: not waiting.poll(0), GRACE_S)
 
 
 class PlainSite(web.TCPSite):
@@ -343,35 +339,32 @@ class PlainSite(web.TCPSite):
 
 
 class TlsSite(web.BaseSite):
-    """A site of aiohttp that takes its connections from a `TlsListener`, after their handshakes."""
+    """An aiohttp site that gets its connections from a `TlsListener`, after their handshakes."""
 
     def __init__(self, runner: web.ServerRunner, host: str, port: int, listener: TlsListener) -> None:
-        """Prepare a site that `start` opens on `host` and `port`."""
         super().__init__(runner, backlog=BACKLOG)
-        self._where = host, port
+        self._address = host, port
         self._listener = listener
 
     @property
     def name(self) -> str:
-        """The listening address, as "https://HOST:PORT"."""
-        return "https://{}:{}".format(*self._where)
+        return "https://{}:{}".format(*self._address)
 
     async def start(self) -> None:
-        """Register the site with its runner, and open the listener. Raises OSError if the address cannot be used."""
         await super().start()
-        await self._listener.open(*self._where, self._backlog)
+        await self._listener.open(*self._address, self._backlog)
         self._server = self._listener  # type: ignore[assignment]  # aiohttp closes it, and looks at its sockets
 
     async def stop(self) -> None:
         """Close the port, but complete the handshakes that have begun."""
         await _wait_until_accepted(self._listener.sockets)
         self._listener.close_port()
-        await poll_until(lambda: not self._listener.half_open, LAST_CALL_S)
+        await poll_until(lambda: not self._listener.half_open, GRACE_S)
         await super().stop()
 
 
 class SharedSite(web.BaseSite):
-    """A site of aiohttp that takes its connections from a port that the peers of a machine share."""
+    """An aiohttp site that gets its connections from a port that the peers of a machine share."""
 
     def __init__(
         self, runner: web.ServerRunner, server: HttpServer, port: SharedPort, tls: TlsListener | None
@@ -384,12 +377,10 @@ class SharedSite(web.BaseSite):
 
     @property
     def name(self) -> str:
-        """The listening address, as a URL."""
         scheme = "http" if self._tls is None else "https"
         return f"{scheme}://{address_text(*self._port.socket.getsockname()[:2])}"
 
     async def start(self) -> None:
-        """Register the site with its runner, and begin to accept."""
         await super().start()
         self._http.on_closed = self._port.recount
         self._port.open(self._accepted, self._connections)
@@ -398,13 +389,13 @@ class SharedSite(web.BaseSite):
         """Leave new connections to the siblings."""
         self._port.close()
         if self._tls is not None:
-            await poll_until(lambda: not self._connecting, LAST_CALL_S)
+            await poll_until(lambda: not self._connecting, GRACE_S)
             self._tls.close()
         await super().stop()
         await asyncio.gather(*self._connecting, return_exceptions=True)
 
     def _connections(self) -> int:
-        # The server counts a connection from when it has a transport, some turns of the loop before its task ends.
+        # The server counts a connection once it has a transport, a few loop iterations before its task ends.
         return self._http.open + sum(connection.transport is None for connection in self._connecting.values())
 
     def _accepted(self, sock: socket.socket, _: object) -> None:

@@ -1,8 +1,8 @@
-"""Takes a peer's share of the connections of a port that all peers of its machine accept from.
+"""Balances the connections of a listening socket among the peers of a machine, which all accept from it.
 
-A new connection wakes every peer. The fittest take it, and among them those with the fewest open connections; the
-others look again after STEP_S. A sibling that lets a connection wait for PATIENCE_S is passed over until it looks at
-the port again. No timer runs while the peer is ready and no connection waits.
+A new connection wakes every peer. The peer with the best `Fitness`, and then the fewest open connections, accepts it. The
+others poll again after STEP_S. A sibling that lets a connection wait for PATIENCE_S counts as frozen, and is skipped until
+it polls again. No timer runs while the peer is ready and no connection waits.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ log = logging.getLogger(__name__)
 STEP_S: Final = 0.001
 PATIENCE_S: Final = 0.25
 READY_FOR_S: Final = 10.0
-"""How long a peer counts as ready without being judged again, unless it has heard of a change."""
+"""How long a ready peer's fitness is cached, unless a change is reported."""
 WAITING_FOR_S: Final = 0.25
 UNFIT_FOR_S: Final = 2.0
 CHANGED_S: Final = 0.05
 SLACK: Final = 16
-"""A peer may have one connection in so many more than the sibling with the fewest, which saves steps in a burst."""
-MOST_AT_ONCE: Final = 32
+"""A peer may have 1/SLACK more connections than the least loaded sibling, which saves polling in a burst."""
+MAX_ACCEPTS_PER_POLL: Final = 32
 
 
 class Turns:
@@ -38,33 +38,33 @@ class Turns:
 
     def __init__(self, board: Board, slot: int, port: Port) -> None:
         self._slot = slot
-        self._fitness, self._connections, self._looks = (
+        self._fitness, self._connections, self._polls = (
             board.fitness,
             board.connections[port],
             board.looks[port],
         )
-        self._awaited: dict[int, tuple[int, float]] = {}  # slot -> its count of looks, and since when
+        self._awaited: dict[int, tuple[int, float]] = {}  # slot -> its poll count, and when it was first seen
 
     def looked(self) -> None:
-        """Show the siblings that this peer attends to the port."""
-        self._looks[self._slot] += 1
+        """Show the siblings that this peer is still polling the port."""
+        self._polls[self._slot] += 1
 
     def has(self, connections: int) -> None:
-        """Show the siblings how many connections this peer has."""
+        """Publish this peer's number of connections."""
         self._connections[self._slot] = connections
 
     def is_mine(self, now_s: float) -> bool:
-        """Whether no sibling that attends to the port should take the waiting connection instead."""
-        mine, own = self._fitness[self._slot], self._connections[self._slot]
-        own -= own // SLACK
+        """Whether this peer should accept the waiting connection: every better sibling, if any, is frozen."""
+        own_fitness, own_connections = self._fitness[self._slot], self._connections[self._slot]
+        own_connections -= own_connections // SLACK
         better = [
             slot
             for slot, fitness in enumerate(self._fitness)
-            if fitness > mine or (fitness == mine and self._connections[slot] < own)
+            if fitness > own_fitness or (fitness == own_fitness and self._connections[slot] < own_connections)
         ]
         for slot in better:
-            if self._awaited.get(slot, (None,))[0] != self._looks[slot]:
-                self._awaited[slot] = self._looks[slot], now_s
+            if self._awaited.get(slot, (None,))[0] != self._polls[slot]:
+                self._awaited[slot] = self._polls[slot], now_s
         return all(self._is_frozen(slot, now_s) for slot in better)
 
     def fittest_sibling(self, now_s: float) -> int:
@@ -75,68 +75,67 @@ class Turns:
         )
 
     def _is_frozen(self, slot: int, now_s: float) -> bool:
-        looks, since_s = self._awaited.get(slot, (None, now_s))
-        return looks == self._looks[slot] and now_s - since_s >= PATIENCE_S
+        polls, since_s = self._awaited.get(slot, (None, now_s))
+        return polls == self._polls[slot] and now_s - since_s >= PATIENCE_S
 
 
 class Seat:
-    """A peer's slot on the board. `judge` tells its fitness; that takes about a millisecond, so it is seldom asked."""
+    """A peer's slot on the machine's shared `Board`. `judge` computes its fitness in about 1 ms, so that is cached."""
 
     def __init__(self, shared: Shared, member: str, judge: Callable[[], Fitness]) -> None:
         self._member = member
         self.shared = shared
         self._judge = judge
-        self._judged_s = float("-inf")
-        self._again: asyncio.TimerHandle | None = None
-        self._taken = False
+        self._published_s = float("-inf")
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_active = False
 
     def take(self) -> None:
         """Begin to share the connections with the siblings."""
-        self._taken = True
+        self._is_active = True
         self.shared.board.enter(self.shared.slot, self._member)
         self.fitness()
 
     def fitness(self) -> int:
-        """This peer's Fitness."""
-        if self._taken and asyncio.get_running_loop().time() - self._judged_s >= READY_FOR_S:
+        if self._is_active and asyncio.get_running_loop().time() - self._published_s >= READY_FOR_S:
             self._publish()
         return self.shared.board.fitness[self.shared.slot]
 
     def changed(self) -> None:
-        """The ring, a member or this peer's condition has changed: judge it again soon."""
-        if self._taken:
+        """Recompute the fitness soon, because the ring, a member or this peer's state has changed."""
+        if self._is_active:
             self._publish_within(CHANGED_S)
 
     def leave(self) -> None:
-        """Stop asking `judge`, and let the siblings take all connections."""
-        self._taken = False
-        if self._again is not None:
-            self._again.cancel()
+        """Stop publishing a fitness, and leave all connections to the siblings."""
+        self._is_active = False
+        if self._timer is not None:
+            self._timer.cancel()
         self.shared.board.clear(self.shared.slot)
 
     def _publish(self) -> None:
-        if self._again is not None:
-            self._again.cancel()
-        self._again, self._judged_s = None, asyncio.get_running_loop().time()
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer, self._published_s = None, asyncio.get_running_loop().time()
         board, slot = self.shared.board, self.shared.slot
         try:
             board.fitness[slot] = self._judge()
-        finally:  # LOOP-2
+        finally:  # rearm the timer even if `judge` raises (LOOP-2)
             fitness = board.fitness[slot]
             if fitness < Fitness.READY:  # its siblings do not wait for it, so it may never see a connection
                 self._publish_within(WAITING_FOR_S if fitness == Fitness.WAITING else UNFIT_FOR_S)
 
     def _publish_within(self, delay_s: float) -> None:
         loop = asyncio.get_running_loop()
-        if self._again is not None:
-            if self._again.when() <= loop.time() + delay_s:
+        if self._timer is not None:
+            if self._timer.when() <= loop.time() + delay_s:
                 return
-            self._again.cancel()
-        self._again = loop.call_later(delay_s, self._publish)
+            self._timer.cancel()
+        self._timer = loop.call_later(delay_s, self._publish)
 
 
 class SharedPort:
-    """One shared listening socket, as one peer uses it."""
+    """One peer's handle on a shared listening socket."""
 
     def __init__(self, seat: Seat, port: Port) -> None:
         shared = seat.shared
@@ -159,12 +158,14 @@ class SharedPort:
         self._loop.remove_reader(self.socket.fileno())
         notice = self._seat.shared.board.stop_notice
         if notice.is_given and notice.left_s(time.monotonic()) < PATIENCE_S:  # a failing peer leaves earlier
-            self._shut()
+            self._drain_and_shut_down()
         if self._pause is not None:
             self._pause.cancel()
 
-    def _shut(self) -> None:
-        with suppress(OSError):  # no connection waits any more (STOP-2)
+    def _drain_and_shut_down(self) -> None:
+        with suppress(
+            OSError
+        ):  # accept until the queue is empty, or the kernel would reset the rest (STOP-2)
             for _ in range(BACKLOG):
                 self._take(*self.socket.accept())
         with suppress(OSError):  # a sibling was first
@@ -175,11 +176,11 @@ class SharedPort:
         self._accepted(sock, address)
 
     def recount(self) -> None:
-        """Tell the siblings that the number of connections has changed."""
+        """Publish the current number of connections to the siblings."""
         self._turns.has(self._connections())
 
-    def is_outdone(self) -> bool:
-        """Whether a sibling is fitter, so that clients should connect anew."""
+    def has_fitter_sibling(self) -> bool:
+        """Whether this peer is not ready and a sibling is fitter, so that clients should reconnect."""
         fitness = self._seat.fitness()
         return fitness < Fitness.READY and fitness < self._turns.fittest_sibling(self._loop.time())
 
@@ -188,19 +189,19 @@ class SharedPort:
         return self._turns.fittest_sibling(self._loop.time()) == Fitness.READY
 
     def waits(self) -> tuple[str, ...]:
-        """What the machine has to do before it is ready."""
+        """What the machine is waiting for before it is ready."""
         return self._seat.shared.board.notice().waits
 
     def _watch(self) -> None:
-        self._loop.add_reader(self.socket.fileno(), self._look)
+        self._loop.add_reader(self.socket.fileno(), self._poll)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         self._seat.fitness()
-        for taken in range(MOST_AT_ONCE):
+        for taken in range(MAX_ACCEPTS_PER_POLL):
             self.recount()
             if not self._turns.is_mine(self._loop.time()):
                 if not taken:  # otherwise it is not known that another connection waits
-                    self._rest(STEP_S)
+                    self._pause_polling(STEP_S)
                 break
             try:
                 sock, address = self.socket.accept()
@@ -209,10 +210,12 @@ class SharedPort:
             except OSError as error:
                 if error.errno != errno.EINVAL:  # else the port was shut, as the machine stops
                     log.error("cannot accept on %s: %s", self.socket.getsockname(), error.strerror)
-                return self._rest(EXHAUSTED_PAUSE_S)  # without a look, so that the siblings take over
+                return self._pause_polling(
+                    EXHAUSTED_PAUSE_S
+                )  # not counted as a poll, so that the siblings take over
             self._take(sock, address)
         self._turns.looked()
 
-    def _rest(self, delay_s: float) -> None:
+    def _pause_polling(self, delay_s: float) -> None:
         self._loop.remove_reader(self.socket.fileno())
         self._pause = self._loop.call_later(delay_s, self._watch)

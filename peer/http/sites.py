@@ -1,6 +1,6 @@
 """The host names of websites, which keep them apart from the page, the API and S3.
 
-SITE-1  A request to BUCKET.SITE-DOMAIN is one for that bucket's website, and for nothing else. The API port refuses it, so
+SITE-1  A request to BUCKET.SITE-DOMAIN reaches only that bucket's website. The API port refuses it, so
     no cookie is ever set for such a name; cookies ignore ports.
 SITE-2  No website is served to a browser that has asked a proxy for a name of the page or of S3, or for an IP address.
 """
@@ -18,10 +18,10 @@ from peer.http.headers import header_of
 
 DEFAULT_DOMAIN: Final = "site.localhost"
 """Browsers resolve all names below localhost to their own machine."""
-DOMAIN_MOST: Final = 253 - 64
-"""The characters that a host name leaves beside the name of a bucket."""
+MAX_DOMAIN_LENGTH: Final = 253 - 64
+"""The longest DNS name, minus the longest bucket name and its dot."""
 _NAME: Final = re.compile(r"([a-z0-9_-]+\.)*(?![0-9]+$|0x[0-9a-f]*$)[a-z0-9_-]+")
-"""Browsers take a host for an IP address if its last label is a number."""
+"""Browsers treat a host as an IP address if its last label is a number."""
 
 
 def name_in(host: str) -> str:
@@ -38,19 +38,19 @@ class Sites:
     """Where a peer serves websites. All names are as `name_in` returns them."""
 
     domain: str = ""
-    """Empty: nowhere."""
+    """The parent domain of all websites; "" if none are served."""
     own: frozenset[str] = frozenset()
-    """The names of the page, the API and S3."""
+    """The host names of the web UI, the API and S3."""
     s3_domain: str = ""
-    """The names below it are S3's, too."""
+    """Its subdomains also belong to S3."""
     scheme: str = "http"
     port: int | None = None
     """`scheme` and `port` are those that visitors use; None for the scheme's own port."""
 
     @property
     def problem(self) -> str:
-        """Why `domain` cannot be that of websites; "" if it can."""
-        if len(self.domain) > DOMAIN_MOST or not _NAME.fullmatch(self.domain):
+        """Why `domain` cannot be used for websites; "" if it can."""
+        if len(self.domain) > MAX_DOMAIN_LENGTH or not _NAME.fullmatch(self.domain):
             return "it is no DNS name without a port"
         if _covers(self.s3_domain, self.domain):
             return f"the names below --domain {self.s3_domain} are S3's"
@@ -69,7 +69,7 @@ class Sites:
         return name.removesuffix(self.domain)[:-1] if _covers(self.domain, name) else None
 
     def refuse_site(self, request: web.BaseRequest) -> None:
-        """Raise Denied if a request to the API port has the name of a website (SITE-1)."""
+        """Raise Denied for an API request to a website's host name, so that no cookie is set there (SITE-1)."""
         if any(
             self.bucket_at(host) is not None
             for host in (request.headers.get(hdrs.HOST, ""), *forwarded_hosts(request))
@@ -80,7 +80,7 @@ class Sites:
             )
 
     def refuse_own(self, request: web.BaseRequest) -> None:
-        """Raise Denied if a proxy has forwarded a request to a website from a name that no website may have (SITE-2)."""
+        """Raise Denied if a proxy has forwarded from an IP address, or from a name of the web UI or S3 (SITE-2)."""
         for name in map(name_in, forwarded_hosts(request)):
             if name in self.own or _covers(self.s3_domain, name) or not _NAME.fullmatch(name):
                 raise Denied(
@@ -90,6 +90,6 @@ class Sites:
 
 
 def forwarded_hosts(request: web.BaseRequest) -> list[str]:
-    """The hosts that proxies were asked for, the browser's first. Anybody can send them."""
+    """Return the entries of X-Forwarded-Host, the browser's first. Any client can forge them."""
     listed = header_of(request.headers, hdrs.X_FORWARDED_HOST)
     return [host.strip() for host in listed.split(",")] if listed else []

@@ -1,8 +1,7 @@
-"""Tries the HTTP server of the installed aiohttp in memory, at each start of a peer.
+"""An in-memory self-test of the installed aiohttp's HTTP server, run whenever a peer starts.
 
-`protocol` overrides parts of aiohttp's connection that its manual does not describe. aiohttp offers no other way to refuse
-bytes that are no HTTP request in the surface's own format, or to answer a client that has closed its sending side. The trial
-shows whether the overrides still take effect.
+`protocol` overrides undocumented parts of aiohttp. There is no other way to refuse input that is not HTTP in the port's
+own format, or to answer a client that has closed its sending side. The test shows whether the overrides still take effect.
 """
 
 from __future__ import annotations
@@ -17,34 +16,31 @@ from peer.http.protocol import HttpServer
 TRIAL_S = 30.0
 """The timeout for each answer. It takes about a millisecond, but the machine may be busy."""
 
-WHOLE = b"PUT / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nContent-Encoding: gzip\r\n\r\nbytes"
+COMPLETE_REQUEST = b"PUT / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nContent-Encoding: gzip\r\n\r\nbytes"
 EXPECTED = (
-    (WHOLE, b" 200 OK\r\n", b"\r\n\r\nread 5"),
-    (WHOLE[:-1], b" 200 OK\r\n", b"\r\n\r\ncut short"),
+    (COMPLETE_REQUEST, b" 200 OK\r\n", b"\r\n\r\nread 5"),
+    (COMPLETE_REQUEST[:-1], b" 200 OK\r\n", b"\r\n\r\ncut short"),
     (b"no request\r\n\r\n", b" 400 Bad Request\r\n", b"\r\n\r\nrefused"),
 )
 """The bytes sent before the client closes its side, the expected status, and the expected end of the answer."""
 
 
-class _Wire(asyncio.Transport):
+class _MemoryTransport(asyncio.Transport):
     """A transport without a socket, which keeps what the server writes."""
 
     def __init__(self, protocol: asyncio.Protocol) -> None:
-        """`protocol` is the server's connection, which `close` notifies."""
         super().__init__()
         self._protocol = protocol
         self.written = b""
         self.closed = asyncio.Event()
 
     def write(self, data: Any) -> None:
-        """Append the bytes to `written`."""
         self.written += bytes(data)
 
     def is_closing(self) -> bool:
         return self.closed.is_set()
 
     def close(self) -> None:
-        """Set `closed` and schedule the protocol's `connection_lost`, once."""
         if not self.closed.is_set():
             self.closed.set()
             asyncio.get_running_loop().call_soon(self._protocol.connection_lost, None)
@@ -65,7 +61,7 @@ async def serves_http() -> bool:
     )
     for sent, status, end in EXPECTED:
         connection = server()
-        wire = _Wire(connection)
+        wire = _MemoryTransport(connection)
         connection.connection_made(wire)
         connection.data_received(sent)
         connection.eof_received()
@@ -77,9 +73,8 @@ async def serves_http() -> bool:
 
 
 async def _answer(request: web.BaseRequest) -> web.StreamResponse:
-    """Answer how many bytes the request's body had, or that it was cut short."""
     try:
-        told = f"read {len(await request.content.read())}"
+        text = f"read {len(await request.content.read())}"
     except ConnectionError:
-        told = "cut short"
-    return web.Response(text=told)
+        text = "cut short"
+    return web.Response(text=text)

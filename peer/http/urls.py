@@ -1,4 +1,4 @@
-"""Paths and queries: decoded once, byte for byte."""
+"""Decodes paths and queries. Percent-encoding is decoded exactly once, and nothing is normalized."""
 
 from __future__ import annotations
 
@@ -28,38 +28,34 @@ def decode_segment(raw: str) -> bytes:
 
 
 def decode_name(raw: str) -> str:
-    """Decode the name of a bucket or a peer in a path. Bytes that are not UTF-8 yield a name that does not exist. Raises
-    Invalid as `decode_segment` does."""
+    """Decode a bucket or peer name like `decode_segment`. Invalid UTF-8 yields a name that cannot exist."""
     if "%" not in raw and raw.isascii():
         return raw
     return decode_segment(raw).decode("utf-8", "replace")
 
 
 def without_secrets(raw: str) -> str:
-    """Return a path and query for the log, without secrets: tokens of share links, signatures, session tokens and keys of
-    clients in signed addresses."""
+    """Redact share tokens, signatures, session tokens and SSE-C keys in a path and query, for the log."""
     return _SECRETS.sub(r"\1\2...", raw)
 
 
 def parse_query(raw: str) -> dict[str, str]:
-    """Return the query's parameters; `+` stands for a space. Raises Invalid if one is given twice, badly encoded or not
-    UTF-8."""
-    found: dict[str, str] = {}
+    """Parse a query; `+` stands for a space. Raises Invalid if a parameter is repeated, badly encoded or not UTF-8."""
+    parameters: dict[str, str] = {}
     for part in filter(None, raw.split("&")):
         name, _, value = part.partition("=")
         try:
             name, value = (decode_segment(text.replace("+", " ")).decode() for text in (name, value))
         except UnicodeDecodeError:
             raise invalid_argument("the query is not UTF-8; encode it as UTF-8") from None
-        if name in found:
+        if name in parameters:
             raise invalid_argument(f"the query names {name[:80]!r} twice")
-        found[name] = value
-    return found
+        parameters[name] = value
+    return parameters
 
 
-def parse_int(text: str, what: str, least: int, most: int) -> int:
-    """Return the number. Raises Invalid unless `text` is at most 18 decimal digits, with a value from `least` to `most`
-    inclusive. `what` names the value in the error."""
-    if not (text.isascii() and text.isdigit() and len(text) <= 18) or not least <= int(text) <= most:
-        raise invalid_argument(f"{what} must be a number from {least} to {most}, not {text[:80]!r}")
+def parse_int(text: str, what: str, minimum: int, maximum: int) -> int:
+    """Parse up to 18 decimal digits. Raises Invalid, which names `what`, unless the value is in the inclusive range."""
+    if not (text.isascii() and text.isdigit() and len(text) <= 18) or not minimum <= int(text) <= maximum:
+        raise invalid_argument(f"{what} must be a number from {minimum} to {maximum}, not {text[:80]!r}")
     return int(text)

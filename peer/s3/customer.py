@@ -8,7 +8,7 @@ from aiohttp import hdrs
 
 from peer.base.addresses import is_loopback
 from peer.http.digests import from_base64
-from peer.http.proxies import SIGNS
+from peer.http.proxies import PROXY_HEADERS
 from peer.objects import fields
 from peer.objects.encryption.blocking import refuse_if_blocked
 from peer.objects.encryption.ciphers import KEY_BYTES
@@ -65,7 +65,7 @@ async def key_of_new(call: S3Call) -> CustomerKey | None:
 def _is_private(call: S3Call) -> bool:
     """Whether the client has used TLS, or is on loopback. A proxy's own address does not count as its client's."""
     request = call.request
-    signs = [name for name in SIGNS if name in request.headers]
+    signs = [name for name in PROXY_HEADERS if name in request.headers]
     is_client = not signs or (call.forwarded and hdrs.X_FORWARDED_FOR in signs)
     return request.secure or (is_client and is_loopback(request.remote or ""))
 

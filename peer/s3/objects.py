@@ -11,7 +11,7 @@ from peer.http.conditions import failed_condition, read_status
 from peer.http.errors import RangeNotSatisfiable
 from peer.http.headers import header_of, http_time, object_headers, sendable
 from peer.http.ranges import Span, parse_range
-from peer.http.sending import OF_304, send_object
+from peer.http.sending import NOT_MODIFIED_HEADERS, send_object
 from peer.objects import fields
 from peer.objects.classes import STANDARD, class_of, labelled
 from peer.objects.encryption.customer import CustomerKey, check
@@ -161,7 +161,9 @@ async def get(call: S3Call) -> web.StreamResponse:
         del told[EXPIRATION]
     status = read_status(headers, etag, head.modified_us)
     if status == 304:
-        return web.Response(status=304, headers={name: told[name] for name in OF_304 if name in told})
+        return web.Response(
+            status=304, headers={name: told[name] for name in NOT_MODIFIED_HEADERS if name in told}
+        )
     if status == 412:
         raise S3Error("PreconditionFailed", Condition=failed_condition(headers, status))
     start, stop, partial = 0, head.size, False

@@ -193,7 +193,7 @@ def test_a_port_that_the_supervisor_has_shut_is_no_error(caplog: pytest.LogCaptu
         async with shared_port() as port:
             server = await port.sibling(0)
             port.socket.shutdown(socket.SHUT_RDWR)
-            server.context.shared._look()
+            server.context.shared._poll()
 
     uvloop.run(main())
     assert "cannot accept" not in caplog.text
