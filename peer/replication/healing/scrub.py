@@ -76,7 +76,7 @@ ROW_COST_BYTES = 8192  # a row that is not cached takes about as long as so many
 SETTLED_A_STEP = 16
 AGAIN = Backoff(5.0, 3600.0)
 REST_LEAST_S = 0.001  # a shorter timer may fire before the clock has advanced
-BAD_MOST = 10_000  # damaged rows that are noted
+MAX_BAD_ROWS = 10_000  # damaged rows that are noted
 LOOKED_AT_ONCE = 100  # noted rows checked again when they are counted
 SLACK_BYTES = 64 * 1024
 ASK_S = 5.0  # deadline of one request
@@ -599,8 +599,8 @@ class Scrub(Worker):
     # --- known damage
 
     def _note_damaged(self, table: str, key: bytes) -> None:
-        """Note and log a damaged row of a chunk or a reference, unless it is noted already or BAD_MOST are."""
-        if (table, key) not in self._bad_others and len(self._bad_others) < BAD_MOST:
+        """Note and log a damaged row of a chunk or a reference, unless it is noted already or MAX_BAD_ROWS are."""
+        if (table, key) not in self._bad_others and len(self._bad_others) < MAX_BAD_ROWS:
             self._bad_others[table, key] = None
             log.warning("row %s of %s is damaged on this disk; it will be repaired", key.hex(), table)
 
@@ -611,7 +611,7 @@ class Scrub(Worker):
 
     @property
     def damaged_rows(self) -> int:
-        """How many rows are known to be damaged and not yet repaired; at most BAD_MOST registers and as many other
+        """How many rows are known to be damaged and not yet repaired; at most MAX_BAD_ROWS registers and as many other
         rows. Reads up to LOOKED_AT_ONCE of the noted rows of chunks and references again, and forgets those that are
         intact or gone."""
         for table, key in list(islice(self._bad_others, LOOKED_AT_ONCE)):

@@ -5,7 +5,7 @@ So what an owner checks in the turn that queues a write still holds when the wri
 
 ACC-1  An owner accepts a ballot only if it has promised no higher one. The accepted ballot of a row never falls.
 ACC-2  Answers reveal durable state only: a message about a row whose commit is pending waits for that commit.
-ACC-3  Promises obey BOUND-1 to BOUND-4 of promises.py.
+ACC-3  Promises survive restarts and evictions, through the durable bound H (BOUND-1 to BOUND-4 in promises.py).
 ACC-4  An owner whose row fails its checksum abstains from prepares and reads of that row, until an accept replaces it.
     It also abstains if inline bytes are requested and fail theirs.
 ACC-5  If an accept fails or is refused for lack of room, on the disk or in the queue of writes, the promise moves above
@@ -52,15 +52,15 @@ log = logging.getLogger(__name__)
 SIDE_READ_TRIES = 8  # attempts to read a row and its inline bytes as of one commit
 DAMAGED = b"damaged"
 """Used as the ballot of a row that cannot be read. It equals no real ballot, so the row does not look absent."""
-BAD_MOST = 10_000
+MAX_BAD_ROWS = 10_000
 FULL_FOR_S = 2.0
 """How long an owner reports a full disk after a commit that did not fit, in seconds. It is long enough that a client's
 next attempt is answered with "full", and short enough that freed space is soon used."""
 
 
 def needs_room(key: bytes, payload: bytes | None) -> bool:
-    """Whether a nearly full disk refuses this value. Only what belongs to objects is refused. Tombstones, gates,
-    records of buckets and marks of removals are needed to free space, and may use the reserve of the ballast file."""
+    """Whether a nearly full disk refuses this value. Tombstones, gates, bucket records and removal marks are needed to
+    free space, so they may use the reserve of the ballast file."""
     return key[0] >= OBJECT and payload is not None and not payload.startswith(REMOVING)
 
 
@@ -70,7 +70,7 @@ class Stored(NamedTuple):
     key: bytes
     value: bytes
     replaced: bytes | None
-    """The value before; None if there was none, or if it had inline bytes and so named no chunks."""
+    """The previous value; None if there was none, or if it had inline bytes and so named no chunks."""
     copied: bool
     """Whether it came from another owner, because this one had missed the accept."""
 
@@ -97,8 +97,6 @@ class Acceptor:
     def __init__(
         self, rows: RowStore, now: Callable[[], float], may_lack: Callable[[bytes], bool] = lambda _: False
     ) -> None:
-        """`may_lack(gate key)` says whether this owner is new and may not have merged that gate yet; then an absent
-        gate lets requests pass."""
         self._rows = rows
         self._now = now
         self._full_until_s = 0.0
@@ -109,16 +107,15 @@ class Acceptor:
         self._purging: set[bytes] = set()  # tombstones whose removal is queued
         self._pending: dict[bytes, _Pending] = {}
         self.on_commit: Callable[[bytes, bytes | None, bytes], None] = lambda key, old, new: None
-        """Called after each commit of an accept: the row's key, its previous accepted ballot (None: no row), the new
-        one."""
+        """Called after each commit of an accept with the row's key, its old ballot (None: no row) and the new one."""
         self.on_row: Callable[[bytes, bytes], None] = lambda key, ballot: None
-        """As `on_commit`, for the journal of backups. It is called before the accept is answered."""
+        """Reports the key and the new ballot to the backup journal, after the commit and before the accept is answered."""
         self.watchers: list[Callable[[Stored], None]] = []
         """Workers that note what has changed, so that they need not search for it. They must not read rows."""
         self.on_damage: Callable[[bytes], None] = lambda key: None
         """Called when a damaged row is about to be replaced."""
         self.sums: Sums | None = None
-        """What the rows weigh; None until `weigh` is called."""
+        """The usage totals of the rows; None until `weigh` is called."""
         last = rows.last("side")
         self._next_side = (last or 0) + 1
         self.tombstones: Counter[int] = Counter()
@@ -126,11 +123,10 @@ class Acceptor:
         values have replaced tombstones. Garbage collection uses it to decide where to look."""
         self.damaged = 0
         self.bad: dict[bytes, None] = {}
-        """The keys of rows known to be damaged, until a commit replaces them; at most BAD_MOST."""
+        """The keys of rows known to be damaged, until a commit replaces them; at most MAX_BAD_ROWS."""
 
     def weigh(self, weigh: Weigh) -> Sums:
-        """Start to keep the usage sums of the rows, and return them (`registers.sums`). `weigh(row key, value)` says
-        what a row adds to them."""
+        """Start to keep the usage sums of the rows (`registers.sums`), and return them."""
         self.sums = Sums(weigh, self._weights)
         return self.sums
 
@@ -140,21 +136,22 @@ class Acceptor:
         return not self._pending
 
     def prepare(self, message: messages.Prepare, reply: Reply[messages.PrepareOk]) -> None:
-        """Promise the ballot, and answer with the accepted state, whether the disk is full, and the purge floor. A
-        pending commit of the row is waited for (ACC-2). If a ballot as high was accepted, or counts as promised
-        (BOUND-3, FLOOR-1), answer CONFLICT with the highest such ballot. Other answers: the gate's refusal, ABSTAIN for
-        a damaged row (ACC-4), and BUSY, READ_ONLY or IS_FULL if the disk prevents a promise (ACC-6, BOUND-1)."""
+        """Promise the ballot, and answer with the accepted state, whether the disk is full, and the purge floor.
+
+        Answers CONFLICT if a ballot as high was accepted or counts as promised, and ABSTAIN for a damaged row. The gate may
+        refuse. BUSY, READ_ONLY or IS_FULL mean that the disk prevents a promise.
+        """
         key, ballot = message.key, message.ballot
         refusal = self.gates.refusal(key, message.gate)
         if refusal is not None:
             return reply(refusal)
-        if key in self._pending:
+        if key in self._pending:  # answers reveal only durable state (ACC-2)
             return self._after_commit(key, lambda: self.prepare(message, reply))
-        if self._rows.read_only or self._rows.congested:  # ACC-6
+        if self._rows.read_only or self._rows.congested:  # no accept could be stored soon (ACC-6)
             return reply(NoRoom(READ_ONLY if self._rows.read_only else BUSY))
 
         def resume(error: AtollError | None) -> None:
-            """Handle the prepare again once the commit of the bound H has ended; refuse it if that commit failed."""
+            """Called when the commit of the bound H has ended."""
             reply(NoRoom(messages.status_of(error))) if error is not None else self.prepare(message, reply)
 
         if not self.promises.may_promise(ballot, resume):
@@ -172,15 +169,17 @@ class Acceptor:
             entry.promised = ballot
         else:
             weight = self._weight(key, accepted)
-            held = NONE if key in self._purging else accepted.ballot  # the entry outlives the tombstone
-            self.promises.remember(key, Entry(ballot, held, accepted.side_id, weight))
+            current = NONE if key in self._purging else accepted.ballot  # the entry outlives the tombstone
+            self.promises.remember(key, Entry(ballot, current, accepted.side_id, weight))
         full = self._now() < self._full_until_s or not self._rows.roomy
         reply(messages.PrepareOk(accepted.ballot, accepted.value, side, full, self.floors.floor(key)))
 
     def accept(self, message: messages.Accept, reply: Reply[Ack]) -> None:
-        """Store (ballot, value) durably and answer OK, or CONFLICT with the higher ballot. A repeat of a stored accept
-        gets OK, unless a higher ballot was promised since. Refuses with the gate's refusal, or for lack of room
-        (ACC-5). Raises ProtocolError if the value for a gate is malformed."""
+        """Store (ballot, value) durably and answer OK, or CONFLICT with the higher ballot.
+
+        A repeat of a stored accept gets OK, unless a higher ballot was promised since. The gate may refuse. A refusal for
+        lack of room is final for this ballot (ACC-5). Raises ProtocolError if the value for a gate is malformed.
+        """
         key, ballot, value = message.key, message.ballot, message.value
         if key[0] == GATE and not is_gate(value):
             raise ProtocolError("ACCEPT: expected the state of a gate in the field 'value'")
@@ -192,13 +191,13 @@ class Acceptor:
             if key in self._pending:
                 return self._after_commit(key, lambda: self.accept(message, reply))
             return reply(ACK)
-        purged = self.floors.promised(key)
-        if ballot < entry.promised or ballot <= entry.ballot or ballot <= purged:
-            return reply(Conflict(max(entry.promised, entry.ballot, purged)))
-        room = self._room_for(key, value)
-        if room != OK:
+        purge_promise = self.floors.promised(key)
+        if ballot < entry.promised or ballot <= entry.ballot or ballot <= purge_promise:
+            return reply(Conflict(max(entry.promised, entry.ballot, purge_promise)))
+        status = self._room_status(key, value)
+        if status != OK:
             self._undo(key, ballot)
-            return reply(NoRoom(room, self.promises.covers(ballot)))
+            return reply(NoRoom(status, self.promises.covers(ballot)))
         return self._store(key, entry, Accepted(ballot, value, 0), message.side, reply)
 
     def merge(
@@ -215,11 +214,11 @@ class Acceptor:
         promised = entry.promised
         if (ballot < promised and not void) or ballot <= entry.ballot:
             return reply(Conflict(max(promised, entry.ballot)))
-        if entry.ballot == NONE and ballot <= self.floors.floor(key):  # FLOOR-3: it was deleted
+        if entry.ballot == NONE and ballot <= self.floors.floor(key):  # deleted and purged (FLOOR-3)
             return reply(Conflict(self.floors.floor(key)))
-        room = self._room_for(key, value)
-        if room != OK:
-            return reply(NoRoom(room, False))
+        status = self._room_status(key, value)
+        if status != OK:
+            return reply(NoRoom(status, False))
         self._store(key, entry, Accepted(ballot, value, 0), side, reply, copied=True)
         entry.promised = max(promised, ballot)
         return None
@@ -231,42 +230,41 @@ class Acceptor:
         """Raise the partition's floor to at least `floor` and remove these tombstones (key, ballot), in one commit.
 
         Tombstones that were replaced meanwhile stay. Returns how many are being removed. `done` is called when that is
-        durable, or with an error; the floor holds in memory even then.
+        durable, or with an error; the floor applies in memory even then.
         """
-        gone = [key for key, ballot in tombstones if self.may_purge(key, ballot)]
-        for key in gone:
+        keys = [key for key, ballot in tombstones if self.may_purge(key, ballot)]
+        for key in keys:
             entry = self.promises.get(key)
             if entry is not None:
                 entry.ballot, entry.side_id = NONE, 0
-        self._purging.update(gone)
-        self.tombstones[partition] -= min(len(gone), self.tombstones[partition])
+        self._purging.update(keys)
+        self.tombstones[partition] -= min(len(keys), self.tombstones[partition])
 
         def committed(error: AtollError | None) -> None:
-            """End the purge and call `done`. After an error the tombstones remain, so drop their entries from memory."""
-            self._purging.difference_update(gone)
-            for key in gone if error is not None else ():
+            """After an error the tombstones remain on disk, so their entries in memory are wrong and must go."""
+            self._purging.difference_update(keys)
+            for key in keys if error is not None else ():
                 entry = self.promises.get(key)
                 if entry is not None:
                     self.promises.forget(key, entry.promised)
             done(error)
 
         writes = [self.floors.raise_floor(partition, floor)]
-        for key in gone:
+        for key in keys:
             writes += ("rows", key, None), *self.index.writes(key)
         self._rows.commit(writes, committed)
-        return len(gone)
+        return len(keys)
 
     @property
     def at_rest(self) -> bool:
-        """Whether no commit is queued for a row that this peer answers for."""
+        """Whether no accept or purge is waiting for its commit."""
         return not (self._pending or self._purging)
 
     def may_purge(self, key: bytes, ballot: bytes) -> bool:
         """Whether the tombstone with this ballot is there, and not being replaced or removed."""
         return key not in self._pending and self.ballot_of(key) == ballot
 
-    def _room_for(self, key: bytes, value: bytes) -> int:
-        """OK, or the refusal if there is no room for this value: BUSY or IS_FULL."""
+    def _room_status(self, key: bytes, value: bytes) -> int:
         if self._rows.saturated:
             return BUSY
         if self._rows.roomy or not needs_room(key, payload_of(value)):
@@ -284,9 +282,9 @@ class Acceptor:
         entry = self._entry(key)
         if ballot <= entry.ballot:
             return reply(Conflict(entry.ballot))
-        room = self._room_for(key, value)
-        if room != OK:
-            return reply(NoRoom(room, False))
+        status = self._room_status(key, value)
+        if status != OK:
+            return reply(NoRoom(status, False))
         return self._store(key, entry, Accepted(ballot, value, 0), side, reply, copied=True)
 
     def discard(self, keys: Sequence[bytes], done: Callable[[AtollError | None], None]) -> None:
@@ -306,7 +304,6 @@ class Acceptor:
             writes += ("rows", key, None), *self.index.writes(key)
 
         def discarded(error: AtollError | None) -> None:
-            """Drop the usage sums of the rows' partitions, also after an error, and call `done`."""
             self.index.answers.clear()  # the peer may have become an owner again meanwhile
             if self.sums is not None:
                 for partition in {partition_in(key) for key in keys}:
@@ -324,8 +321,8 @@ class Acceptor:
         reply: Reply[Ack],
         copied: bool = False,
     ) -> None:
-        """Queue the commit of an accept that passed all checks. `entry` and the cache of gates change at once. `side`
-        are the new inline bytes, if any; the old ones are deleted. `reply` is called when the commit has ended."""
+        """Queue the commit of an accept that passed all checks, and `reply` when it has ended. `entry` and the gate cache
+        change at once. The old inline bytes are deleted."""
         ballot, value = new.ballot, new.value
         stored = Stored(key, value, self._replaced(key, entry), copied)
         if is_tombstone(value):
@@ -345,16 +342,16 @@ class Acceptor:
         old = entry.ballot if entry.ballot != NONE else None
         earlier = self._pending.get(key)
         if earlier is not None:
-            base, was, waiting = earlier.base, earlier.weight, earlier.waiting
+            base, old_weight, waiting = earlier.base, earlier.weight, earlier.waiting
         else:
-            base, was, waiting = old, self._weight_before(key, entry), []
+            base, old_weight, waiting = old, self._weight_before(key, entry), []
         weight = self._weight(key, new)
         entry.ballot = ballot
         entry.promised = max(entry.promised, ballot)
         entry.side_id = side_id
         entry.weight = weight
         self.promises.remember(key, entry)
-        self._pending[key] = _Pending(ballot, Accepted(ballot, value, side_id), base, was, waiting)
+        self._pending[key] = _Pending(ballot, Accepted(ballot, value, side_id), base, old_weight, waiting)
         if key[0] == GATE:
             self.gates.queued(key, value)
         bound = self.promises.cover(ballot)
@@ -369,15 +366,15 @@ class Acceptor:
         self._rows.commit(writes, committed)
 
     def _replaced(self, key: bytes, entry: Entry) -> bytes | None:
-        """`Stored.replaced`. If the row cannot be read, the other owners know it."""
+        """The value for `Stored.replaced`. An unreadable row gives None; the other owners still know the value."""
         if entry.ballot != NONE and not entry.side_id:
             with contextlib.suppress(Corrupt):
                 return self._pending_value(key) or decode_row(key, self._rows.get("rows", key)).value
         return None
 
     def read(self, message: messages.Read, reply: Reply[messages.ReadOk]) -> None:
-        """Answer with the accepted state, with its inline bytes if wanted, after any pending commit of the row (ACC-2).
-        Other answers: the gate's refusal, and ABSTAIN for a damaged row (ACC-4)."""
+        """Answer with the accepted state, after any pending commit of the row (ACC-2). The gate may refuse, and a damaged
+        row gives ABSTAIN."""
         key = message.key
         refusal = self.gates.refusal(key, message.gate)
         if refusal is not None:
@@ -393,8 +390,7 @@ class Acceptor:
         reply(messages.ReadOk(accepted.ballot, accepted.value, side, replaced))
 
     def ballot(self, message: messages.Ballot, reply: Reply[BallotOk]) -> None:
-        """Answer with the accepted ballot alone, after any pending commit of the row (ACC-2). Other answers: the gate's
-        refusal, and ABSTAIN for a damaged row. If the ballot is in memory, the row is not checked for damage."""
+        """Like `read`, but answer with the ballot alone. If that is in memory, the row is not checked for damage."""
         key = message.key
         refusal = self.gates.refusal(key, message.gate)
         if refusal is not None:
@@ -416,7 +412,7 @@ class Acceptor:
         return entry is not None and entry.promised == ballot
 
     def touch(self, key: bytes, side: bool = True) -> None:
-        """Read what a message about this row may read, and the pages that its accept will change (COLD-2)."""
+        """Prefetch the pages that a message about this row needs. It may run in a thread, so it changes nothing (COLD-2)."""
         self.gates.touch((key,))
         with contextlib.suppress(Corrupt):
             side_id = decode_row(key, self._rows.get("rows", key)).side_id
@@ -436,18 +432,14 @@ class Acceptor:
         raise Corrupt(f"the inline value of the metadata row {key.hex()} is missing")
 
     def _entry(self, key: bytes) -> Entry:
-        """The register's entry. If it is not in memory, it is read from the row and kept.
-
-        A damaged row counts as never accepted: the value that is about to be stored replaces it (ACC-4). The row is
-        reported to `on_damage`, the usage sums of its partition are dropped, and its entry is not kept.
-        """
+        """The register's entry, loaded if necessary. A damaged row counts as never accepted, and is not cached."""
         entry = self.promises.get(key)
         if entry is None:
             pending = self._pending.get(key)  # its entry may have been evicted
             try:
                 row = None if key in self._purging else self._rows.get("rows", key)
                 accepted = pending.accepted if pending else decode_row(key, row)
-            except Corrupt:  # ACC-4: the accept was prepared without this owner, and replaces the damaged row
+            except Corrupt:  # the accept was prepared without this owner, and replaces the row (ACC-4)
                 self.damaged += 1
                 self.on_damage(key)
                 if self.sums is not None:
@@ -464,9 +456,8 @@ class Acceptor:
         self, key: bytes, old: bytes | None, ballot: bytes, weight: Weight | None, bound: Write | None,
         error: AtollError | None, reply: Reply[Ack],
     ) -> None:  # fmt: skip
-        """Called when the commit of an accept has ended: update the state in memory, answer, and handle the messages
-        that waited. `old` is the ballot that was replaced (None: no row), `bound` the write from `Promises.cover`, if
-        any."""
+        """Finish an accept after its commit: update the state in memory, answer, and handle the messages that waited.
+        `old` is the replaced ballot (None: no row), and `bound` the write from `Promises.cover`."""
         if bound is not None:
             self.promises.settled(bound, error)
         pending = self._pending.get(key)
@@ -496,9 +487,8 @@ class Acceptor:
             resume()
 
     def _undo(self, key: bytes, ballot: bytes) -> None:
-        """Note that an accept was not stored, and promise above its ballot (ACC-5). If the entry shows this accept,
-        restore it to what the row holds. If that row is damaged, drop the entry instead; its promise then holds for all
-        keys without an entry (BOUND-3)."""
+        """Roll the entry back after an accept that was not stored, and promise above its ballot, so that a duplicate of
+        the message is refused, too (ACC-5)."""
         entry = self.promises.get(key)
         promised = max(entry.promised if entry else self.promises.floor, after(ballot))
         if entry is not None and entry.ballot != ballot:
@@ -508,7 +498,7 @@ class Acceptor:
             try:
                 accepted = pending.accepted if pending else decode_row(key, self._rows.get("rows", key))
                 self.promises.remember(key, Entry(promised, accepted.ballot, accepted.side_id))
-            except Corrupt:  # ACC-4: with an entry, BALLOT would be answered in spite of the damage
+            except Corrupt:  # with an entry, BALLOT would be answered in spite of the damage (ACC-4)
                 self.promises.forget(key, promised)
         if key[0] == GATE:
             self.gates.forget(key)
@@ -516,28 +506,23 @@ class Acceptor:
     # --- weights
 
     def _weight(self, key: bytes, accepted: Accepted) -> Weight | None:
-        """What a value adds to the sums of usage; None if it does not count, UNKNOWN while there are no sums."""
         return UNKNOWN if self.sums is None else self.sums.weigh(key, accepted.value)
 
     def _weight_before(self, key: bytes, entry: Entry) -> Weight | None:
-        """What a row without a pending commit adds to the sums of usage, from `entry` if it is known there, else from
-        the disk. None if there is no row or it does not count. UNKNOWN if the row that is read is damaged, and while
-        there are no sums."""
+        """The weight of a row that has no pending commit, from `entry` if it is known there, else from the disk."""
         if entry.weight is not UNKNOWN or self.sums is None:
             return entry.weight
-        return None if entry.ballot == NONE else self._weight_of(key, self._rows.get("rows", key))
+        return None if entry.ballot == NONE else self._row_weight(key, self._rows.get("rows", key))
 
-    def _weight_of(self, key: bytes, row: bytes | None) -> Weight | None:
-        """What a stored row adds to the sums of usage; None if it does not count, UNKNOWN if it is damaged."""
+    def _row_weight(self, key: bytes, row: bytes | None) -> Weight | None:
         try:
             return self._weight(key, decode_row(key, row))
         except Corrupt:
             return UNKNOWN
 
     def _weights(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, Weight | None]]:
-        """(key, weight) of at most `limit` committed rows. A row with a queued commit has its weight before that
-        commit. The weight is None if the row does not count or its weight is unknown, as for a damaged row."""
-        found: list[tuple[bytes, Weight | None]] = []
+        """(key, weight) of at most `limit` rows, without the effect of queued commits. An unknown weight becomes None."""
+        weights: list[tuple[bytes, Weight | None]] = []
         for key, row in self._rows.scan("rows", start, end, limit):
             pending, entry = self._pending.get(key), self.promises.get(key)
             if pending is not None:
@@ -545,23 +530,20 @@ class Acceptor:
             elif entry is not None and entry.weight is not UNKNOWN:
                 weight = entry.weight
             else:
-                weight = self._weight_of(key, row)
-            found.append((key, None if weight is UNKNOWN else weight))
-        return found
+                weight = self._row_weight(key, row)
+            weights.append((key, None if weight is UNKNOWN else weight))
+        return weights
 
     def _pending_value(self, key: bytes) -> bytes | None:
-        """The value of a row whose commit is queued; None if there is none."""
         pending = self._pending.get(key)
         return None if pending is None else pending.accepted.value
 
     def stored(self, key: bytes) -> tuple[Accepted, bytes | None]:
-        """The committed accepted state, with its inline bytes (None if there are none); NOTHING if there is no row.
-        Raises Corrupt."""
+        """The committed state and its inline bytes, if any; NOTHING if there is no row. Raises Corrupt."""
         return self._accepted(key, True)
 
     def promised(self, key: bytes) -> bytes:
-        """The highest ballot this peer may have promised for a row. A promise for the whole partition
-        (`Floors.promised`) is not included."""
+        """The highest ballot that this peer may have promised for a row, not counting `Floors.promised`."""
         entry = self.promises.get(key)
         return entry.promised if entry is not None else max(self.promises.floor, self.ballot_of(key))
 
@@ -599,27 +581,24 @@ class Acceptor:
             return DAMAGED
 
     def waits_for(self, key: bytes, resume: Callable[[], None]) -> bool:
-        """Whether a commit of the row is pending (ACC-2). If so, `resume` is called when it has ended."""
+        """Whether a commit of the row is pending. If so, `resume` is called when it has ended."""
         if key not in self._pending:
             return False
         self._after_commit(key, resume)
         return True
 
     def _after_commit(self, key: bytes, resume: Callable[[], None]) -> None:
-        """Call `resume` when the pending commit of the row has ended."""
         self._pending[key].waiting.append(resume)
 
     def found_bad(self, key: bytes) -> None:
-        """Note a row that fails its checksum, or whose inline bytes do, unless BAD_MOST are noted. `healing.scrub` has
-        it accepted anew."""
-        if key not in self.bad and len(self.bad) < BAD_MOST:
+        """Record that a row or its inline bytes fail their checksum. `healing.scrub` repairs the row."""
+        if key not in self.bad and len(self.bad) < MAX_BAD_ROWS:
             self.bad[key] = None
             log.warning(
                 "row %s is damaged on this disk; it will be repaired from the other owners", key.hex()
             )
 
     def _abstain(self, key: bytes, error: Corrupt, reply: Reply[messages.Refusal]) -> None:
-        """Note a damaged row, and answer ABSTAIN with the error (ACC-4)."""
         self.damaged += 1
         self.found_bad(key)
         reply(messages.Abstain(str(error)))

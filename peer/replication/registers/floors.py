@@ -16,7 +16,7 @@ FLOOR-5  A new owner takes over promise and floor from a majority of the old own
     has merged the rows of the partition. Otherwise the new owners could accept or copy what the old owners had promised
     to refuse. Floors from an earlier time as owner are deleted together with the rows of that time.
 
-Promised ballot and floor are kept in one row for each partition.
+The promised ballot and the floor of a partition are stored in one row.
 """
 
 from __future__ import annotations
@@ -37,76 +37,76 @@ class Floors:
     """The promised ballots and floors of one owner, by partition."""
 
     def __init__(self, rows: RowStore) -> None:
-        """Load the stored promises and floors. Raises Corrupt if one of their rows is damaged."""
+        """Raises Corrupt if a stored row is damaged."""
         self._rows = rows
-        self._known: dict[int, tuple[bytes, bytes]] = {}
+        self._by_partition: dict[int, tuple[bytes, bytes]] = {}
         for value in meta.scan(rows, _PREFIX, 1 << 16):
             partition, promised, floor = msgpack.unpackb(value)
-            self._known[partition] = promised, floor
+            self._by_partition[partition] = promised, floor
 
     @property
     def any(self) -> bool:
         """Whether any partition has a promised ballot or a floor."""
-        return bool(self._known)
+        return bool(self._by_partition)
 
     def promised(self, key: bytes) -> bytes:
         """The ballot promised for the row's partition. Ballots at or below it are refused (FLOOR-1)."""
-        return self._known.get((key[1] << 8) | key[2], _NOTHING)[0] if self._known else NONE
+        return self._by_partition.get((key[1] << 8) | key[2], _NOTHING)[0] if self._by_partition else NONE
 
     def floor(self, key: bytes) -> bytes:
         """The floor of the row's partition: tombstones at or below it are purged (FLOOR-3)."""
-        return self._known.get((key[1] << 8) | key[2], _NOTHING)[1] if self._known else NONE
+        return self._by_partition.get((key[1] << 8) | key[2], _NOTHING)[1] if self._by_partition else NONE
 
     def floor_of(self, partition: int) -> bytes:
         """The floor of a partition; NONE if nothing was purged."""
-        return self._known.get(partition, _NOTHING)[1]
+        return self._by_partition.get(partition, _NOTHING)[1]
 
     def promise(
         self, partitions: Iterable[int], ballot: bytes, done: Callable[[AtollError | None], None]
     ) -> None:
-        """Promise this ballot for these partitions; a higher promise stays. The promise holds at once; `done` is called
-        when it is durable, or with an error."""
+        """Promise this ballot for these partitions, unless a higher one is promised. The promise applies at once; `done` is
+        called when it is durable, or with an error."""
         writes = []
         for partition in partitions:
-            promised, floor = self._known.get(partition, _NOTHING)
+            promised, floor = self._by_partition.get(partition, _NOTHING)
             if ballot > promised:
-                self._known[partition] = ballot, floor
+                self._by_partition[partition] = ballot, floor
             writes.append(self._write(partition))
         self._rows.commit(writes, done)
 
     def raise_floor(self, partition: int, ballot: bytes) -> Write:
-        """Raise the partition's floor and its promised ballot at least to `ballot`, and return the write that stores
-        them. The floor holds at once, even if the commit fails: then the tombstones are still to be removed."""
-        promised, floor = self._known.get(partition, _NOTHING)
-        self._known[partition] = max(promised, ballot), max(floor, ballot)
+        """Raise the partition's floor and promise to at least `ballot`, and return the write that stores them. The floor
+        applies at once. If the commit fails, the tombstones still have to be removed.
+        """
+        promised, floor = self._by_partition.get(partition, _NOTHING)
+        self._by_partition[partition] = max(promised, ballot), max(floor, ballot)
         return self._write(partition)
 
     def known(self, partition: int) -> tuple[bytes, bytes]:
         """The partition's promised ballot and its floor."""
-        return self._known.get(partition, _NOTHING)
+        return self._by_partition.get(partition, _NOTHING)
 
     def take_over(self, partition: int, promised: bytes, floor: bytes) -> list[Write]:
-        """Raise the promised ballot and the floor at least to these, and return the writes that store them. Both apply
-        from now on, before the writes are committed (FLOOR-5). A repeated call returns the writes again, because their
-        first commit may have failed. There are none if both arguments are NONE."""
+        """Raise the promise and the floor to at least those of the old owners (FLOOR-5), and return the writes. Both
+        apply at once. A repeated call returns the writes again, because their first commit may have failed.
+        """
         if (promised, floor) == _NOTHING:
             return []
-        mine = self.known(partition)
-        self._known[partition] = max(mine[0], promised), max(mine[1], floor)
+        current = self.known(partition)
+        self._by_partition[partition] = max(current[0], promised), max(current[1], floor)
         return [self._write(partition)]
 
     def forget(self, partitions: Iterable[int]) -> list[Write]:
-        """Forget the promises and floors of these partitions at once, and return the writes that delete them
-        (FLOOR-5). Each partition gets a write, because the commit after an earlier call may have failed."""
+        """Forget the promises and floors of partitions whose rows are deleted (FLOOR-5), and return the writes. Every
+        partition gets a write, because the commit after an earlier call may have failed."""
         writes = []
         for partition in partitions:
-            self._known.pop(partition, None)
+            self._by_partition.pop(partition, None)
             writes.append(meta.remove(_PREFIX + partition.to_bytes(2, "big")))
         return writes
 
     def _write(self, partition: int) -> Write:
-        """The write that stores a partition's promised ballot and floor."""
-        promised, floor = self._known[partition]
+        promised, floor = self._by_partition[partition]
         value = msgpack.packb([partition, promised, floor])
         return meta.write(_PREFIX + partition.to_bytes(2, "big"), bytes(value))
 

@@ -5,15 +5,15 @@ Rows are ordered by shard first, so the next key of a bucket takes a seek in eac
     key     table u8 | bucket id 8 bytes | the row key after its shard's prefix (the *column*)
     entry   ballot 20 | kind u8 | shard u16 | crc32 u32 of the key and these bytes
 
-INDEX-1  The index is derived and local. Rows stay the truth: no entry is copied to another peer or into a row.
-INDEX-2  Once it is `kept`, each commit that writes or deletes a row does the same to its entry. It is kept from format
-    level 7 on, when software that does not keep it can no longer open the database.
+INDEX-1  The index is derived and local. The rows are authoritative: no entry is copied to another peer or into a row.
+INDEX-2  Once it is maintained (`kept`), each commit that writes or deletes a row does the same to its entry. This begins
+    at format level 7, when software that does not maintain it can no longer open the database.
 INDEX-3  It is used only while it is `ready`: a pass (`healing.indexing`) has compared all of it with the rows, and no
     damage has been seen since that pass began.
 INDEX-4  A pass writes no entry whose row another commit has written since the pass last waited for the queue of commits.
     If such an entry was wrong, the pass compares it again.
-INDEX-5  A flipped bit in a key leaves its entry out of order: there it ends ranges, leads searches and writes astray, and
-    cannot be deleted. So each read also checks the entries that bound it, and a rotten entry has the whole table emptied.
+INDEX-5  A flipped bit in a key leaves its entry out of order. Such an entry cuts ranges short, misdirects searches and
+    writes, and cannot be deleted. So each read also checks the adjacent entries, and a corrupt one clears the whole table.
 INDEX-6  A cached answer was read while no commit of a row was queued, and is dropped when one in its range is queued.
 """
 
@@ -42,24 +42,21 @@ damaged or a removal is under way."""
 KIND_AT = BALLOT_BYTES
 BALLOT_IN_ENTRY, SHARD_IN_ENTRY = slice(KIND_AT), slice(KIND_AT + 1, KIND_AT + 3)
 SPACE_BYTES = 9
-"""A key begins with so many bytes that name its table and bucket."""
+"""Length of the key's prefix that names its table and bucket."""
 SHARD_IN_ROW_KEY = slice(PREFIX_BYTES - 2, PREFIX_BYTES)
 NO_BALLOT = b"\xff" * BALLOT_BYTES
-"""In an UNCLEAR entry whose ballot is not known. It is newer than all."""
+"""Stands for the unknown ballot of an UNCLEAR entry. It sorts above all real ballots."""
 INTACT = 0x2144DF1C
-"""The crc32 of any bytes that end with their own, lowest byte first."""
-MAX_ANSWERS, MAX_ANSWERS_BYTES = 16, 1 << 20
-"""The bounds of the cache of answers."""
+"""The crc32 of any bytes that are followed by their own crc32 in little-endian order."""
+MAX_ANSWERS, MAX_ANSWERS_BYTES = 16, 1 << 20  # limits of the answer cache
 _STATE = b"index"
 
 
 def index_key(row_key: bytes) -> bytes:
-    """The key of a row's entry."""
     return row_key[:1] + row_key[3:11] + row_key[PREFIX_BYTES:]
 
 
 def kind_of(value: bytes) -> int:
-    """The kind of the entry for a register's value."""
     payload = payload_of(value)
     if payload is None:
         return GONE
@@ -67,21 +64,21 @@ def kind_of(value: bytes) -> int:
 
 
 def entry_of(row_key: bytes, ballot: bytes, kind: int) -> tuple[bytes, bytes]:
-    """The key and the entry of a row."""
+    """The index key and the entry of a row."""
     key, body = index_key(row_key), ballot + bytes((kind,)) + row_key[SHARD_IN_ROW_KEY]
     return key, body + crc32(key + body).to_bytes(4, "little")
 
 
 def read_entries(rows: RowStore, start: bytes, stop: bytes, limit: int) -> list[tuple[bytes, bytes]] | None:
-    """As `scan` of the index; None if an entry in the range or at its ends fails its checksum (INDEX-5)."""
-    found, ends = rows.scan(INDEX_TABLE, start, stop, limit), rows.around(INDEX_TABLE, start)
-    if 0 < len(found) < limit:
-        ends += rows.around(INDEX_TABLE, found[-1][0] + b"\0")
-    return found if {crc32(key + entry) for key, entry in found + ends} <= {INTACT} else None
+    """Scan the index. Return None if an entry in the range or next to it fails its checksum (INDEX-5)."""
+    entries, adjacent = rows.scan(INDEX_TABLE, start, stop, limit), rows.around(INDEX_TABLE, start)
+    if 0 < len(entries) < limit:
+        adjacent += rows.around(INDEX_TABLE, entries[-1][0] + b"\0")
+    return entries if {crc32(key + entry) for key, entry in entries + adjacent} <= {INTACT} else None
 
 
 class CachedAnswer(NamedTuple):
-    """An answer to a listing, which depends on the keys from `start` to before `stop`."""
+    """An answer to a listing. It depends on the keys in the range [start, stop)."""
 
     ask: messages.Seek
     answer: messages.SeekOk
@@ -91,37 +88,37 @@ class CachedAnswer(NamedTuple):
 
 
 class Index:
-    """The state of this peer's index, and the writes that keep it."""
+    """The state of this peer's index, and the writes that maintain it."""
 
     def __init__(self, rows: RowStore) -> None:
         stored = meta.load(rows, _STATE)
         self.kept = stored is not None
         state: tuple[bool, bytes | None] = msgpack.unpackb(stored) if stored else (False, b"")
         self.ready, self.cursor = state
-        """`cursor` is the key at which a pass goes on; None if none is due."""
+        """`cursor` is the key at which a pass continues; None if none is due."""
         self.passes = 0
-        """How many passes were asked for since the start."""
+        """How many passes were requested since the start."""
         self.rotten = False
-        """Whether the next pass must begin with an empty table (INDEX-5)."""
+        """Whether the next pass must first clear the table, as a corrupt entry may be out of order (INDEX-5)."""
         self.on_due: Callable[[], None] = lambda: None
         self._touched: set[bytes] | None = None
         self.answers: list[CachedAnswer] = []
-        """The oldest first (INDEX-6)."""
+        """Cached answers, oldest first. A commit in the range of one drops it (INDEX-6)."""
 
     def cache(self, answer: CachedAnswer) -> None:
-        """Add an answer, in place of the oldest ones if need be."""
+        """Add an answer, and evict the oldest ones if the cache is full."""
         self.answers = [*self.answers, answer][-MAX_ANSWERS:]
         while sum(cached.size_bytes for cached in self.answers) > MAX_ANSWERS_BYTES:
             del self.answers[0]
 
     def keep(self) -> None:
-        """Keep the index from now on (INDEX-2)."""
+        """Maintain the index with every commit from now on (INDEX-2)."""
         if not self.kept:
             self.kept = True
             self.on_due()
 
     def writes(self, row_key: bytes, ballot: bytes = b"", value: bytes | None = None) -> list[Write]:
-        """What to add to the commit of a row with this ballot and value; without them, of its deletion."""
+        """The index writes to add to the commit of a row. Omit `ballot` and `value` if the row is deleted."""
         if not (self.kept and OBJECT <= row_key[0] <= UPLOAD):
             return []
         key, entry = (
@@ -139,7 +136,7 @@ class Index:
             self._begin_pass()
 
     def found_damaged(self, *, rotten: bool = False) -> None:
-        """Stop using the index until a whole pass has mended it (INDEX-3). `rotten`: an entry has failed its checksum."""
+        """Stop using the index until a whole pass has repaired it (INDEX-3). `rotten` means that a checksum failed."""
         if self.ready or (rotten and not self.rotten):
             log.warning("the index of keys is damaged on this disk; it is made anew from the rows")
             self.ready, self.rotten = False, rotten
@@ -153,7 +150,7 @@ class Index:
 
     @contextmanager
     def watching(self) -> Iterator[set[bytes]]:
-        """Collect the keys of the entries that commits of rows write meanwhile (INDEX-4)."""
+        """Collect the index keys that commits write meanwhile, so that a pass does not overwrite them (INDEX-4)."""
         self._touched = set()
         try:
             yield self._touched
@@ -161,5 +158,5 @@ class Index:
             self._touched = None
 
     def state_at(self, cursor: bytes | None) -> Write:
-        """The write that stores how far the pass has come; None: to its end."""
+        """The write that stores the progress of a pass. A `cursor` of None means that it has finished."""
         return meta.write(_STATE, msgpack.packb([self.ready or cursor is None, cursor]))

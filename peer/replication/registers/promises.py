@@ -1,7 +1,7 @@
 """Promises, kept in memory under one durable bound.
 
-A Paxos acceptor must never forget a promise. Writing each to disk would cost a put two fsyncs, so instead
-one number is durable: H, the greatest ballot counter this peer may have promised.
+A Paxos acceptor must never forget a promise. Writing each to disk would cost a put two fsyncs, so only one number is
+durable: H, the greatest ballot counter this peer may have promised.
 
 BOUND-1  No ballot with counter > H is promised before H is durable.
 BOUND-2  After a restart every key counts as promised at H: no promise made before the crash can be broken.
@@ -29,7 +29,7 @@ AHEAD_US = 2_000_000
 """How far H is set above the ballot that needs it, in the microseconds of ballot counters."""
 ENTRIES_KEPT = 16_384
 _BOUND_KEY = b"bound"
-_MOST = 2**64 - 1
+_MAX_COUNTER = 2**64 - 1
 
 
 @dataclass(slots=True)
@@ -42,13 +42,12 @@ class Entry:
     side_id: int
     weight: Weight | None = UNKNOWN
     replaced: bytes | None = None
-    """The ballot that the last commit of the row has replaced (REG-5)."""
+    """The ballot that the row's last commit replaced. It lets a read prove a value chosen without a repair (REG-5)."""
 
 
 class Promises:
-    """All promises of one owner. At most ENTRIES_KEPT registers have an entry in memory; all others count as promised
-    at the ballot `floor`, which is not the purge floor. Only H is durable: the greatest ballot counter that this owner
-    may have promised."""
+    """All promises of one owner. A register without an entry in memory counts as promised at the ballot `floor`, which
+    is unrelated to the purge floor."""
 
     def __init__(self, rows: RowStore) -> None:
         """Load H; every key counts as promised there (BOUND-2). Raises Corrupt if its row is damaged."""
@@ -61,11 +60,10 @@ class Promises:
         self.extensions = 0
 
     def get(self, key: bytes) -> Entry | None:
-        """The entry of a register, if it is in memory."""
         return self._entries.get(key)
 
     def remember(self, key: bytes, entry: Entry) -> None:
-        """Keep `entry`. If there are more than ENTRIES_KEPT, evict the oldest (BOUND-3)."""
+        """Keep `entry`. If that evicts the oldest one, `floor` rises to its promise (BOUND-3)."""
         entries = self._entries
         entries[key] = entry
         if len(entries) > ENTRIES_KEPT:
@@ -74,19 +72,20 @@ class Promises:
                 self.floor = evicted.promised
 
     def forget(self, key: bytes, promised: bytes) -> None:
-        """Remove the key's entry. Raise `floor` at least to `promised`, so that every key without an entry counts as
-        promised there (BOUND-3)."""
+        """Remove the key's entry, and keep its promise by raising `floor` to at least `promised` (BOUND-3)."""
         self._entries.pop(key, None)
         self.floor = max(self.floor, promised)
 
     def drop(self, key: bytes) -> None:
-        """Forget the entry of a key whose row is deleted (`Acceptor.discard`). The promise is given up, too."""
+        """Remove the entry of a key whose row is deleted (`Acceptor.discard`), and give up its promise."""
         self._entries.pop(key, None)
 
     def may_promise(self, ballot: bytes, resume: Callable[[AtollError | None], None]) -> bool:
-        """Whether the durable bound H covers the ballot (BOUND-1). If not, raise H and call `resume` when the next
-        commit of H has ended, with None or its error. That H may still be too low, so ask again. If H covers the ballot
-        only narrowly, H is raised in the background, and `resume` is not called."""
+        """Whether the durable bound H covers the ballot, as it must before a promise (BOUND-1).
+
+        If not, raise H and call `resume` when the next commit of H has ended. That H may still be too low, so the caller
+        must ask again. If H barely covers the ballot, it is raised in the background, and `resume` is not called.
+        """
         counter = counter_of(ballot)
         if counter <= self._durable:
             if counter + AHEAD_US // 2 > self._requested:
@@ -97,22 +96,22 @@ class Promises:
         return False
 
     def covers(self, ballot: bytes) -> bool:
-        """Whether the durable H is at or above this ballot. If so, this owner refuses the ballot after a restart, too
-        (BOUND-2)."""
+        """Whether the durable H is at or above this ballot, so that it is refused after a restart, too (BOUND-2)."""
         return counter_of(ballot) <= self._durable
 
     def cover(self, ballot: bytes) -> Write | None:
-        """Return the write that raises H above the ballot of an accept, or None if none is needed (BOUND-4). The caller
-        adds it to the commit of the accept, and calls `settled` with it when that commit has ended. A queued H that
-        covers the ballot is enough: it commits first, or both commits fail."""
+        """Return the write that raises H above the ballot of an accept (BOUND-4), or None if none is needed.
+
+        The caller adds it to the commit of the accept, and passes it to `settled` afterwards. A queued H that covers the
+        ballot is enough: it commits first, or both commits fail.
+        """
         counter = counter_of(ballot)
         if counter <= self._requested:
             return None
         return self._raise_above(counter)
 
     def settled(self, bound: Write, error: AtollError | None) -> None:
-        """Note that the commit with `bound` has ended, and resume all messages that wait for a higher H, with
-        `error`."""
+        """Record that the commit with `bound` has ended, and resume all messages that wait for a higher H."""
         if error is None:
             assert bound[2] is not None
             self._durable = max(self._durable, int.from_bytes(meta.value_of(_BOUND_KEY, bound[2]), "big"))
@@ -123,15 +122,13 @@ class Promises:
             resume(error)
 
     def _extend(self, counter: int) -> None:
-        """Queue the commit of an H that is AHEAD_US above `counter`, unless one at least half as far above it is stored
-        or queued."""
+        """Queue the commit of a higher H, unless the requested one is still AHEAD_US / 2 above `counter`."""
         if counter <= self._requested - AHEAD_US // 2:
             return
         bound = self._raise_above(counter)
         self._rows.commit([bound], partial(self.settled, bound))
 
     def _raise_above(self, counter: int) -> Write:
-        """Raise the requested H to at least AHEAD_US above `counter`, and return the write that stores it."""
-        self._requested = min(max(counter + AHEAD_US, self._requested), _MOST)
+        self._requested = min(max(counter + AHEAD_US, self._requested), _MAX_COUNTER)
         self.extensions += 1
         return meta.write(_BOUND_KEY, self._requested.to_bytes(8, "big"))

@@ -1,4 +1,4 @@
-"""What a coordinator does when owners gave no majority: wait for a cause that passes, or name the error."""
+"""What a coordinator does after a round without a majority: wait out a temporary cause, or choose the error."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ class Ring(Cluster, Protocol):
     def knows_tickets(self, member: str) -> bool: ...
 
     async def lift_fence(self) -> None:
-        """Try to have the next epoch decided, because owners are fenced and refuse rows until then. A failure raises no
-        error."""
+        """Try to have the next epoch decided, because fenced owners refuse rows until then. A failure is not raised."""
 
 
 async def wait_to_retry(env: Env, ring: Ring, tag: int, rounds: Sequence[Answers]) -> bool:
-    """If rounds under the epoch `tag` failed because the ring is changing or an owner is starting, wait until another
-    attempt may succeed, and return True. Silence is no reason to try again, except that of a joining peer."""
+    """If rounds under the epoch `tag` failed because the ring is changing or an owner is starting, wait and return True.
+    A silent owner is no reason to retry, unless it is joining.
+    """
     refusals = [refusal for answers in rounds for refusal in answers.refusals]
     epochs = [(reply.tag, member) for member, reply in refusals if isinstance(reply, messages.Stale)]
     if ring.tag != tag:
@@ -55,7 +55,7 @@ async def wait_to_retry(env: Env, ring: Ring, tag: int, rounds: Sequence[Answers
 
 
 def _awaits_joiner(ring: Ring, rounds: Sequence[Answers]) -> bool:
-    """A joining peer is an owner a moment before it learns that, and accepts connections."""
+    """A joining peer becomes an owner shortly before it learns of that and starts to accept connections."""
     silent = {member for answers in rounds for member, _ in answers.silent}
     return any(map(ring.may_be_alive, silent & ring.epoch.joining))
 
@@ -67,11 +67,11 @@ def error_of(rounds: Sequence[Answers], owners: str = "the owners of this key") 
         newest = max(gates, key=lambda gate: gate.generation)
         return GateRefused(newest.state, newest.generation)
     statuses = {reply.status for reply in refusals}
-    why = "; ".join(dict.fromkeys(answers.summary() for answers in rounds))
+    summary = "; ".join(dict.fromkeys(answers.summary() for answers in rounds))
     if IS_FULL in statuses:
-        return disks_full(why)
+        return disks_full(summary)
     error = ReadOnly if READ_ONLY in statuses else Abstained if ABSTAIN in statuses else Unavailable
-    return error(f"no majority of {owners} answered ({why}); try again")
+    return error(f"no majority of {owners} answered ({summary}); try again")
 
 
 def disks_full(reports: str) -> Full:

@@ -5,7 +5,7 @@ contention draws a **ticket**, which is a ballot, and sends it to the key's owne
 lower ticket. While an owner knows tickets for a key, it refuses the prepares of coordinators without one, which then draw
 one, too. A key without contention costs no message.
 
-TICKET-1  Tickets affect only who is served when. Ballots keep a register correct, even if two coordinators go ahead at once.
+TICKET-1  Tickets affect only the order of service. Ballots keep a register correct, even if two coordinators both proceed.
 TICKET-2  Owners keep tickets in memory, and drop those that are not repeated. So a dead or frozen coordinator delays the
     others by LEASE_S at most.
 """
@@ -27,7 +27,7 @@ REPEAT_S = 0.25
 LEASE_S = 1.0
 ANSWER_S = 2.0
 MAX_KEYS = 4096
-"""An owner orders the coordinators of this many keys. Those of further keys race."""
+"""How many keys an owner keeps tickets for. The coordinators of further keys race."""
 
 
 def _issuer(ballot: bytes) -> str:
@@ -49,9 +49,9 @@ class TicketQueues:
         self.by_key: dict[bytes, dict[str, _Entry]] = {}
 
     def refusal(self, prepare: messages.Prepare) -> Queued | None:
-        """Refuses a coordinator that would overtake those with tickets, unless its version cannot draw one."""
+        """Refuse a coordinator that would overtake those with tickets, unless its version does not support tickets."""
         queue, member = self.by_key.get(prepare.key), _issuer(prepare.ballot)
-        return _last_of(queue) if queue and member not in queue and self._knows_tickets(member) else None
+        return _queued_reply(queue) if queue and member not in queue and self._knows_tickets(member) else None
 
     def on_ticket(self, message: messages.Ticket, reply: Reply[Ack]) -> None:
         """Answer OK as soon as the ticket is the lowest, or QUEUED if it is repeated or dropped before that."""
@@ -77,12 +77,12 @@ class TicketQueues:
             del self.by_key[key]
 
 
-def _last_of(queue: dict[str, _Entry]) -> Queued:
+def _queued_reply(queue: dict[str, _Entry]) -> Queued:
     return Queued(max(entry.ticket for entry in queue.values()))
 
 
 def _remove(queue: dict[str, _Entry], member: str) -> None:
-    refusal, entry = _last_of(queue), queue.pop(member)
+    refusal, entry = _queued_reply(queue), queue.pop(member)
     entry.expiry.cancel()
     if entry.reply is not None:
         entry.reply(refusal)
@@ -106,11 +106,11 @@ class Ticket:
         self._granted: set[str] = set()
         self._answered: set[str] = set()  # since `heard_s`
         self.heard_s = 0.0
-        """When a majority had last answered."""
+        """When a majority last answered."""
 
     @property
     def is_granted(self) -> bool:
-        """Whether a majority has known no lower ticket since the last `ask`."""
+        """Whether a majority has reported since the last `ask` that it knows no lower ticket."""
         return self._owners().majority(self._granted)
 
     def ask(self) -> None:
@@ -132,9 +132,9 @@ class Ticket:
 
     def _send_to_all(self, message: messages.Ticket) -> None:
         for owner in self._owners().everyone:
-            call(self._send, owner, message, ANSWER_S, partial(self._got, owner))
+            call(self._send, owner, message, ANSWER_S, partial(self._on_answer, owner))
 
-    def _got(self, owner: str, answer: Answer[Ack]) -> None:
+    def _on_answer(self, owner: str, answer: Answer[Ack]) -> None:
         if isinstance(answer, Ack):
             self._granted.add(owner)
             self.changed.set()

@@ -16,7 +16,7 @@ from peer.replication.env import Env
 from peer.replication.registers.tickets import Ticket
 
 MAX_WAITING = 256
-"""For one key. Further requests are refused."""
+"""How many requests may wait for one key. Further ones are refused."""
 MAX_WAIT_S = 20.0
 MAX_LOST_S = 2.5
 """A request that has lost more time has too little left for a round, and fails at once."""
@@ -27,22 +27,22 @@ def busy_key() -> Unavailable:
 
 
 class Turn:
-    """An asynchronous context manager. The task that is in it may enter it again; other tasks wait, in the order of their
-    arrival. Entering raises Unavailable (SlowDown) if the queue is too long."""
+    """A reentrant lock on one key, for `async with`. Other tasks wait in the order of their arrival. Entering raises
+    Unavailable (SlowDown) if the queue is too long."""
 
     def __init__(self, env: Env, turns: dict[bytes, Turn], key: bytes) -> None:
-        """It is in `turns` while a task is in it."""
+        """The turn is registered in `turns` while a task holds it."""
         self._env, self._turns, self._key = env, turns, key
         self._task: object = None
         self._depth = 0
         self._waiting: list[asyncio.Future[bool]] = []
         self._progress_s = 0.0
         self.lost_s = 0.0
-        """How long the present request has waited since the last progress at this key."""
+        """How long the current request has waited since the last progress on this key."""
         self.until_s = 0.0
-        """When the present request stops waiting for others."""
+        """When the current request stops waiting for others."""
         self.ballot: bytes | None = None
-        """Of the value that its last change left."""
+        """The ballot of the register after the current request's last change."""
         self.ticket: Ticket | None = None
 
     async def __aenter__(self) -> Turn:
@@ -52,7 +52,7 @@ class Turn:
                 await self._wait()
                 self.lost_s = self._env.now() - max(self._progress_s, arrived_s)
                 if self.lost_s > MAX_LOST_S:
-                    self._pass_on()
+                    self._release()
                     raise Unavailable(
                         "no majority of the needed peers answered an earlier request for this key; try again"
                     )
@@ -68,7 +68,7 @@ class Turn:
             self._progress_s, self.lost_s = self._env.now(), 0.0
         self._depth -= 1
         if not self._depth:
-            self._pass_on()
+            self._release()
 
     async def _wait(self) -> None:
         if len(self._waiting) >= MAX_WAITING:
@@ -85,12 +85,12 @@ class Turn:
             if granted in self._waiting:
                 self._waiting.remove(granted)
             elif not granted.cancelled() and granted.result():
-                self._pass_on()
+                self._release()
             raise
         finally:
             timer.cancel()
 
-    def _pass_on(self) -> None:
+    def _release(self) -> None:
         if self.ticket is not None:
             self.ticket.close()
         self._task = self.ballot = self.ticket = None

@@ -61,7 +61,7 @@ RECORDED = {
     "fragments": "142e8099",
     "garbage": "994c1551",
     "registers": "142e8099",
-    "sums": "8aece726",
+    "sums": "c0ecb7bd",
     "purge": "102b02af",
     "upkeep": "f729bcb3",
     "misplaced": "eff28b02",

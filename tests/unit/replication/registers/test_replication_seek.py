@@ -148,7 +148,7 @@ def test_objects_versions_and_uploads_are_listed_whatever_an_owner_missed(
         assert all(is_indexed(store.peer.disk) for store in stores)
         assert any(store.peer.replica.scans.counts["by_index"] for store in stores)
 
-    with patch.object(seek, "PASSED_MOST", passed):
+    with patch.object(seek, "MAX_EXAMINED", passed):
         simulate_stores(scenario, peers)
 
 
@@ -432,7 +432,7 @@ def test_an_answer_fits_a_message_and_a_late_one_ends_early() -> None:
         large = seek.walk(peer.rows, ask(), lambda: False)
         assert len(msgpack.packb(large)) < 4 << 20 and large.bound == max(large.rows)
         late = seek.walk(peer.rows, ask(delimiter=b"/"), lambda: True)
-        assert late.bound == max(late.entries) and len(late.entries) == seek.STEP_LEAST
+        assert late.bound == max(late.entries) and len(late.entries) == seek.MIN_STEP
 
     simulate(scenario, 1)
 
