@@ -53,7 +53,7 @@ class AccessLog:
         self, call: Call[Context], response: web.StreamResponse | None, status: int, took_s: float
     ) -> None:
         """Log a finished request. In a bulk deletion, a key that has no result gets the request's status."""
-        for subject, result in zip_longest(call.unwanted, call.deleted):
+        for subject, result in zip_longest(call.to_delete, call.deleted):
             if result is None:
                 self.item(call, subject, status, call.error)
             elif isinstance(result, AtollError):

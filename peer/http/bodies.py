@@ -1,7 +1,7 @@
 """Request and response bodies, and the timeouts for stalled clients.
 
-A peer has few buffers for chunks. A stalled upload that holds a buffer makes other requests wait. So `Transfers` looks for such
-clients several times a second (`server.SWEEP_S`). Downloads release their buffers on their own (`sending`).
+A peer has few buffers for chunks. A stalled upload that holds a buffer makes other requests wait. So `Transfers` looks for
+such clients several times a second (`server.SWEEP_S`). Downloads release their buffers on their own (`sending`).
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Transfers:
     """All bodies that are being transferred on one port, in both directions."""
 
     def __init__(self, objects: Objects, requests: Requests, limits: HttpLimits) -> None:
-        self.moving: dict[Transfer, None] = {}
+        self.active: dict[Transfer, None] = {}
         self.outflows: Collection[Outflow] = ()
         """The sending sides of all the port's connections, so that every kind of answer is watched."""
         self.copied_bytes = 0
@@ -60,7 +60,7 @@ class Transfers:
         Above MAX_QUEUED_BYTES, abort the clients that have stalled longest, provided that is over `pressed_body_s`.
         """
         limits = self.limits
-        starved_s = self._objects.uploads.starved_s if self.moving else None
+        starved_s = self._objects.uploads.starved_s if self.active else None
         pressed_s = limits.pressed_body_s
         if starved_s is not None and starved_s > pressed_s:
             pressed_s /= 5
@@ -87,7 +87,7 @@ class Transfers:
 
     def _waiting_clients(self) -> Iterator[tuple[float, Body | Outflow]]:
         now_s = time.monotonic()
-        yield from ((body.waited_s(), body) for body in self.moving if isinstance(body, Body))
+        yield from ((body.waited_s(), body) for body in self.active if isinstance(body, Body))
         yield from ((outflow.stalled_s(now_s), outflow) for outflow in self.outflows if outflow.waits)
 
     def _cut(self, client: Body | Outflow, reason: str = "") -> None:
@@ -109,7 +109,7 @@ class Transfer:
     def __init__(self, request: web.BaseRequest, transfers: Transfers) -> None:
         self._request = request
         self._transfers = transfers
-        transfers.moving[self] = None
+        transfers.active[self] = None
 
     def abort(self) -> None:
         """Reset the connection. Once an answer has begun, only this tells the client that it is incomplete."""
@@ -117,7 +117,7 @@ class Transfer:
 
     def done(self) -> None:
         """Stop watching for stalls, because the body is complete or abandoned. Does not release a buffer."""
-        self._transfers.moving.pop(self, None)
+        self._transfers.active.pop(self, None)
 
     def __enter__(self) -> Self:
         return self
@@ -138,7 +138,7 @@ class Transfer:
 class Body(Transfer):
     """A request body. Checks its length and the client's hashes, and answers `Expect: 100-continue` before the first read.
 
-    Code that bypasses `read` must call `waits` before it waits for the client, and `moved` afterwards.
+    Code that bypasses `read` must call `begin_wait` before it waits for the client, and `end_wait` afterwards.
     """
 
     __slots__ = (
@@ -184,7 +184,7 @@ class Body(Transfer):
             return 0
         return min(self._collected_bytes, self._transfers.limits.json_bytes)
 
-    def waits(self) -> None:
+    def begin_wait(self) -> None:
         """Start the stall timer."""
         self._waiting_since_s = time.monotonic()
 
@@ -197,7 +197,7 @@ class Body(Transfer):
         self._cut_reason = reason
         self.abort()
 
-    def moved(self, count: int = 0) -> None:
+    def end_wait(self, count: int = 0) -> None:
         """Count received bytes, and stop the stall timer."""
         if self.has_buffer:
             self._held_s += max(0.0, self.waited_s())
@@ -213,7 +213,7 @@ class Body(Transfer):
         held_s = self._held_s + waited_s
         return waited_s > limit_s or (held_s > limit_s and self._held_bytes < held_s * MIN_UPLOAD_BYTES_S)
 
-    def ask(self) -> None:
+    def send_continue(self) -> None:
         """Send `100 Continue` if the client expects it. Call this after all checks that do not need the body."""
         if (
             self._expects_continue
@@ -230,14 +230,14 @@ class Body(Transfer):
         With `few`, return at most 4 KiB: for callers that only want to know whether more follows.
         """
         if self._expects_continue and self.size != 0:
-            self.ask()
-        self.waits()
+            self.send_continue()
+        self.begin_wait()
         try:
             content = self._request.content
             piece = await (content.read(FEW_BYTES) if few else content.readany())
         except BODY_ERRORS as error:
-            raise self.ended(error) from error
-        self.moved(len(piece))
+            raise self._read_error(error) from error
+        self.end_wait(len(piece))
         if self._left is not None:
             self._left -= len(piece)
             if not piece and self._left > 0:
@@ -252,7 +252,7 @@ class Body(Transfer):
                 self._check_digests()
         return piece
 
-    def ended(self, error: BaseException) -> Invalid:
+    def _read_error(self, error: BaseException) -> Invalid:
         """Convert one of BODY_ERRORS, caused by a truncated or malformed body, to Invalid (IncompleteBody)."""
         if isinstance(error, ConnectionError):
             short = f", {self._left} bytes short of its Content-Length" if self._left else ""

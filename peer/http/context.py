@@ -102,7 +102,7 @@ class Call(Generic[ContextT_co]):
     subject: Subject | None = None
     """The request's target; by default that of the first permit it asks for."""
     source: Subject | None = None
-    unwanted: Sequence[Subject] = ()
+    to_delete: Sequence[Subject] = ()
     """The keys of a bulk deletion. `deleted` has their results, unless the request fails first."""
     deleted: Sequence[Deleted | AtollError] = ()
     claimed_key: str = ""

@@ -26,9 +26,9 @@ class FormPart:
     async def read(self, *, few: bool = False) -> bytes:
         """Return the next bytes of the field, b"" at its end; `few` is ignored. At the end, raises Invalid if the field
         was cut short, or differs from its announced length or hash. Errors of aiohttp's reader are not translated."""
-        self._body.waits()
+        self._body.begin_wait()
         piece = bytes(await self._part.read_chunk(65536))
-        self._body.moved(len(piece))
+        self._body.end_wait(len(piece))
         if self._left is not None:
             self._left -= len(piece)
         if self._digest is not None:

@@ -28,8 +28,8 @@ def header_of(headers: Any, name: str) -> str | None:
 
 
 def cookie_of(headers: Any, name: str) -> str:
-    """Return the value of a cookie; "" if there is none. Only semicolons separate cookies, as in browsers. aiohttp would also
-    accept a name after a space inside a value, which a neighbouring host could inject."""
+    """Return the value of a cookie; "" if there is none. Only semicolons separate cookies, as in browsers. aiohttp would
+    also accept a name after a space inside a value, which a neighbouring host could inject."""
     pairs = (cookie.strip(" ").partition("=") for cookie in ";".join(headers.getall("Cookie", ())).split(";"))
     return next((value for cookie_name, _, value in pairs if cookie_name == name), "")
 

@@ -158,7 +158,7 @@ class HttpServer(web.Server):
             self._all_closed.set()
             self.in_use.clear()
 
-    async def farewell(self, within_s: float) -> None:
+    async def wait_for_close(self, within_s: float) -> None:
         """Answer all further requests with `Connection: close`, and wait up to `within_s` for all connections to close.
 
         If the server closed a connection with a request in transit, the client could not know whether it was executed.

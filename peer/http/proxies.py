@@ -23,7 +23,7 @@ log = logging.getLogger(__name__)
 
 UNKNOWN: Final = ""
 """The client's address if a trusted proxy names something else, such as `unknown`. It lies in no network."""
-HOPS_MOST: Final = 32
+MAX_HOPS: Final = 32
 """The limit on X-Forwarded-For entries. A client behind more proxies is UNKNOWN."""
 WARN_EVERY_S: Final = 3600.0
 PROXY_HEADERS: Final = (hdrs.X_FORWARDED_FOR, hdrs.X_FORWARDED_PROTO, hdrs.FORWARDED, "X-Real-IP")
@@ -60,7 +60,7 @@ class Proxies:
         hops = 0
         for entry in reversed(_list_header(request, hdrs.X_FORWARDED_FOR)):
             hops += 1
-            client, trusted = self._hop(entry[:_MAX_ENTRY_LENGTH] if hops <= HOPS_MOST else UNKNOWN)
+            client, trusted = self._hop(entry[:_MAX_ENTRY_LENGTH] if hops <= MAX_HOPS else UNKNOWN)
             if not trusted:
                 break
         scheme = request.scheme

@@ -2,8 +2,8 @@
 
 SEND-1  A buffer is released only when the socket has taken all bytes that were written from it: a transport gets only
     copies. So a client never gets unverified bytes from a buffer that has been reused (P5).
-SEND-2  A client that stalls holds no buffer, read-ahead included. A download releases them all once it has waited STALL_S for
-    room, or HOLD_S on one chunk while requests wait for buffers. It fetches the rest when there is room again.
+SEND-2  A client that stalls holds no buffer, read-ahead included. A download releases them all once it has waited STALL_S
+    for room, or HOLD_S on one chunk while requests wait for buffers. It fetches the rest when there is room again.
 SEND-3  The downloads of a port copy at most COPIES_BYTES out of the buffers that they release.
 
 A download reads in rounds. The first asks for everything, and for a fast client it is the only one. But while requests
@@ -212,7 +212,7 @@ class Sender(Transfer):
                     taken = await self._send_from_buffer(piece.data)
                     sent += taken
                     if taken < piece.length:
-                        allowed = copy_bytes(sent, transfers.copied_bytes, len(transfers.moving))
+                        allowed = copy_bytes(sent, transfers.copied_bytes, len(transfers.active))
                         copy = bytes(piece.data[taken : taken + allowed])
                         transfers.copied_bytes += len(copy)
                         break
@@ -246,7 +246,7 @@ class Sender(Transfer):
             await self.outflow.wait(STALL_S)
 
     def _offer(self, view: memoryview) -> int:
-        share_bytes = ALL_TLS_BYTES // len(self._transfers.moving)
+        share_bytes = ALL_TLS_BYTES // len(self._transfers.active)
         taken = self.outflow.offer(view, max(MIN_TLS_BYTES, min(MAX_TLS_BYTES, share_bytes)))
         self._sent_bytes += taken
         self.count_sent(taken)

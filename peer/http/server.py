@@ -48,10 +48,10 @@ READ_BUFFER_BYTES = 64 * 1024
 """aiohttp stops reading a body when twice this many bytes wait. The socket is read 256 KiB at a time in any case: with four
 times this size a hundred uploads took 130 MiB more memory and were no faster."""
 CLOSE_WAIT_S = 0.3
-"""How long a stopping server waits for clients to close their connections (`HttpServer.farewell`). A client that sends
+"""How long a stopping server waits for clients to close their connections (`HttpServer.wait_for_close`). A client that sends
 requests at shorter intervals than this learns in time that the connection ends."""
 PROXY_CLOSE_WAIT_S = 1.5
-"""CLOSE_WAIT_S behind a proxy. With the files in deploy/, nginx and Apache do not reuse a connection that is idle for 1 s."""
+"""CLOSE_WAIT_S behind a proxy. As configured in deploy/, nginx and Apache do not reuse a connection idle for 1 s."""
 GRACE_S = 1.0
 """The grace period for a TLS handshake or request that has just begun when a stopping server closes its socket."""
 BACKLOG = 1024
@@ -166,7 +166,7 @@ class Server(ABC, Generic[ContextT]):
         while begun != requests.begun and monotonic() < deadline_s:
             await poll_until(is_idle, deadline_s - monotonic())
             begun = requests.begun
-            await server.farewell(min(pause_s, deadline_s - monotonic()))
+            await server.wait_for_close(min(pause_s, deadline_s - monotonic()))
 
     async def _sweep(self, server: HttpServer, shared: SharedPort | None) -> None:
         """Abort stalled clients, and close connections after each response while leaving or if a sibling is fitter."""

@@ -31,7 +31,7 @@ async def delete_objects(call: S3Call) -> web.StreamResponse:
     keys. Other keys may have been deleted by then.
     """
     asked = await call.read_xml("Delete")
-    call.unwanted = [
+    call.to_delete = [
         (call.bucket, (one.get("Key") or "").encode(), one.get("VersionId"))
         for one in asked.all("Object")[:MOST]
     ]

@@ -77,7 +77,7 @@ async def post(call: S3Call) -> web.StreamResponse:
     if not call.request.headers.get("Content-Type", "").lower().startswith("multipart/form-data"):
         raise S3Error("PreconditionFailed", "Bucket POST must be of the enclosure-type multipart/form-data")
     body = Body(call.request, call.context.transfers)
-    body.ask()
+    body.send_continue()
     try:
         reader = MultipartReader(call.request.headers, call.request.content)
         fields, part, name = await _fields(reader, body)
@@ -94,9 +94,9 @@ async def _fields(reader: MultipartReader, body: Body) -> tuple[dict[str, str], 
     fields: dict[str, str] = {}
     left = FIELDS_BYTES
     for _ in range(FIELDS_MOST):
-        body.waits()
+        body.begin_wait()
         part = await reader.next()
-        body.moved()
+        body.end_wait()
         if not isinstance(part, BodyPartReader):
             raise S3Error(
                 "InvalidArgument", "POST requires exactly one file upload per request.", ArgumentName=FILE
@@ -105,7 +105,7 @@ async def _fields(reader: MultipartReader, body: Body) -> tuple[dict[str, str], 
         if name.lower() == FILE:
             return fields, part, filename
         value = b""
-        body.waits()  # for the whole field, which is short
+        body.begin_wait()  # for the whole field, which is short
         while piece := await part.read_chunk(8192):
             value += piece
             left -= len(piece)

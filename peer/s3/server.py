@@ -110,7 +110,7 @@ def _continue(call: S3Call) -> None:
     """Send `100 Continue` for a request without a body. If the final answer comes in its place, even an error, some
     versions of botocore misread the next answer on the connection and wait for their timeout."""
     with Body(call.request, call.context.transfers) as body:
-        body.ask()
+        body.send_continue()
 
 
 async def _if_allowed(call: S3Call, operation: Operation) -> web.StreamResponse:

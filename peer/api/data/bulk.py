@@ -82,7 +82,7 @@ async def delete_objects(call: Call, bucket: str, body: UnwantedObjects) -> Dele
     request.
     """
     call.subject = bucket, b"", None
-    call.unwanted = [(bucket, one.key.encode(), one.version) for one in body.objects]
+    call.to_delete = [(bucket, one.key.encode(), one.version) for one in body.objects]
     operation = operation_of(call.request.headers)
     unwanted = [_deletion(one, body) for one in body.objects]
     gate, sender, action = call.context.gate, call.principal, Action.DeleteObject

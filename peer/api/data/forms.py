@@ -75,7 +75,7 @@ async def upload_form(
     operation = operation_of(request.headers)
     await call.context.gate.reach(call.principal, bucket, call)
     body = Body(request, call.context.transfers)
-    body.ask()
+    body.send_continue()
     filing = FormFiles(bucket, conditions, operation)
     try:
         async with filing:
@@ -109,9 +109,9 @@ async def _files(call: Call, prefix: str, body: Body) -> AsyncIterator[tuple[Bod
     reader = MultipartReader(call.request.headers, call.request.content)
     fields = 0
     while True:
-        body.waits()
+        body.begin_wait()
         part = await reader.next()
-        body.moved()
+        body.end_wait()
         if part is None:
             return
         fields += 1

@@ -168,7 +168,7 @@ class _FileBody(Body):
         self.size, self._received = size, 0
 
     async def read(self, *, few: bool = False) -> bytes:
-        self.ask()
+        self.send_continue()
         piece = await super().read(few=few)
         self._received += len(piece)
         if self.size is not None and self._received > self.size:

@@ -191,7 +191,7 @@ def serve(store: Store, act: Callable[[int, ApiContext], Any], way: Way = Way())
                 await act(port, context)
         finally:
             await server.stop()
-        assert not context.transfers.moving, "a transfer was not taken off the list"
+        assert not context.transfers.active, "a transfer was not taken off the list"
 
     way.run(run())
 
@@ -205,7 +205,7 @@ def test_idle_body_is_cut(clock: Clock, sent: bytes) -> None:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         head = f"PUT /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}Content-Length: 5000\r\n\r\n"
         writer.write(head.encode() + sent)
-        await until(lambda: bool(context.transfers.moving) and store.received == len(sent))
+        await until(lambda: bool(context.transfers.active) and store.received == len(sent))
         clock.now_s += 59
         context.transfers.cut_idle()
         assert not store.failures
@@ -305,7 +305,7 @@ def test_a_nearly_idle_upload_is_cut_only_while_others_wait_for_buffers(
         await trickle(20)
         assert context.requests.idle_bodies == cut
         writer.close()
-        await until(lambda: not context.transfers.moving)
+        await until(lambda: not context.transfers.active)
 
     serve(store, act)
 
@@ -380,7 +380,7 @@ def test_stalled_readers_share_a_bounded_amount_of_copies(monkeypatch: pytest.Mo
             assert 0 < context.transfers.copied_bytes <= 1 << 20
             assert sum(outflow.queued_bytes for outflow in context.transfers.outflows) <= 20 * WAKING_BYTES
             assert store.read_bytes == 20 * sending.FULL_ROUND_BYTES
-        await until(lambda: not context.transfers.moving)
+        await until(lambda: not context.transfers.active)
         assert not context.transfers.copied_bytes
 
     serve(store, act)
@@ -443,15 +443,15 @@ def test_those_who_stall_longest_are_cut_when_too_much_memory_waits_for_clients(
             await until(partial(store.has, count * 100_000))
             writers.append(writer)
             clock.now_s += 0.5
-        bodies = list(context.transfers.moving)
+        bodies = list(context.transfers.active)
         context.transfers.cut_idle()
         assert not context.requests.idle_bodies, "none has stalled for `pressed_body_s`"
         clock.now_s += 10
         await until(lambda: len(store.failures) >= 3)
-        assert list(context.transfers.moving) == bodies[3:]
+        assert list(context.transfers.active) == bodies[3:]
         for writer in writers:
             writer.close()
-        await until(lambda: not context.transfers.moving)
+        await until(lambda: not context.transfers.active)
 
     serve(store, act)
 

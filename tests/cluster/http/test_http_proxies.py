@@ -16,7 +16,7 @@ from multidict import CIMultiDict
 
 from peer.accounts.links import MAX_GUESSES
 from peer.errors import Invalid, StartupError
-from peer.http.proxies import HOPS_MOST, WARN_EVERY_S, Proxies
+from peer.http.proxies import MAX_HOPS, WARN_EVERY_S, Proxies
 from peer.runtime.preflight import refuse_options, warn_of_options
 from peer.runtime.settings import PEER_FILE, PeerConfig, merged, parse_networks, remembered
 from tests.support.api.webhook_world import Hook
@@ -67,8 +67,8 @@ def request_from(sender: str, *headers: tuple[str, str]) -> web.BaseRequest:
                 "1" * 9000,
             )
         ],
-        ("10.0.0.1", [ANN + ",10.0.0.2" * (HOPS_MOST - 1)], ANN),
-        ("10.0.0.1", [ANN + ",10.0.0.2" * HOPS_MOST], ""),
+        ("10.0.0.1", [ANN + ",10.0.0.2" * (MAX_HOPS - 1)], ANN),
+        ("10.0.0.1", [ANN + ",10.0.0.2" * MAX_HOPS], ""),
     ],
     ids=lambda value: ascii(value)[:50],
 )

@@ -250,7 +250,7 @@ def test_a_stopping_server_answers_once_more_with_connection_close() -> None:
             return head.lower()
 
         assert b"connection: close" not in await asked()
-        leaving = asyncio.create_task(server.farewell(WAIT_S))
+        leaving = asyncio.create_task(server.wait_for_close(WAIT_S))
         await asyncio.sleep(0)
         assert b"connection: close" in await asked()
         assert await reader.read() == b"", "the connection is closed after the answer"
