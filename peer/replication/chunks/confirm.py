@@ -1,9 +1,9 @@
-"""CONFIRM, at both ends: has a peer flush what it has answered as *written*, and say which of that is durable.
+"""Sends and handles CONFIRM: a peer flushes the writes that it answered as *written*, and reports which are durable.
 
 CONFIRM-1  A peer answers *written* only if the sender asks for it, which senders do from the wire level CONFIRM_WIRE on.
     Every other OK means durable.
 CONFIRM-2  A peer confirms a write only from its durable rows, and only while the epoch of the write is in force there. It
-    adds no reference: a fallback's would lack its hint (CHUNK-6).
+    adds no reference, because on a fallback that reference would have no hint (CHUNK-6).
 """
 
 from __future__ import annotations
@@ -24,8 +24,7 @@ from peer.replication.selection import SILENT_S
 from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES
 
 WRITE, WRITE_FRAGMENT = "write", "write-fragment"  # released names
-MAX_WRITES = 256
-"""In one message."""
+MAX_WRITES = 256  # per message
 
 
 class Written(NamedTuple):
@@ -42,14 +41,17 @@ async def confirm_writes(shared: Shared, writes: Iterable[Written]) -> dict[Writ
     by_member: dict[str, list[Written]] = {}
     for write in writes:
         by_member.setdefault(write.member, []).append(write)
-    pages = [its[at : at + MAX_WRITES] for its in by_member.values() for at in range(0, len(its), MAX_WRITES)]
-    asked = [shared.env.spawn(confirm_page(shared, page), "confirmation") for page in pages]
-    return {write: error for failures in await asyncio.gather(*asked) for write, error in failures.items()}
+    pages = [
+        batch[i : i + MAX_WRITES] for batch in by_member.values() for i in range(0, len(batch), MAX_WRITES)
+    ]
+    tasks = [shared.env.spawn(confirm_page(shared, page), "confirmation") for page in pages]
+    return {write: error for failures in await asyncio.gather(*tasks) for write, error in failures.items()}
 
 
 async def confirm_page(shared: Shared, writes: Sequence[Written]) -> dict[Written, AtollError]:
-    """As `confirm_writes`, for up to MAX_WRITES of one member. Writes of an earlier epoch are flushed, too, so that they
-    can be read."""
+    """Confirm up to MAX_WRITES writes of one member, and return the failures. Writes of an earlier epoch fail, but are
+    still flushed, so that they can be read.
+    """
     try:
         tag, answer = await _ask(shared, writes[0].member, [(write.name, write.attempt) for write in writes])
     except AtollError as error:
@@ -63,7 +65,7 @@ async def confirm_page(shared: Shared, writes: Sequence[Written]) -> dict[Writte
 
 
 async def _ask(shared: Shared, member: str, references: list[tuple[bytes, bytes]]) -> tuple[int, ConfirmOk]:
-    """The member's answer, and the tag under which it was given. Raises AtollError."""
+    """Return the tag under which the member answered, and its answer. Raises AtollError."""
     ring = shared.ring
     for _ in range(MAX_ASKS):
         tag = ring.tag

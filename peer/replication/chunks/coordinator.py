@@ -1,12 +1,12 @@
 """The coordinator of chunks: immutable bytes named by their BLAKE3 hash, on the N owners of that name.
 
 A put is acknowledged when a majority of the N copies is durable, each on a different peer: an owner, or a fallback that
-stands in for an owner that is out of reach or late (`put`), in enough zones (SPREAD-1). Each peer commits the chunk with a
-**reference**, which names the attempt at a put that stored the chunk. The message ADD_REF adds a reference without sending
-the bytes, if the peer holds them durably. So equal chunks are stored, and sent, once. A get compares the bytes with the
-name, or a range with the sums of its blocks, before a caller sees them (P5).
+stands in for an owner that is unreachable or late (`put`). The copies must span enough zones (SPREAD-1). Each peer
+commits the chunk with a **reference**, which names the put attempt that stored it. ADD_REF adds a reference without sending
+the bytes, if the peer holds them durably, so identical chunks are stored and sent only once. Before a caller sees any bytes,
+a get checks them against the chunk's name, or a range against its block checksums (P5).
 
-While the epoch has a code, large chunks are stored as fragments instead, if enough holders take them (`fragments`).
+While the epoch has an erasure code, large chunks are stored as fragments instead, if enough holders take them (`fragments`).
 
 Other packages use `Chunks`. It writes with `put` and reads with `get`; each owner stores and reads chunks with its `store`.
 """
@@ -28,14 +28,14 @@ from peer.replication.chunks.get import HEDGE_READ_S, Get
 from peer.replication.chunks.put import Put
 from peer.replication.chunks.ranges import partial_range
 from peer.replication.chunks.receipts import Receipt
-from peer.replication.chunks.refer import NAMES_MOST, Refer
+from peer.replication.chunks.refer import MAX_NAMES, Refer
 from peer.replication.chunks.rows import NAME_END
-from peer.replication.chunks.shared import Bulk, ChunkRing, Shared, has_none
+from peer.replication.chunks.shared import Bulk, ChunkRing, Shared, lacks_data
 from peer.replication.chunks.store import SMALL_BYTES, ChunkStore
 from peer.replication.chunks.timings import HASH_S
 from peer.replication.chunks.window import Window
 from peer.replication.env import Env, Reply, Work, here
-from peer.replication.fragments.coordinator import EPOCHS_MOST, Fragments
+from peer.replication.fragments.coordinator import MAX_EPOCHS, Fragments
 from peer.replication.fragments.holder import Holder
 from peer.replication.fragments.names import fragment_name
 from peer.replication.fragments.search import part_of
@@ -47,18 +47,19 @@ from ring.code import LEAST_BYTES
 from ring.levels import ADD_REFS_LEVEL, CODES_LEVEL
 
 REPAIR_S = 10.0
-REPAIRS_MOST = 256
+MAX_REPAIRS = 256
 
 
 class Chunks:
-    """Stores chunks on their owners and reads them from there. A peer has one."""
+    """Stores chunks on their owners and reads them from there. Each peer has one instance."""
 
     def __init__(
         self, env: Env, ring: ChunkRing, store: ChunkStore, bulk: Bulk, pool: BufferPool, replica_pool: BufferPool,
         siblings: Callable[[], Collection[str]] = tuple, *, work: Work = here, budget: Budget = PLENTY,
     ) -> None:  # fmt: skip
-        """`pool`: the buffers for clients' requests. `replica_pool`: the buffers that receive replicas. `work`
-        computes fragments."""
+        """`pool` has the buffers for client requests, `replica_pool` those for receiving replicas. `work` runs the
+        erasure coding.
+        """
         self._shared = Shared(env, ring, store, bulk, pool.chunk_bytes, work, budget)
         self._shared.siblings = siblings
         self._env = env
@@ -75,11 +76,11 @@ class Chunks:
         self.counts = self._shared.counts
         self.owners_of, self.fallbacks_of = self._shared.owners_of, self._shared.fallbacks_of
         self.on_bad_copy: Callable[[bytes, str], None] = lambda name, source: None
-        """Called with (chunk name, member that has it) when this peer's own copy proves to be missing or damaged."""
+        """Called with (chunk name, member that has it) when this peer's own copy turns out to be missing or damaged."""
         self.on_bad_fragment: Callable[[bytes, str], None] = lambda name, source: None
-        """As `on_bad_copy`, for the fragment of this peer's seat. The member is a holder that has its own."""
+        """Like `on_bad_copy`, for this peer's fragment. The member is another holder, which has its own fragment."""
         self.on_spare_copy: Callable[[bytes], None] = lambda key: None
-        """Called with the key of a chunk that was kept for an owner, and may go if all owners have it (SPREAD-2)."""
+        """Called with the key of a chunk kept for an owner. The copy may be deleted once all owners have it (SPREAD-2)."""
         self.peek: Callable[[Extent, bytes, Buffer, range | None], bool] = lambda *_: False
         """Reads and verifies a small copy, or a small range of one, if that needs no disk. Returns whether it did."""
         self.fragments = Fragments(self._shared, pool.chunk_bytes, self._repair)
@@ -92,48 +93,47 @@ class Chunks:
         ring.serve(messages.AddFragmentRefs, holder.on_add_refs)
         ring.serve(messages.Locate, holder.on_locate)
         for kind in (messages.AddRef, messages.StoreChunk):
-            ring.reads(kind, lambda one: store.touch(one.name, one.attempt), Lane.KEY)
-        ring.reads(messages.AddRefs, lambda some: store.touch_all(some.names, some.attempt), Lane.KEY)
+            ring.reads(kind, lambda msg: store.touch(msg.name, msg.attempt), Lane.KEY)
+        ring.reads(messages.AddRefs, lambda msg: store.touch_all(msg.names, msg.attempt), Lane.KEY)
         ring.reads(messages.AddFragmentRefs, holder.touch_refs, Lane.KEY)
-        ring.reads(messages.Locate, lambda one: store.touch(one.name), Lane.KEY)
+        ring.reads(messages.Locate, lambda msg: store.touch(msg.name), Lane.KEY)
 
     async def put(self, lease: Lease, attempt: bytes, back: bytes) -> bytes:
-        """Take over `lease`, store its data, and return the chunk's name once a majority of the copies is durable, each
-        on a different peer: an owner, or a fallback that has a durable hint for the owner for which it stands in. With
-        a code: or once enough fragments are (FRAG-2).
+        """Take over `lease`, store its data, and return the chunk's name once a majority of the copies is durable or, with
+        an erasure code, enough fragments are (FRAG-2).
 
-        `attempt` identifies the put of an object for which the chunk is stored. `back` is the row key of the head that
-        will name the attempt. Both are stored in the chunk's reference.
+        `attempt` identifies the object put that needs the chunk. `back` is the row key of the head that will name the
+        attempt. Both are stored in the chunk's reference.
 
         The buffer may stay in use after the return. Bulk transfers to other peers are cancelled soon after the majority
-        was reached (`patience`); a write to this peer's own disk is not. For each owner that did not take the chunk a hint
-        is kept, within the limits of HINT-3.
-        Raises Unavailable or Full; copies that were made are then garbage, which is collected later.
+        is reached (`patience`); a write to this peer's own disk is not. Each owner that did not store the chunk gets a
+        hint, unless there is no room for it (HINT-3).
+        Raises Unavailable or Full. Copies that were already made are then garbage, and are collected later.
         """
         return await self.write(lease, attempt, back, None)
 
     def report_progress(self, to: Callable[[], None]) -> None:
-        """Have `to` called every few seconds while a slow put advances."""
+        """Set the callback that a slow put calls every few seconds while it makes progress."""
         self._shared.on_put_progress = to
 
     def window(self, attempt: bytes, back: bytes) -> Window:
-        """Begin to store several chunks with this reference, which become durable together."""
+        """Open a window for storing several chunks with this reference, which become durable together."""
         return Window(self._shared, self, attempt, back)
 
     async def write(self, lease: Lease, attempt: bytes, back: bytes, receipts: list[Receipt] | None) -> bytes:
-        """As `put`. With `receipts`, those of a window, return once the chunk is written, and append its receipt."""
+        """Like `put`. Given a window's `receipts`, return as soon as the chunk is written, and append its receipt."""
         self.counts["puts"] += 1
-        named = self._env.future()
+        hashed = self._env.future()
         self.store.name_of(
-            lease.buffer, lease.length, lease.share().until(lambda _, it: named.set_result(it))
+            lease.buffer, lease.length, lease.share().until(lambda _, digest: hashed.set_result(digest))
         )
         try:
-            async with contextlib.nullcontext() if named.done() else asyncio.timeout(HASH_S):
-                name: bytes = await named
+            async with contextlib.nullcontext() if hashed.done() else asyncio.timeout(HASH_S):
+                name: bytes = await hashed
         except TimeoutError:
             raise Unavailable(f"this peer did not hash a chunk within {HASH_S:g} s; try again") from None
         if receipts and any(receipt.name == name for receipt in receipts):
-            lease.release()  # the owners do not know yet that they have it (WRITE-1)
+            lease.release()  # a duplicate, which the owners cannot detect before they flush (WRITE-1)
         else:
             await self._store(lease, name, attempt, back, receipts)
         return name
@@ -141,8 +141,9 @@ class Chunks:
     async def _store(
         self, lease: Lease, name: bytes, attempt: bytes, back: bytes, receipts: list[Receipt] | None = None
     ) -> None:
-        """Take over `lease`, and store a chunk as fragments, or else as copies. If these meet a newer epoch, which
-        may have another code, begin again."""
+        """Take over `lease` and store the chunk as fragments, or else as copies. Start over if the put runs into a newer
+        epoch, which may have another erasure code.
+        """
         ring = self._ring
         if self._spin_ups.idle:
             with lease:
@@ -164,7 +165,7 @@ class Chunks:
             lease = await self._pool.take(SILENT_S)
             lease.fill(data)
         with lease:
-            for tries_left in reversed(range(EPOCHS_MOST)):
+            for tries_left in reversed(range(MAX_EPOCHS)):
                 if await self.fragments.put(lease, name, attempt, back, receipts):
                     break
                 put, tag = Put(self._shared, name, attempt, back, receipts), ring.tag
@@ -180,14 +181,13 @@ class Chunks:
         return self._ring.tag != tag
 
     async def _wake(self, names: Sequence[bytes]) -> None:
-        """Wait until the disks of these chunks spin (SPIN-1)."""
+        """Wait for the disks of these chunks to spin up, so that the put needs no fallback or hint (SPIN-1)."""
         if self._spin_ups.idle:
             members = dict.fromkeys(member for name in names for member in self._members_for(name))
             await self._spin_ups.wake(members, self._shared.on_put_progress)
 
     def _members_for(self, name: bytes) -> list[str]:
-        """The owners and holders of a chunk, and its fallbacks if one may have to stand in. Also this peer, which looks
-        at its own rows first."""
+        """The chunk's owners and holders, its fallbacks if they may be needed, and this peer, which checks its own rows."""
         ring = self._ring
         holders = () if ring.epoch.seats is None else Seating(self._shared, name).row.values()
         members = [*self.owners_of(name), *holders]
@@ -196,31 +196,30 @@ class Chunks:
         return list(dict.fromkeys((*members, self._me)))
 
     async def refer(self, name: bytes, attempt: bytes, back: bytes) -> None:
-        """Add a reference to a stored chunk, and return once it is durable on enough holders or a majority of the
-        owners. It says that the put `attempt` needs the chunk; `back` is the row key of the head that will name the attempt.
+        """Add a reference to a stored chunk, and return once it is durable on enough holders or a majority of the owners.
 
-        If that fails, as when too few owners hold the bytes, the chunk is read and put again; then fallbacks count
-        towards the majority. For each owner that lacks the chunk a hint is kept, within the limits of HINT-3. Raises
-        Corrupt if no member holds the chunk, Unavailable or Full.
+        If that fails, for example because too few owners have the bytes, the chunk is read and put again, and fallbacks
+        count towards the majority. Arguments and hints are as for `put`. Raises Corrupt if no member has the chunk,
+        Unavailable or Full.
         """
         await self._wake([name])
         await self.store.warm([name], attempt)
         await self._refer_each(await self.fragments.refer([name], attempt, back), attempt, back)
 
     async def refer_all(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> None:
-        """As `refer`, for many chunks. From format level 2 on, holders and then owners commit up to NAMES_MOST at once,
-        and only the remaining chunks are taken one by one. After an error, references already added stay."""
-        await self._wake(names[:NAMES_MOST])
+        """Like `refer`, for many chunks. From format level 2 on, holders and then owners commit up to MAX_NAMES at once,
+        and only the remaining chunks are handled one by one. References that were added before an error stay.
+        """
+        await self._wake(names[:MAX_NAMES])
         if self._ring.epoch.format_level < ADD_REFS_LEVEL:
             return await self._refer_each(names, attempt, back)
-        for at in range(0, len(names), NAMES_MOST):
-            if copies := await self.fragments.refer(names[at : at + NAMES_MOST], attempt, back):
-                left = await Refer(self._shared, copies, attempt, back).run()
-                await self._refer_each(left, attempt, back)
+        for start in range(0, len(names), MAX_NAMES):
+            if copies := await self.fragments.refer(names[start : start + MAX_NAMES], attempt, back):
+                remaining = await Refer(self._shared, copies, attempt, back).run()
+                await self._refer_each(remaining, attempt, back)
         return None
 
     async def _refer_each(self, names: Iterable[bytes], attempt: bytes, back: bytes) -> None:
-        """Refer to the copies of one chunk after the other. The first error is raised; references already added stay."""
         for name in names:
             try:
                 await Put(self._shared, name, attempt, back).run()
@@ -229,8 +228,8 @@ class Chunks:
                     await self._store(lease, name, attempt, back)
 
     async def get(self, name: bytes, length: int = 0, wanted: range | None = None) -> Lease:
-        """Return a lease on the verified chunk, or on its `wanted` bytes. With its `length`, which these need, fragments
-        are read without a search; if the chunk has another, that raises Corrupt.
+        """Return a lease on the verified chunk, or on its `wanted` bytes. `wanted` requires `length`, which also lets
+        fragments be read without a search. A wrong `length` raises Corrupt.
 
         For a copy, the owners are asked in the order of `Cluster.prefer`, then former owners and fallbacks, then all other
         members (CHUNK-4). If one is late, the next is asked as well (a hedge). Raises Corrupt if the chunk is lost, else
@@ -247,16 +246,16 @@ class Chunks:
             await self.store.warm([name])
             return await self.fragments.read(name, self._pool, HEDGE_READ_S).run(length, wanted)
         part = partial_range(self._shared, length, wanted)
-        if cached := self._cached(name, length, part):
+        if cached := self._get_cached(name, length, part):
             with cached:
                 return part_of(cached, length, wanted)
         with contextlib.ExitStack() as held:
             with self.spread.reading(self._places(name), length if part is None else len(part)) as places:
-                lease = held.enter_context(await self._copy(name, places, self._pool, HEDGE_READ_S, part))
+                lease = held.enter_context(await self._get_copy(name, places, self._pool, HEDGE_READ_S, part))
             return part_of(lease, length, wanted)
 
-    def _cached(self, name: bytes, length: int, part: range | None) -> Lease | None:
-        """As `_copy`, if the bytes are few, and this peer has them intact in its page cache."""
+    def _get_cached(self, name: bytes, length: int, part: range | None) -> Lease | None:
+        """Return a small chunk or range from this peer's page cache, or None if it is not there intact."""
         size = length if part is None else len(part)
         if not 0 < size <= SMALL_BYTES or self.store.cold or self._me in self._ring.degraded:
             return None
@@ -273,7 +272,8 @@ class Chunks:
     async def load(self, name: bytes, length: int = 0) -> bytes:
         """Return a copy of a chunk's verified bytes, for manifests."""
         get = partial(self.get, name, length)
-        with await (self._spin_ups.read(get) if self._spin_ups.idle else get()) as lease:  # SPIN-3
+        # The listed chunks will need other disks, so one that spins up wakes all idle ones (SPIN-3).
+        with await (self._spin_ups.read(get) if self._spin_ups.idle else get()) as lease:
             return bytes(lease.data)
 
     async def pull(self, name: bytes, also: Sequence[str] = (), sources: list[str] | None = None) -> Lease:
@@ -288,16 +288,16 @@ class Chunks:
             await self.store.warm([name], lane=Lane.BACKGROUND)
             return await self.fragments.read(name, self._replica_pool, None, also).run(sources=sources)
         places = [member for member in self._places(name, also) if member != self._me]
-        return await self._copy(name, places, self._replica_pool, None, sources=sources)
+        return await self._get_copy(name, places, self._replica_pool, None, sources=sources)
 
     def _may_be_fragments(self, length: int) -> bool:
-        """Whether a chunk of this length, 0 if it is unknown, is likely enough to be fragments to look for them first."""
+        """Whether to look for fragments first. `length` is 0 if it is unknown."""
         epoch = self._ring.epoch
         if epoch.seats is not None:
             return not length or epoch.coded(length)
         return epoch.has_fragments and (not length or length > LEAST_BYTES)
 
-    async def _copy(
+    async def _get_copy(
         self,
         name: bytes,
         places: list[str],
@@ -306,7 +306,7 @@ class Chunks:
         wanted: range | None = None,
         sources: list[str] | None = None,
     ) -> Lease:
-        """Read a copy, as `Get`. If members say that they have none, search: this peer's epoch may be outdated."""
+        """Read a copy. If members report that they have none, search all forms: this peer's epoch may be outdated."""
         get = Get(self._shared, name, places, pool, hedge_s, wanted=wanted)
         try:
             with await get.run(self._repair_after) as lease:
@@ -317,46 +317,41 @@ class Chunks:
             if self._ring.epoch.format_level < CODES_LEVEL:
                 raise
         except Unavailable:
-            if not self._ring.epoch.has_fragments or not any(has_none(why) for _, why in get.failures):
+            if not self._ring.epoch.has_fragments or not any(lacks_data(error) for _, error in get.failures):
                 raise
         return await self.fragments.read(name, pool, hedge_s).after(get).run(sources=sources)
 
     def _places(self, name: bytes, also: Sequence[str] = ()) -> list[str]:
-        """The members to ask for a chunk, each once, in this order: owners, former owners, fallbacks, `also`."""
         order = self._ring.places_of(name)
         return order + [m for m in dict.fromkeys((*self.fallbacks_of(name), *also)) if m not in order]
 
     # --- copies that a read found missing or damaged
 
     def _repair_after(self, get: Get) -> None:
-        """Have each owner that proved to lack a good copy fetch one from the member that provided it. Does not wait for
-        that."""
         owners = self.owners_of(get.name)
         for owner, error in get.failures:
-            if owner in owners and has_none(error):
+            if owner in owners and lacks_data(error):
                 self._repair(owner, get.name, get.source)
 
     def _repair(self, owner: str, name: bytes, source: str) -> None:
-        """Ask one owner to fetch a chunk from `source`; for this peer itself, call `_lacks`. Another peer is not
-        asked while the same request is open, or REPAIRS_MOST requests are: anti-entropy finds the chunk later."""
+        """Ask an owner to fetch a chunk from `source`. If the request is skipped, anti-entropy finds the chunk later."""
         if owner == self._me:
-            return self.store.settled(name, lambda: self._lacks(name, source))
-        one = (owner, name)
-        if one in self._repairing or len(self._repairing) >= REPAIRS_MOST:
+            return self.store.settled(name, lambda: self._repair_local(name, source))
+        key = (owner, name)
+        if key in self._repairing or len(self._repairing) >= MAX_REPAIRS:
             return None
-        self._repairing.add(one)
+        self._repairing.add(key)
         self.counts["read_repairs"] += 1
         message = messages.Repair(self._ring.tag, name, source)
-        return self._ring.send(owner, message, REPAIR_S, lambda _: self._repairing.discard(one))
+        return self._ring.send(owner, message, REPAIR_S, lambda _: self._repairing.discard(key))
 
     def on_repair(self, message: messages.Repair, reply: Reply[Ack]) -> None:
         """Handle another peer's notice that this peer lacks a good copy or fragment of a chunk, and answer OK at once.
         The chunk's partition is then compared with `message.source` soon."""
-        self.store.settled(message.name, lambda: self._lacks(message.name, message.source))
+        self.store.settled(message.name, lambda: self._repair_local(message.name, message.source))
         reply(ACK)
 
-    def _lacks(self, name: bytes, source: str) -> None:
-        """Have this peer's fragment of a chunk repaired, or its copy, or both."""
+    def _repair_local(self, name: bytes, source: str) -> None:
         seating = None if self._ring.epoch.seats is None else Seating(self._shared, name)
         if seating is None or self._me in self.owners_of(name):
             self.on_bad_copy(name, source)
@@ -372,10 +367,9 @@ class Chunks:
         self.store.fragments.settled(fragment_name(seating.k, seating.own, name), repair)
 
     def _drop_delivered(self, target: str, reference: bytes) -> None:
-        """Delete a reference that was kept here for an owner which now has it, and the chunk if it has no other
-        reference. Does nothing if this peer has become an owner itself.
+        """Delete a reference that was kept for an owner that now has it, and the chunk if it has no other reference.
 
-        SPREAD-2  If the chunk may need this zone, the copy stays until all owners have said that they hold one.
+        SPREAD-2  If the chunk may need this zone, the copy stays until all owners have reported that they have one.
         """
         name = reference[2:NAME_END]
         if self._me in self.owners_of(name):

@@ -1,4 +1,4 @@
-"""Marks one peer's chunks as damaged or lost, and takes back those whose bytes are found.
+"""Marks one peer's chunks as damaged or lost, and restores those whose bytes are found again.
 
 CHUNK-3  A damaged chunk is quarantined only if its row, read again, still names the damaged extent.
 """
@@ -19,7 +19,7 @@ from peer.replication.env import RowStore, Write
 from peer.storage.records import Extent, described, sum_in
 
 log = logging.getLogger("peer.replication.chunks.store")  # operators may filter by this name
-_CURE = {COPIES: "another owner's copy is fetched", FRAGMENTS: "it is rebuilt from the others"}
+_REMEDY = {COPIES: "another owner's copy is fetched", FRAGMENTS: "it is rebuilt from the others"}
 
 
 class Damage:
@@ -31,12 +31,12 @@ class Damage:
 
     def quarantine(self, name: bytes, extent: Extent, done: Callable[[], None] = lambda: None) -> None:
         """Mark a chunk as quarantined, because a read found the bytes in `extent` damaged. Does nothing if its row is
-        being committed, is not LIVE, or names another extent by now (CHUNK-3). `done` is called at the end, also if
-        nothing is done or the commit fails."""
+        being committed, is not LIVE, or names another extent by now (CHUNK-3). `done` is called in any case.
+        """
         if self._index.is_locked(name) or self._index.find(name) != extent:
             return done()
         self._index.counts["quarantined"] += 1
-        log.warning("%s is damaged on this disk; %s", described(name), _CURE[self._index.tables])
+        log.warning("%s is damaged on this disk; %s", described(name), _REMEDY[self._index.tables])
         return self._change_state(name, QUARANTINED, extent, lambda _: done())
 
     def unquarantine(self, name: bytes, extent: Extent, done: Ended) -> None:
@@ -49,7 +49,7 @@ class Damage:
     def _change_state(self, name: bytes, state: int, extent: Extent, done: Ended) -> None:
         key = self._index.key_of(name)
         self._index.before_change(key)
-        # until this is durable, puts must wait, or they would count damaged bytes as a copy (CHUNK-2)
+        # Puts must wait until this is durable, or they would count damaged bytes as a copy (CHUNK-2).
         self._index.lock(name)
 
         def committed(error: AtollError | None) -> None:
@@ -62,9 +62,9 @@ class Damage:
         self._rows.commit([self._row(key, state, extent)], committed)
 
     def rewrite(self, name: bytes, extent: Extent, lease: Lease, done: Callable[[], None]) -> None:
-        """Take over `lease`, into whose buffer the record at `extent` was read and verified, and put a new record in its
-        place, for the sake of its sums (RANGE-2). If that fails, or the row has changed meanwhile, nothing happens. Then
-        `done` is called."""
+        """Take over `lease`, which has the verified record from `extent`, and replace that record with one that has correct
+        block checksums (RANGE-2). Nothing changes if that fails or the row has changed meanwhile. Then `done` is called.
+        """
         key = self._index.key_of(name)
 
         def appended(_: Lease, new: Extent | AtollError) -> None:
@@ -82,14 +82,14 @@ class Damage:
         def committed(new: Extent, error: AtollError | None) -> None:
             if error is None:
                 self._disk.named(new)
-                self._disk.unnamed(extent)  # CHUNK-5
+                self._disk.unnamed(extent)  # only now that the row is replaced durably (CHUNK-5)
             else:
                 self._disk.abandon(new)
             self._index.unlock(name)
             done()
 
-        total = sum_in(lease.buffer) if self._index.tables is FRAGMENTS else b""
-        self._disk.append(lease.buffer, extent.length, name + total, lease.until(appended))
+        checksum = sum_in(lease.buffer) if self._index.tables is FRAGMENTS else b""
+        self._disk.append(lease.buffer, extent.length, name + checksum, lease.until(appended))
 
     def adopt(self, name: bytes, extent: Extent, done: Callable[[bool | AtollError], None]) -> None:
         """Add a row for a verified record that was found in a segment. `done` gets True when the row is durable, False
@@ -114,13 +114,13 @@ class Damage:
         return self._rows.commit([self._row(key, LIVE, extent)], committed)
 
     def found_damaged(self) -> None:
-        """Count a chunk that is marked as lost or quarantined. Called at the start, for each such row."""
+        """Count a chunk that is marked as lost or quarantined. Called at startup for each such row."""
         self._index.damaged += 1
 
     def found_again(self, extents: Iterable[tuple[bytes, Extent]], done: Ended) -> None:
-        """Mark these chunks, each (name, extent), as live again. An earlier start had not found their bytes, for
-        example because a disk was not mounted. The bytes are not verified now; each read verifies them. `done` is
-        called when the change is durable or has failed."""
+        """Mark these (name, extent) pairs as live again, after an earlier startup missed their bytes, for example because
+        a disk was not mounted. The bytes are verified only when they are read.
+        """
         keys = [(self._index.key_of(name), extent) for name, extent in extents]
 
         def committed(error: AtollError | None) -> None:
@@ -131,9 +131,9 @@ class Damage:
         self._rows.commit([self._row(key, LIVE, at) for key, at in keys], committed)
 
     def lost(self, extents: Iterable[tuple[bytes, Extent]], done: Ended) -> None:
-        """Mark these chunks, each (name, extent), as lost, because a start found rows whose bytes are not there. `done`
-        is called when that is durable or has failed. Once it is durable, no reference can be added until the bytes are
-        stored again. There are no extents to release."""
+        """Mark these (name, extent) pairs as lost, because their bytes were missing at startup. Once that is durable, no
+        reference can be added until the bytes are stored again. There are no extents to release.
+        """
         writes: list[Write] = []
         live = 0
         for name, extent in extents:

@@ -1,4 +1,4 @@
-"""The headers of bulk transfers. Each is an array of its kind and its fields, as a message is."""
+"""The headers of bulk transfers. Like a message, each is an array of its kind and its fields."""
 
 from __future__ import annotations
 
@@ -18,13 +18,14 @@ class Header(Record):
     tag: f.Tag
 
     def in_full(self) -> Self:
-        """This header with its last fields, even if they have their defaults."""
+        """Return this header with its trailing fields included, even if they have their default values."""
         return self.of((*self, *map(self._field_defaults.get, self._fields[len(self) - 1 :])))
 
 
 class PutChunk(Header, code="put"):
-    """Store the payload. Answered with `Ack` when the row and the reference are durable. `instead_of` as in
-    `messages.AddRef`; `by_coder` (from format level 5 on) as in `ChunkStore.put`."""
+    """Store the payload. Answered with `Ack` when the row and the reference are durable. See `messages.AddRef` for
+    `instead_of`, and `ChunkStore.put` for `by_coder` (from format level 5 on).
+    """
 
     name: f.ChunkName
     attempt: f.Attempt
@@ -34,11 +35,11 @@ class PutChunk(Header, code="put"):
 
 
 class WriteChunk(PutChunk, code="write"):
-    """Answered when the bytes are written (CONFIRM-1)."""
+    """Like `PutChunk`, but answered as soon as the bytes are written, before they are durable (CONFIRM-1)."""
 
 
 class PutFragment(Header, code="put-fragment"):
-    """Store the payload, a fragment without its trailer. Answered as the put of a chunk. `length` is the chunk's."""
+    """Store the payload, a fragment without its trailer. Answered like `PutChunk`. `length` is the chunk's length."""
 
     k: f.K
     seat: f.Index
@@ -51,7 +52,7 @@ class PutFragment(Header, code="put-fragment"):
 
 
 class WriteFragment(PutFragment, code="write-fragment"):
-    """As `WriteChunk`."""
+    """Like `PutFragment`, but answered as soon as the bytes are written."""
 
 
 class GetChunk(Header, code="get"):
@@ -61,7 +62,7 @@ class GetChunk(Header, code="get"):
 
 
 class LendChunk(GetChunk, code="lend"):
-    """A sibling's get. On a private connection the payload is not verified."""
+    """A get from a sibling. On a private connection the sender does not verify the payload."""
 
 
 class GetFragment(Header, code="get-fragment"):
@@ -79,12 +80,13 @@ class GetFragment(Header, code="get-fragment"):
 
 
 class LendFragment(GetFragment, code="lend"):
-    """As `LendChunk`, from which only the number of fields tells it."""
+    """A get of a fragment from a sibling. On the wire it differs from `LendChunk` only in the number of fields."""
 
 
 class GetRange(Header, code="get-range"):
-    """Send bytes [start, stop) of a copy or a fragment, as far as it has them. Answered with `PartOk`
-    and the payload, or as the get of a chunk."""
+    """Send bytes [start, stop) of a copy or a fragment, up to its end. Answered with `PartOk` and the payload, or with
+    the refusals of `GetChunk`.
+    """
 
     name: Annotated[bytes, f.data(NAME_BYTES, FRAGMENT_NAME_BYTES)]
     start: _Offset
@@ -99,7 +101,7 @@ _DECODERS: dict[object, f.Decoder[Header]] = {
 
 
 def without_kind(header: type[Header]) -> Any:
-    """The header as it was released in other modules, where the caller puts the kind before it."""
+    """Return the form of a header that other modules have released: without the kind, which the caller prepends."""
     return type(header.__name__, (header,), {"_code": ()})
 
 

@@ -1,4 +1,4 @@
-"""The rows that say where a peer's chunks are on its disk: the state that `store` and `damage` share."""
+"""The index of where a peer's chunks are on its disk. `store` and `damage` share it."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ class Disk(Protocol):
         leeway: float = 0, sync: bool = True,
     ) -> None:  # fmt: skip
         """Write the payload; `done` gets its extent once it is synced, or an error. `named` or `abandon` must follow
-        for the extent. A fragment's `name` is followed by its sum. `leeway`: see SEG-11. Without `sync`, `done` is called
-        when the write has returned, and the method `sync` must precede `named`."""
+        for the extent. A fragment's `name` is followed by its checksum. `leeway` is the share of the free-space floor that
+        may be used (SEG-11). Without `sync`, `done` is called after the write, and `Disk.sync` must precede `named`."""
 
     def sync(self, extents: Sequence[Extent], done: Ended) -> None:
         """Sync written extents. `done` is called after this has returned; with an error only if the process is ending."""
@@ -41,12 +41,12 @@ class Disk(Protocol):
     def read_range(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None], wanted: range
     ) -> None:  # fmt: skip
-        """As `read`, but only the `wanted` bytes of the payload, and a fragment's trailer, need be read and checked."""
+        """Like `read`, but only the `wanted` bytes of the payload, and a fragment's trailer, must be read and checked."""
 
     def read_unverified(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
     ) -> None:
-        """As `read`, but a fragment's bytes need not be checked."""
+        """Like `read`, but a fragment's bytes need not be checked."""
 
     def named(self, extent: Extent) -> None:
         """Note that the row that names the extent is durable."""
@@ -59,7 +59,7 @@ class Disk(Protocol):
 
 
 class ChunkIndex:
-    """The state and extent of each chunk. Its row is locked while a commit changes it (CHUNK-2, CHUNK-7)."""
+    """The state and extent of each chunk. Puts wait while a commit has the chunk's row locked (CHUNK-2, CHUNK-7)."""
 
     def __init__(self, rows: RowStore, ring: Ring, tables: Tables) -> None:
         self.tables = tables
@@ -69,27 +69,27 @@ class ChunkIndex:
         """Called with a chunk's key when the chunk is stored again or quarantined, or when references to it are
         deleted and `before_drop` is not called. `Damage.lost` and `found_again` do not call it."""
         self.on_write: Callable[[str, bytes], None] = lambda table, key: None
-        """Called after a commit with a row that may be garbage now, or no longer: a reference that was written, or a chunk
-        that lost a reference, was adopted or was deleted."""
+        """Called after a commit with a row whose status as garbage may have changed: a reference that was written, or a
+        chunk that lost a reference, was adopted or was deleted."""
         self.before_change: Callable[[bytes], None] = lambda key: None
-        """Called with a chunk's key before a commit is queued that replaces or deletes its row. Raises as a read."""
+        """Called with a chunk's key before a commit is queued that replaces or deletes its row. May raise like `find`."""
         self.beside_chunk: Callable[[Extent], list[Write]] = lambda extent: []
-        """Returns further writes for the commit of a row that names this new extent. Raises as a read."""
+        """Returns further writes for the commit of a row that names this new extent. May raise like `find`."""
         self.is_gone: Callable[[Extent], bool] | None = None
-        """Whether an extent's bytes cannot be there, so that its chunk is lost. None: the rows say that themselves."""
+        """Whether an extent's bytes are known to be missing, so that its chunk is lost. If None, the rows alone decide."""
         self.damaged = 0
         """The number of chunks whose bytes are lost or quarantined on this peer and have not been stored again."""
         self.held_bytes = 0
-        """The payloads of the extents that this store's rows name; too few while a start still counts them."""
+        """The total payload size of the extents that this store's rows name. Too low until startup has counted them."""
         self.counts = dict.fromkeys(_COUNTS, 0)
         self.changes = 0
         """Grows with each commit that adds or deletes references, or adds a chunk."""
         self._rows = rows
         self._ring = ring
         self._committing: dict[bytes, list[Callable[[], None]]] = {}
-        """By the name of a chunk whose row is being committed: the functions to call after that."""
+        """Callbacks that wait for the commit of a chunk's row, by chunk name."""
         self._releasing: dict[bytes, Extent] = {}
-        """By the name of such a chunk: the extent that is released after the commit."""
+        """The extent to release after that commit, by chunk name."""
 
     def find(self, name: bytes) -> Extent | None:
         """The extent that a chunk's durable row names; None if this peer does not hold the chunk, its row fails its
@@ -98,7 +98,6 @@ class ChunkIndex:
         return extent if state == LIVE else None
 
     def key_of(self, name: bytes) -> bytes:
-        """The row key of the chunk with this name."""
         return chunk_key(name, self._ring.epoch.partition_power)
 
     def state_of(self, name: bytes) -> tuple[int, Extent | None]:
@@ -118,7 +117,7 @@ class ChunkIndex:
         return LOST if is_gone is not None and is_gone(extent) else state, extent
 
     def _live(self, chunks: list[bytes]) -> set[bytes]:
-        """Those of these ascending keys that `find` finds. One scan takes half the time of a lookup for each."""
+        """Return those of these ascending keys whose chunks are live. One scan is twice as fast as a lookup per key."""
         if not chunks:
             return set()
         rows = dict(self._rows.scan(self.tables.chunks, chunks[0], chunks[-1] + b"\0", 2 * len(chunks)))
@@ -132,7 +131,7 @@ class ChunkIndex:
         return name in self._committing
 
     def lock(self, name: bytes, releasing: Extent | None = None) -> None:
-        """Lock a chunk's row before its commit is queued. `releasing`: the extent to release afterwards (CHUNK-5)."""
+        """Lock a chunk's row before its commit is queued. `releasing` is the extent to release afterwards (CHUNK-5)."""
         self._committing[name] = []
         if releasing is not None:
             self._releasing[name] = releasing

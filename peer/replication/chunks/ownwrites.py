@@ -1,7 +1,7 @@
 """Queues the large writes of this peer's puts to its own disk.
 
-A write that has begun cannot be cancelled. So a disk that hangs would collect all buffers before it is known to be slow,
-and the peer could take no uploads although the other disks suffice. A write that waits here is cut off like a transfer.
+A write that has begun cannot be cancelled. So a hung disk would tie up all buffers before it is known to be slow, and the
+peer could accept no uploads although the other disks suffice. A write that is queued here can be cancelled like a transfer.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class OwnWrite:
 
 
 class OwnWrites:
-    """Runs `bound` writes at once. If all of them are deferred (CONFIRM-1), one that is not may pass the queue."""
+    """Runs up to `bound` writes at once. If all of them defer their sync (CONFIRM-1), one more that syncs may start."""
 
     def __init__(self, bound: int) -> None:
         self._bound = bound
@@ -47,12 +47,12 @@ class OwnWrites:
             finally:
                 written(error)
 
-        def resume(its: Lease, error: AtollError | None) -> None:
+        def resume(lease: Lease, error: AtollError | None) -> None:
             if error is not None:
                 return written(error)
             try:
                 self._running.append(write)
-                return start(its, ended)
+                return start(lease, ended)
             except BaseException:
                 self._end(write)
                 raise
@@ -63,7 +63,7 @@ class OwnWrites:
             write.resume = lease.until(resume)
             self._advance()
         except BaseException:
-            write.cancel()  # the caller cannot (BUF-1)
+            write.cancel()  # the lease was handed on, so the caller cannot release it (BUF-1)
             raise
         return write
 
@@ -77,5 +77,5 @@ class OwnWrites:
             self._queue.pop(self._queue.index(write)).resume(None)
 
     def _may_start(self, write: OwnWrite) -> bool:
-        may_pass = not write.deferred and all(one.deferred for one in self._running)
-        return len(self._running) < self._bound + may_pass
+        extra_slot = not write.deferred and all(running.deferred for running in self._running)
+        return len(self._running) < self._bound + extra_slot

@@ -1,4 +1,4 @@
-"""One put: stores a chunk on its owners, and on fallback peers that stand in for owners out of reach.
+"""Stores one chunk on its owners, and on fallback peers that stand in for unreachable owners.
 
 Each owner has a **slot**, which is named by the owner's member id. A slot is filled when the owner holds the chunk
 durably, or when a fallback keeps it for the owner, with a durable hint (CHUNK-6). No peer fills two slots. The put
@@ -8,7 +8,7 @@ that stays empty this peer keeps a hint, so that the owner fetches the chunk lat
 An owner that may hold the bytes already is first asked to add a reference (ADD_REF), and gets the bytes only if it
 lacks them. They are stored in this peer's own `ChunkStore`, or sent to another peer: in a message if they are few, else
 by bulk transfer. The put holds its lease while any member may still need the bytes, because a failed transfer goes on to
-a fallback. Transfers and writes read them under leases of their own (BUF-1).
+a fallback. Transfers and writes read them under leases of their own, which keep the buffer in use (BUF-1).
 
 In a `window`, a slot counts as filled when its bytes are written. The put then leaves a receipt, and keeps no hints.
 """
@@ -25,7 +25,7 @@ from peer.replication import messages
 from peer.replication.chunks.headers import PutChunk, WriteChunk
 from peer.replication.chunks.patience import Lingering, Patience
 from peer.replication.chunks.receipts import Receipt
-from peer.replication.chunks.shared import Shared, Transferred, error_of, newest_tag, silent_ones, summary_of
+from peer.replication.chunks.shared import Shared, Transferred, error_of, newest_tag, summary_of, timeouts_of
 from peer.replication.chunks.store import SMALL_BYTES, Ended
 from peer.replication.chunks.timings import (
     CALL_S,
@@ -43,7 +43,7 @@ from peer.replication.record import Array
 from peer.replication.selection import Watchdog
 
 MAX_FAR_MESSAGE_BYTES = 64 << 10
-"""Of chunks, to one far member at a time. On a slow line more would delay the votes that share their connection."""
+"""Limits the chunk bytes in unanswered messages to one far member. On a slow link, more would delay consensus votes."""
 
 
 class Put:
@@ -54,7 +54,7 @@ class Put:
         self, shared: Shared, name: bytes, attempt: bytes, back: bytes, receipts: list[Receipt] | None = None,
         copy: bytes = b"",
     ) -> None:  # fmt: skip
-        """`attempt` and `back` are the chunk's reference (`Chunks.put`); `receipts` as in `Chunks.write`."""
+        """See `Chunks.put` for `attempt` and `back`, and `Chunks.write` for `receipts`."""
         self._shared = shared
         self._reference = name, attempt, back
         self._lease: Lease | None = None
@@ -63,15 +63,15 @@ class Put:
         self._owners = owners = shared.owners_of(name)
         self._fallbacks: list[str] = []  # not asked yet
         self._quorum = shared.quorum(name)
-        self._took: dict[str, str] = {}  # member that has the chunk -> slot
+        self._stored_on: dict[str, str] = {}  # member that has the chunk -> slot
         self._has_quorum = False
         self._pending = dict(zip(owners, owners, strict=True))  # member that has not answered yet -> slot
-        self._needs_buffer = set(owners)  # those of them for which the lease is held
+        self._needs_buffer = set(owners)  # members for which the lease is held
         self._running: list[Cancellable] = []
         self._failures: list[tuple[str, AtollError]] = []
         self._future = shared.env.future()
         self._held_back = False  # this peer stores its own copy only if it is needed for the quorum
-        self._cut = False
+        self._cancelled = False
         self._began_s = shared.env.now()
         self._receipts = receipts
         self._receipt: Receipt | None = None
@@ -92,7 +92,7 @@ class Put:
 
     async def _run(self) -> None:
         shared = self._shared
-        silent = {o for o in self._owners if o != shared.me and shared.stragglers.avoided(o)}
+        silent = {owner for owner in self._owners if owner != shared.me and shared.stragglers.avoided(owner)}
         self._begin(silent)
         timers: list[Cancellable] = []
         if self._fallbacks:
@@ -100,9 +100,9 @@ class Put:
             if not shared.ring.degraded.isdisjoint(self._owners):
                 timers.append(shared.env.call_later(DEGRADED_FALLBACK_S, self._replace_degraded))
         if self._held_back:
-            timers.append(shared.env.call_later(FALLBACK_S, lambda: self._own_copy(wanted=True)))
+            timers.append(shared.env.call_later(FALLBACK_S, lambda: self._decide_own_copy(wanted=True)))
         watch = Watchdog(
-            shared.heard, lambda: self._pending, self._slots_lacking, self._give_up, shared.on_put_progress
+            shared.heard, lambda: self._pending, self._missing_slots, self._give_up, shared.on_put_progress
         )
         try:
             if await self._future:
@@ -111,47 +111,47 @@ class Put:
             watch.end()
             for timer in timers:
                 timer.cancel()
-            self._own_copy(wanted=False)
+            self._decide_own_copy(wanted=False)
             if self._pending:
                 if silent.issuperset(self._pending):
-                    shared.env.call_later(SILENT_STRAGGLE_S, self._cut_stragglers)
+                    shared.env.call_later(SILENT_STRAGGLE_S, self._cancel_stragglers)
                 else:
-                    Lingering(shared.load, STRAGGLE_S, self._pending.keys, self._cut_stragglers)
+                    Lingering(shared.load, STRAGGLE_S, self._pending.keys, self._cancel_stragglers)
                 if self._lease is not None and self._lease.held:
-                    self._lease = self._lease.hand_on()  # to the stragglers, until they are cut
+                    self._lease = self._lease.hand_on()  # kept for the stragglers until they are cancelled
         if any(isinstance(error, Full) for _, error in self._failures):
             raise Full("too many owners of this chunk have a full disk; `atoll status` says how to make room")
-        why = summary_of(self._failures)
-        if self._quorum.zones > 1 and len(set(self._took.values())) >= self._quorum.slots:
-            raise Unavailable(f"too few machines stored the bytes ({why}); try again")
-        raise Unavailable(f"no majority of the owners stored the bytes ({why}); try again")
+        reasons = summary_of(self._failures)
+        if self._quorum.zones > 1 and len(set(self._stored_on.values())) >= self._quorum.slots:
+            raise Unavailable(f"too few machines stored the bytes ({reasons}); try again")
+        raise Unavailable(f"no majority of the owners stored the bytes ({reasons}); try again")
 
-    def _slots_lacking(self) -> int:
-        return max(1, self._quorum.slots - len(set(self._took.values())))
+    def _missing_slots(self) -> int:
+        return max(1, self._quorum.slots - len(set(self._stored_on.values())))
 
     @property
     def newest(self) -> int:
         """The tag of the newest epoch that a member named when it refused; 0 if none did."""
         return newest_tag(error for _, error in self._failures)
 
-    # --- to the owners
+    # --- sending to the owners
 
     def _begin(self, silent: set[str]) -> None:
-        """Ask each owner to take the chunk. One that seems out of reach counts as failed at once, so that a fallback is
-        asked; it is still tried if there are bytes to send and no fallback, or none in a zone that is needed. This peer's
-        own copy is held back if it can be spared."""
+        """Ask each owner to store the chunk. One that seems unreachable fails at once, so that a fallback is asked, unless
+        there are bytes to send and no fallback in the zones that are needed.
+        """
         shared, ring = self._shared, self._shared.ring
         name, _, _ = self._reference
         ask_first = self._lease is None or shared.me not in self._owners or shared.holds(shared.store, name)
-        passed = {owner for owner in self._owners if owner in silent or not ring.may_be_alive(owner)}
-        if passed and self._lease is not None:
-            rest = {*self._owners, *filter(self._seems_reachable, self._fallbacks)} - passed
-            if not (self._fallbacks and self._quorum.is_spread(rest)):
-                passed.clear()
+        skipped = {owner for owner in self._owners if owner in silent or not ring.may_be_alive(owner)}
+        if skipped and self._lease is not None:
+            remaining = {*self._owners, *filter(self._seems_reachable, self._fallbacks)} - skipped
+            if not (self._fallbacks and self._quorum.is_spread(remaining)):
+                skipped.clear()
         for owner in self._owners:
-            if owner in passed:
+            if owner in skipped:
                 self._answered(owner, Unavailable("it does not answer"))
-            elif owner == shared.me and self._can_be_spared(owner):
+            elif owner == shared.me and self._can_skip_own_copy(owner):
                 self._held_back = True
             elif ask_first:
                 self._add_ref(owner)
@@ -159,34 +159,30 @@ class Put:
                 self._send_bytes(owner)
 
     def _add_ref(self, member: str) -> None:
-        """Ask a member to add a reference to the bytes that it holds. If it lacks them, go on with `_send_bytes`,
-        unless the put's transfers were cancelled meanwhile."""
-
         def replied(reply: Answer[Ack]) -> None:
-            if isinstance(reply, Missing) and not self._cut:
+            if isinstance(reply, Missing) and not self._cancelled:
                 self._send_bytes(member)
             else:
                 self._answered(member, error_of(reply))
 
-        message = messages.AddRef(self._shared.ring.tag, *self._reference, self._for_owner(member))
+        message = messages.AddRef(self._shared.ring.tag, *self._reference, self._stands_in_for(member))
         call(self._shared.ring.send, member, message, CALL_S, replied)
 
-    def _for_owner(self, member: str) -> str:
+    def _stands_in_for(self, member: str) -> str:
         """The owner for which this member stands in; "" for an owner itself."""
         slot = self._pending[member]
         return "" if slot == member else slot
 
     def _send_bytes(self, member: str) -> None:
-        """Store the bytes on a member, by the cheapest way. If this put has no bytes, the member counts as failed."""
         lease = self._lease
         if lease is None:
             self._answered(member, NotFound("it does not hold the chunk"))
         elif member == self._shared.me and lease.held:
             self._store(member, lease)
         elif self._length <= SMALL_BYTES and (not lease.held or self._has_room_for_message(member)):
-            self._message(member, lease)
+            self._send_message(member, lease)
         else:
-            self._transfer(member, lease)
+            self._send_bulk(member, lease)
 
     def _has_room_for_message(self, member: str) -> bool:
         shared = self._shared
@@ -196,15 +192,14 @@ class Put:
         )
 
     def _defer(self, member: str) -> bool:
-        """Decide whether a member that gets the bytes shall answer when they are written."""
+        """Decide whether the member should answer before it syncs, and record that in the receipt."""
         if self._receipt is None or not self._shared.ring.can_confirm(member):
             return False
         self._receipt.deferred.add(member)
         return True
 
     def _store(self, me: str, lease: Lease) -> None:
-        """Store the chunk on this peer's own disk."""
-        store, answered, instead_of = self._shared.store, partial(self._answered, me), self._for_owner(me)
+        store, answered, instead_of = self._shared.store, partial(self._answered, me), self._stands_in_for(me)
         reference, defer = self._reference, self._defer(me)
 
         def written(error: AtollError | None) -> None:
@@ -212,11 +207,11 @@ class Put:
                 answered(error)
             self._release_for(me)
 
-        def start(its: Lease, ended: Ended) -> None:
+        def start(dup: Lease, ended: Ended) -> None:
             if defer:
-                store.write(its, *reference, ended, instead_of=instead_of)
+                store.write(dup, *reference, ended, instead_of=instead_of)
             else:
-                store.put(its, *reference, answered, instead_of=instead_of, written=partial(ended, None))
+                store.put(dup, *reference, answered, instead_of=instead_of, written=partial(ended, None))
 
         with lease.share() as shared:
             if self._length <= SMALL_BYTES or len(self._owners) == 1:
@@ -224,11 +219,10 @@ class Put:
             else:
                 self._running.append(self._shared.own_writes.add(shared, start, written, deferred=defer))
 
-    def _message(self, member: str, lease: Lease) -> None:
-        """Send a small chunk in a message. The bytes are copied once for all members."""
+    def _send_message(self, member: str, lease: Lease) -> None:
         if not self._copy:
             self._copy = bytes(lease.data)
-        ring, instead_of = self._shared.ring, self._for_owner(member)
+        ring, instead_of = self._shared.ring, self._stands_in_for(member)
         message = messages.StoreChunk(ring.tag, *self._reference, self._copy, instead_of, self._defer(member))
         asked, size = self._shared.asked_bytes, self._length if ring.is_far(member) else 0
 
@@ -240,10 +234,9 @@ class Put:
         ring.send(member, message, CALL_S, replied)
         self._release_for(member)
 
-    def _transfer(self, member: str, lease: Lease) -> None:
-        """Send a larger chunk from the buffer, by bulk transfer."""
+    def _send_bulk(self, member: str, lease: Lease) -> None:
         kind = WriteChunk if self._defer(member) else PutChunk
-        header = kind(self._shared.ring.tag, *self._reference, self._for_owner(member))
+        header = kind(self._shared.ring.tag, *self._reference, self._stands_in_for(member))
 
         def sent(_: Lease, result: Transferred) -> None:
             self._answered(member, error_of(result if isinstance(result, AtollError) else result[0]))
@@ -251,7 +244,7 @@ class Put:
         call = self._shared.bulk.call
         self._running.append(call(member, header, lease.data, None, SEND_S, lease.share().until(sent)))
 
-    # --- their answers
+    # --- answers
 
     def _answered(self, member: str, error: AtollError | None) -> None:
         if self._receipt is not None and error is None:
@@ -263,7 +256,6 @@ class Put:
             self._release_for(member)  # last, so that a fallback can take its place
 
     def _count(self, member: str, error: AtollError | None) -> None:
-        """Note that a member has taken the chunk (`error` None), or has not."""
         slot = self._pending.pop(member)
         if error is None:
             self._count_copy(member, slot)
@@ -272,27 +264,27 @@ class Put:
         if member == slot:
             self._shared.counts["missed"] += 1
         if self._has_quorum or not self._future.done():
-            self._make_up_for(slot)
+            self._refill_slot(slot)
 
     def _count_copy(self, member: str, slot: str) -> None:
-        """End the put if it has a quorum now, and keep hints for the slots that stay empty."""
         self._shared.heard.note(member)
         self._shared.stragglers.prompt(member)
         self._shared.load.stored(member, self._length)
-        if not self._took and member == slot:
-            self._shared.load.prompt_holders_took(self._shared.env.now() - self._began_s)
-        self._took[member] = slot
-        if not self._future.done() and self._quorum.is_met(self._took):
+        if not self._stored_on and member == slot:
+            self._shared.load.note_fastest_time(self._shared.env.now() - self._began_s)
+        self._stored_on[member] = slot
+        if not self._future.done() and self._quorum.is_met(self._stored_on):
             self._has_quorum = True
             self._future.set_result(True)
             if self._failures:
                 self._hint(*sorted(set(self._owners).difference(self._pending.values())))
-            self._own_copy(wanted=False)
+            self._decide_own_copy(wanted=False)
 
-    def _make_up_for(self, slot: str) -> None:
-        """A member has failed. Ask a fallback, unless others cover its slot and enough zones. If there is none, store
-        this peer's held-back copy if the quorum needs it, and end the put if it can no longer succeed."""
-        expected = self._took | self._pending
+    def _refill_slot(self, slot: str) -> None:
+        """After a member has failed, ask a fallback, unless others cover its slot and enough zones. Without a fallback,
+        store this peer's held-back copy if the quorum needs it, and end the put if it can no longer succeed.
+        """
+        expected = self._stored_on | self._pending
         if (slot in expected.values() and self._quorum.is_spread(expected)) or self._ask_fallback(
             slot, expected
         ):
@@ -302,37 +294,34 @@ class Put:
             return
         expected.pop(self._shared.me, None)
         if self._held_back and not self._quorum.is_met(expected):
-            self._own_copy(wanted=True)
-        if not self._quorum.is_met(self._took | self._pending) and not self._future.done():
+            self._decide_own_copy(wanted=True)
+        if not self._quorum.is_met(self._stored_on | self._pending) and not self._future.done():
             self._future.set_result(False)
 
     def _hint(self, *slots: str) -> None:
-        """Keep a hint for each of these owners whose slot is empty: it lacks this chunk and its reference. A hint may
-        be dropped (HINT-3)."""
+        """Keep a hint for each of these owners whose slot is empty. A window keeps its hints later (CONFIRM-5)."""
         store, (name, attempt, back) = self._shared.store, self._reference
         for slot in slots:
-            if slot not in self._took.values() and self._receipt is None:  # CONFIRM-5
+            if slot not in self._stored_on.values() and self._receipt is None:
                 store.hints.missed_chunk(slot, store.key_of(name) + attempt, back)
 
     def _give_up(self) -> None:
-        """End the put, because too few owners make progress (`Watchdog`)."""
         if not self._future.done():
-            self._failures += silent_ones(self._pending)
+            self._failures += timeouts_of(self._pending)
             self._future.set_result(False)
 
     # --- fallbacks
 
     def _ask_fallback(self, slot: str, expected: Collection[str]) -> bool:
-        """Ask another fallback to keep the copy of the owner `slot`. If the `expected` members are in too few zones, it
-        must be in another. Return False if there is none, the put's transfers were cancelled, or the bytes are gone."""
-        able, quorum = self._fallbacks, self._quorum
+        """Ask a fallback to fill `slot`, in a new zone if the `expected` members span too few. False if none can."""
+        candidates, quorum = self._fallbacks, self._quorum
         has_bytes = self._copy or (self._lease is not None and self._lease.held)
         if not quorum.is_spread(expected):
             zones = quorum.counted_zones(expected)
-            able = [member for member in able if quorum.zone_of[member] not in zones]
-        if not able or not has_bytes or self._cut:
+            candidates = [member for member in candidates if quorum.zone_of[member] not in zones]
+        if not candidates or not has_bytes or self._cancelled:
             return False
-        member = min(able, key=partial(self._rank, slot))
+        member = min(candidates, key=partial(self._rank, slot))
         self._fallbacks.remove(member)
         self._pending[member] = slot
         self._needs_buffer.add(member)
@@ -341,12 +330,13 @@ class Put:
         return True
 
     def _rank(self, slot: str, fallback: str) -> tuple[bool, ...]:
-        """Among sound fallbacks, one in the owner's zone keeps the copies apart, and a near one spares the uplink."""
+        """The sort key of a fallback. Avoid a zone in which another fallback is being tried. The owner's zone keeps the
+        copies apart, and a near peer spares the uplink.
+        """
         ring, zone = self._shared.ring, self._quorum.zone_of[fallback]
         return (
             not self._seems_reachable(fallback),
-            zone
-            in self._quorum.zones_of(self._pending.keys() - self._owners),  # another is being tried there
+            zone in self._quorum.zones_of(self._pending.keys() - self._owners),
             fallback in ring.degraded,
             zone != self._quorum.zone_of[slot],
             ring.is_far(fallback),
@@ -356,51 +346,45 @@ class Put:
         return self._shared.ring.may_be_alive(member) and member not in self._shared.stragglers
 
     def _replace_late(self) -> None:
-        """Called after FALLBACK_S. Where zones count, the fallbacks' zones may be as silent as the owners'."""
+        """Replace late owners. If zones matter, check again later, because the fallbacks' zones may be silent too."""
         self._replace_pending()
         if self._quorum.zones > 1:
             self._shared.env.call_later(FALLBACK_S, self._replace_silent)
 
     def _replace_silent(self) -> None:
         moving = (
-            one for one in self._pending if self._shared.heard.silent_s(one, self._began_s) < FALLBACK_S
+            peer for peer in self._pending if self._shared.heard.silent_s(peer, self._began_s) < FALLBACK_S
         )
-        if not self._quorum.is_spread({*self._took, *moving}):
+        if not self._quorum.is_spread({*self._stored_on, *moving}):
             self._replace_pending()
 
     def _replace_pending(self) -> None:
-        """Unless the put has ended, ask a fallback for each slot that waits for an answer, if it is empty or a zone is
-        lacking."""
+        """Ask a fallback for each slot that waits for an answer, if the slot is empty or a zone is missing."""
         late = dict(self._pending)
         for slot in sorted(set(late.values())):
-            expected = {*self._took, *self._pending.keys() - late}
-            is_covered = slot in self._took.values() and self._quorum.is_spread(expected)
+            expected = {*self._stored_on, *self._pending.keys() - late}
+            is_covered = slot in self._stored_on.values() and self._quorum.is_spread(expected)
             if not is_covered and not self._future.done():
                 self._ask_fallback(slot, expected)
 
     def _replace_degraded(self) -> None:
-        """Called after DEGRADED_FALLBACK_S: unless the put has ended, ask a fallback for each degraded owner that has
-        not answered. Does nothing if all remaining fallbacks are degraded."""
         degraded = self._shared.ring.degraded
         if self._future.done() or degraded.issuperset(self._fallbacks):
             return
         for member, slot in list(self._pending.items()):
-            if member == slot and member in degraded and slot not in self._took.values():
-                self._ask_fallback(slot, {*self._took, *self._pending.keys() - degraded})
+            if member == slot and member in degraded and slot not in self._stored_on.values():
+                self._ask_fallback(slot, {*self._stored_on, *self._pending.keys() - degraded})
 
     # --- this peer's own copy, if its disk is slow
 
-    def _can_be_spared(self, me: str) -> bool:
-        """Whether this peer is degraded and a majority of the owners is neither degraded nor believed dead. Its own
-        copy would occupy a buffer for as long as its slow disk takes, and a peer without buffers cannot serve
-        clients."""
+    def _can_skip_own_copy(self, me: str) -> bool:
+        """Whether this peer is degraded and the healthy owners suffice. Its slow disk would tie up the clients' buffers."""
         ring = self._shared.ring
-        prompt = [o for o in self._owners if o != me and ring.may_be_alive(o) and o not in ring.degraded]
-        return me in ring.degraded and self._quorum.is_possible(prompt)
+        healthy = [o for o in self._owners if o != me and ring.may_be_alive(o) and o not in ring.degraded]
+        return me in ring.degraded and self._quorum.is_possible(healthy)
 
-    def _own_copy(self, *, wanted: bool) -> None:
-        """Decide about this peer's own copy, if it was held back. `wanted`: store it now; else leave it to a fallback
-        or a hint."""
+    def _decide_own_copy(self, *, wanted: bool) -> None:
+        """If this peer's copy was held back, store it now (`wanted`), or leave it to a fallback or a hint."""
         if self._held_back:
             self._held_back = False
             me = self._shared.me
@@ -409,23 +393,22 @@ class Put:
             else:
                 self._answered(me, Unavailable("its disk is slow"))
 
-    # --- the end of the buffer's use
+    # --- releasing the buffer
 
     def _release_for(self, *members: str) -> None:
-        """Note that these members no longer need the buffer, and end the put's lease if none does."""
         self._needs_buffer.difference_update(members)
         if not self._needs_buffer and self._lease is not None and self._lease.held:
             self._lease.release()
 
-    def _cut_stragglers(self) -> None:
-        """Cancel the bulk transfers that still run some time after the put has ended, and send no further bytes. Only a
-        running write to this peer's own disk may then keep the buffer. Members that have not answered and made no progress
-        for STALLED_S count as stragglers for later puts."""
+    def _cancel_stragglers(self) -> None:
+        """Cancel the remaining transfers of a put that has ended. Only a running write to this peer's own disk may then keep
+        the buffer. Later puts avoid the members that have stalled.
+        """
         self._release_for(*self._needs_buffer)
-        self._cut = True
+        self._cancelled = True
         for member in sorted(self._pending):
             if self._shared.heard.silent_s(member, self._began_s) >= STALLED_S:
                 self._shared.stragglers.late(member)
         if self._pending:
-            for one in self._running:
-                one.cancel()
+            for transfer in self._running:
+                transfer.cancel()

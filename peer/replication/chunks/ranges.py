@@ -1,7 +1,7 @@
 """The bulk transfer of a range of a copy or a fragment, from format level 7 on.
 
-The holder checks the blocks that it reads (`peer.storage.blocks`), or the whole record if that has no sums. It sends only
-the wanted bytes, with one sum of them, which the receiver checks. So the receiver need not know the kind of the record.
+The sender checks the blocks that it reads (`peer.storage.blocks`), or the whole record if that has no block checksums. It
+sends only the wanted bytes, with one checksum for the receiver to check. So the receiver need not know the kind of record.
 
 A sibling is asked for a small range by a message, which needs no thread at either end. Other members are not: on a slow
 link the answer would delay votes, and would show no progress.
@@ -27,7 +27,7 @@ from ring.levels import SEEKS_LEVEL
 
 GET_RANGE, GetRange = "get-range", headers.without_kind(headers.GetRange)  # released names
 MAX_ASKED_BYTES = 4 * MAX_RANGE_BYTES
-"""Of one sibling at a time. Answers that filled its link would make its own calls fail (LINK-5)."""
+"""Limits the bytes requested from one sibling at a time. Answers that filled its link would fail its own calls (LINK-5)."""
 
 
 def decode_range(header: list[Any]) -> tuple[bytes, range]:
@@ -37,14 +37,14 @@ def decode_range(header: list[Any]) -> tuple[bytes, range]:
 
 
 def partial_range(shared: Shared, length: int, wanted: range | None) -> range | None:
-    """`wanted`, if it is less than the chunk of `length` bytes, and the ring's members can be asked for ranges."""
+    """Return `wanted` if it is only part of the chunk and the ring's members support range reads, else None."""
     return (
         wanted if wanted and len(wanted) < length and shared.ring.epoch.format_level >= SEEKS_LEVEL else None
     )
 
 
 def cut(lease: Lease, name: bytes, size: int, wanted: range) -> int:
-    """Make the `wanted` bytes of a payload of `size` bytes, which were read, the lease's data. Return the chunk's length."""
+    """Narrow the lease to the `wanted` bytes of a payload of `size` bytes that was just read. Return the chunk's length."""
     length = size
     if len(name) > NAME_BYTES:
         length, size = unpack_trailer(lease.select(size)).length, size - TRAILER_BYTES
@@ -53,13 +53,13 @@ def cut(lease: Lease, name: bytes, size: int, wanted: range) -> int:
 
 
 def answer_range(lease: Lease, name: bytes, size: int, wanted: range) -> PartOk:
-    """As `cut`, but return the answer to the request."""
+    """Narrow the lease like `cut`, and return the answer to the request."""
     length = cut(lease, name, size, wanted)
     return PartOk(length, range_sum(name, length, lease.data, wanted))
 
 
 def on_read_range(store: ChunkStore, pool: BufferPool, message: ReadRange, reply: Reply[RangeOk]) -> None:
-    """Answer as `GetRange` is answered, or BUSY if `pool` has no free buffer."""
+    """Answer READ_RANGE with the bytes, or with BUSY if `pool` has no free buffer."""
     name, wanted = message.name, range(message.start, message.start + message.size)
 
     def read(lease: Lease, result: int | AtollError) -> None:
@@ -74,7 +74,7 @@ def on_read_range(store: ChunkStore, pool: BufferPool, message: ReadRange, reply
 
 
 class _Fetch:
-    """One range on its way here. `done` is called once, when nothing writes to the memory any more (BULK-1)."""
+    """Fetches one range. `done` is called once, when nothing writes to the memory any more (BULK-1)."""
 
     def __init__(
         self,
@@ -91,8 +91,8 @@ class _Fetch:
         self._awaits_message = False
 
     def by_message(self) -> None:
-        get, self._awaits_message = self._header, True
-        message = ReadRange(get.tag, get.name, get.start, get.stop - get.start)
+        header, self._awaits_message = self._header, True
+        message = ReadRange(header.tag, header.name, header.start, header.stop - header.start)
         self._shared.asked_bytes[self._member] += message.size
         call(self._shared.ring.send, self._member, message, self._silence_s, self._answered)
 
@@ -119,7 +119,7 @@ class _Fetch:
         elif isinstance(answer, Missing | Failed):
             self._done(failure_of(answer))
         else:
-            self.by_bulk()  # which waits for a buffer, and does not depend on the epoch
+            self.by_bulk()  # a bulk transfer waits for a buffer, and does not depend on the epoch
 
     def _received(self, result: Transferred) -> None:
         if isinstance(result, AtollError):
@@ -127,22 +127,22 @@ class _Fetch:
         reply, size = result
         if error := error_of(reply):
             return self._done(error)
-        get, into, part = self._header, self._into, PartOk.of(reply)
+        header, into, part = self._header, self._into, PartOk.of(reply)
         data = into.payload(size) if isinstance(into, Buffer) else into[:size]
         if part.is_well_formed and part.sum == range_sum(
-            get.name, part.length, data, range(get.start, get.stop)
+            header.name, part.length, data, range(header.start, header.stop)
         ):
-            return self._accept(part.length, data, in_place=isinstance(into, memoryview) or not get.start)
+            return self._accept(part.length, data, in_place=isinstance(into, memoryview) or not header.start)
         return self._reject()
 
     def _accept(self, length: int, data: bytes | memoryview, *, in_place: bool) -> None:
-        get, into = self._header, self._into
-        held = length if len(get.name) == NAME_BYTES else fragment_bytes(length, get.name[0])
-        if len(data) != len(range(get.start, min(get.stop, held))):
+        header, into = self._header, self._into
+        record_size = length if len(header.name) == NAME_BYTES else fragment_bytes(length, header.name[0])
+        if len(data) != len(range(header.start, min(header.stop, record_size))):
             return self._reject()
         if not in_place:
-            place = into.payload()[get.start :] if isinstance(into, Buffer) else into
-            place[: len(data)] = data
+            target = into.payload()[header.start :] if isinstance(into, Buffer) else into
+            target[: len(data)] = data
         return self._done(length)
 
     def _reject(self) -> None:
@@ -154,8 +154,9 @@ def fetch_range(
     shared: Shared, member: str, name: bytes, wanted: range, place: memoryview | None, lease: Lease, silence_s: float,
     done: Callable[[Lease, int | AtollError], None],
 ) -> Cancellable:  # fmt: skip
-    """Take over `lease`, and receive the `wanted` bytes of a record into its buffer: a fragment's into `place`, a copy's
-    where they lie in the chunk. `done` gets the chunk's length. Unless that is the expected one, bytes may be missing."""
+    """Take over `lease`, and receive the `wanted` bytes of a record into its buffer: into `place` for a fragment, at their
+    offset in the chunk for a copy. `done` gets the chunk's length. If that is not the expected one, bytes may be missing.
+    """
     header = headers.GetRange(shared.ring.tag, name, wanted.start, wanted.stop)
     into = lease.buffer if place is None else place
     fetch = _Fetch(shared, member, header, into, silence_s, lease.until(done))

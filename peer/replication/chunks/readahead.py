@@ -20,12 +20,12 @@ LATE_S = 0.008
 
 
 class ReadAhead:
-    """A peer has one."""
+    """Shared by all downloads of a peer."""
 
     def __init__(self, env: Env, pool: BufferPool) -> None:
         self._env = env
         self._pool = pool
-        self._further = 0  # fetches behind the next one of their download
+        self._extra_fetches = 0  # fetches beyond the next chunk of each download
 
     async def read(self, fetches: AsyncIterator[Fetch], *, ahead: bool = True) -> AsyncGenerator[Lease, None]:
         """Yield the results in order. Each lease ends when the next is asked for, or the generator is closed."""
@@ -60,14 +60,14 @@ class ReadAhead:
         while len(window) < depth and (not window or self._has_spare()):
             if (fetch := await anext(fetches, None)) is None:
                 return
-            self._further += bool(window)
+            self._extra_fetches += bool(window)
             window.append(self._env.spawn(fetch(), "chunk"))
 
     def _has_spare(self) -> bool:
-        return self._further < self._pool.bound // 3 and not self._pool.stats.waiting
+        return self._extra_fetches < self._pool.bound // 3 and not self._pool.stats.waiting
 
     def _pop(self, window: deque[asyncio.Task[Lease]]) -> asyncio.Task[Lease]:
-        self._further -= len(window) > 1
+        self._extra_fetches -= len(window) > 1
         return window.popleft()
 
 

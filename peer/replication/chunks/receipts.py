@@ -1,4 +1,4 @@
-"""Which peers have written a chunk (`Receipt`), and the confirmation of many such chunks at once (`Confirmation`)."""
+"""Tracks which peers have written a chunk (`Receipt`), and confirms many such chunks at once (`Confirmation`)."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from peer.replication.selection import SILENT_S
 
 @dataclass(slots=True)
 class Receipt:
-    """The answers to the put of one chunk, also those that come after its end. A slot is named by its owner or holder."""
+    """The answers to the put of one chunk, including late ones. A slot is named by the id of its owner or holder."""
 
     name: bytes
     tag: int
     records: Mapping[str, bytes]
-    """By slot: the name of its copy or fragment."""
+    """Slot -> name of its copy or fragment."""
     enough: Callable[[Mapping[str, str]], bool]
     """Whether these members, each with its slot, suffice to acknowledge the chunk."""
     k: int = 1
@@ -40,7 +40,7 @@ class Receipt:
         (self.written if member in self.deferred else self.durable)[member] = slot
 
     def waits_for(self, pending: Mapping[str, str]) -> None:
-        """The put calls this after each answer."""
+        """Record which members have not answered yet. The put calls this after each answer."""
         self.pending = pending
         self.on_change()
 
@@ -51,16 +51,17 @@ class Receipt:
 
 
 class Confirmation:
-    """Asks the members that wrote these chunks to confirm, and keeps the hints (CONFIRM-5). It begins when it is made, and
-    lasts until all members have answered or failed, which may be after `unconfirmed` has returned."""
+    """Asks the members that wrote these chunks to confirm them, then keeps hints for the empty slots (CONFIRM-5). It starts
+    on construction and runs until all members have answered or failed, which may be after `unconfirmed` has returned.
+    """
 
     def __init__(self, shared: Shared, receipts: Sequence[Receipt], attempt: bytes, back: bytes) -> None:
         self._shared = shared
         self._receipts = receipts
         self._attempt, self._back = attempt, back
         self.silent: set[str] = set()
-        """The members for which it has waited SILENT_S in vain."""
-        self.met_full_disk = False
+        """The members that did not answer within SILENT_S."""
+        self.saw_full_disk = False
         self._changed = Signal(shared.env)
         self._active_s = shared.env.now()
         self._is_gathering = any(receipt.pending for receipt in receipts)
@@ -74,11 +75,11 @@ class Confirmation:
         """Wait for the outcome, and return the names of the chunks that have too few confirmations."""
         env = self._shared.env
         while True:
-            short = [receipt for receipt in self._receipts if not receipt.enough(receipt.durable)]
-            left_s = self._active_s + LATE_S - env.now()
-            if not any(_is_worth_waiting(receipt, is_late=left_s <= 0) for receipt in short):
-                return list(dict.fromkeys(receipt.name for receipt in short))
-            timer = env.call_later(max(left_s, GATHER_S), self._changed.set)
+            lacking = [receipt for receipt in self._receipts if not receipt.enough(receipt.durable)]
+            remaining_s = self._active_s + LATE_S - env.now()
+            if not any(_is_worth_waiting(receipt, is_late=remaining_s <= 0) for receipt in lacking):
+                return list(dict.fromkeys(receipt.name for receipt in lacking))
+            timer = env.call_later(max(remaining_s, GATHER_S), self._changed.set)
             try:
                 await self._changed.wait()
             finally:
@@ -90,26 +91,26 @@ class Confirmation:
 
     def _advance(self) -> None:
         writing = {member for receipt in self._receipts for member in receipt.pending if self._is_gathering}
-        wanted: dict[str, list[Receipt]] = {}
+        to_confirm: dict[str, list[Receipt]] = {}
         for receipt in self._receipts:
             self._hint(receipt)
             for member in sorted(receipt.deferred.intersection(receipt.written) - writing):
                 receipt.deferred.remove(member)
-                wanted.setdefault(member, []).append(receipt)
-        for member, receipts in wanted.items():
+                to_confirm.setdefault(member, []).append(receipt)
+        for member, receipts in to_confirm.items():
             self._active_s = self._shared.env.now()
             self._shared.env.spawn(self._confirm(member, receipts), "confirmation")
         self._changed.set()
 
     async def _confirm(self, member: str, receipts: list[Receipt]) -> None:
         shared, began_s = self._shared, self._shared.env.now()
-        writes = [Written(member, it.tag, it.records[it.written[member]], self._attempt) for it in receipts]
+        writes = [Written(member, r.tag, r.records[r.written[member]], self._attempt) for r in receipts]
         confirmed: Collection[Written] = ()
         try:
             failures = await confirm_page(shared, writes)
             confirmed = writes - failures.keys()
             shared.counts["confirmed"] += len(confirmed)
-            self.met_full_disk |= any(isinstance(error, Full) for error in failures.values())
+            self.saw_full_disk |= any(isinstance(error, Full) for error in failures.values())
             if not isinstance(failures.get(writes[0]), Unavailable):
                 self._active_s = shared.env.now()
             elif shared.env.now() - began_s >= SILENT_S - 0.01:
@@ -133,7 +134,7 @@ class Confirmation:
 
 
 def _is_worth_waiting(receipt: Receipt, *, is_late: bool) -> bool:
-    """Whether further answers may make a chunk readable, or, unless they are late, confirm it."""
+    """Whether further answers may make the chunk readable or, if they are not late yet, confirm it."""
     if receipt.written and len(receipt.durable) < receipt.k:
         return True
     return not is_late and receipt.enough(receipt.possible)

@@ -5,8 +5,8 @@ refs:   key partition u16 | name 32 | attempt;  crc32 u32 | back pointer, the ro
 
 The tables `fragments` and `fragment_refs` have the same rows. There a name has 34 bytes: k u8 | index u8 | chunk name.
 
-FRAG-8  Copies and fragments share the segments. So whatever asks which extents are named reads the rows of both kinds, or
-    fragments would be punched.
+FRAG-8  Copies and fragments share the segments. So any check for extents in use must read the rows of both kinds, or
+    it would punch holes into fragments.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _ROW_VERSION = 1
 
 
 class Tables(NamedTuple):
-    """Where the rows of one kind of record are, and how long the key of a record's row is."""
+    """The tables for one kind of record, and the length of a record's row key."""
 
     chunks: str
     refs: str
@@ -45,7 +45,6 @@ BOTH = (COPIES, FRAGMENTS)
 
 
 def tables_of(name: bytes) -> Tables:
-    """The tables for the name of a chunk or of a fragment."""
     return COPIES if len(name) == NAME_BYTES else FRAGMENTS
 
 
@@ -61,7 +60,7 @@ class RowKey(NamedTuple):
     key: bytes
 
     def part_before(self, partition_power: int, copy_bytes: int, fragment_bytes: int) -> float:
-        """About which part of all bytes the rows before this one name. A key begins with its partition, which is a hash."""
+        """Estimate the fraction of all bytes that lies before this row. Keys begin with a hash, so they are uniform."""
         part = min(1.0, int.from_bytes(self.key[:2]) / (1 << partition_power))
         copies = 1.0 - fragment_bytes / max(1, copy_bytes + fragment_bytes)
         return copies + part * (1.0 - copies) if self.in_fragments else part * copies
@@ -71,13 +70,12 @@ END = RowKey(True, KEYS_END)
 
 
 def copy_key(key: bytes, tables: Tables) -> bytes:
-    """The key of a row in `tables`, of a record or a reference, as it would be for a copy: without k and index."""
+    """Convert the key of a record or reference in `tables` to the key that a copy would have: without k and index."""
     return key[:2] + key[tables.name_end - NAME_BYTES :]
 
 
 def split_names(names: bytes) -> list[bytes]:
-    """Split concatenated chunk names into a list."""
-    return [names[at : at + NAME_BYTES] for at in range(0, len(names), NAME_BYTES)]
+    return [names[start : start + NAME_BYTES] for start in range(0, len(names), NAME_BYTES)]
 
 
 def chunk_partition(key: bytes) -> int:
@@ -86,14 +84,12 @@ def chunk_partition(key: bytes) -> int:
 
 
 def encode_chunk_row(key: bytes, state: int, extent: Extent) -> bytes:
-    """The row of a chunk. `state` is LIVE, QUARANTINED or LOST."""
     body = bytes((_ROW_VERSION, state)) + extent.encode()
     return zlib.crc32(body, zlib.crc32(key)).to_bytes(4, "big") + body
 
 
 def decode_chunk_row(key: bytes, row: bytes) -> tuple[int, Extent]:
-    """(state, extent) from the row of a chunk. Raises Corrupt if the checksum does not match, or the row has another
-    length or version."""
+    """Return (state, extent). Raises Corrupt if the row has a wrong checksum, length or version."""
     if (
         len(row) != 22
         or zlib.crc32(row[4:], zlib.crc32(key)).to_bytes(4, "big") != row[:4]

@@ -27,7 +27,7 @@ from ring.hashing import partition_of
 from ring.zones import Quorum
 
 OWN_WRITES = 8
-"""Half of the buffers that uploads may hold."""
+"""Limits concurrent writes to this peer's disk to half of the buffers that uploads may hold."""
 PARITY_BUFFERS = 16
 
 
@@ -38,17 +38,17 @@ class ChunkRing(Cluster, Protocol):
         """The owners of a chunk, then its former owners, in the order in which to ask them; no fallbacks."""
 
     def is_prompt(self, member: str) -> bool:
-        """As `Preference.is_prompt`."""
+        """See `Preference.is_prompt`."""
 
     def is_far(self, member: str) -> bool:
-        """As `Preference.is_far`."""
+        """See `Preference.is_far`."""
 
     @property
     def zones(self) -> Mapping[str, str]:
         """The zone of each member."""
 
     def fallbacks(self, partition: int) -> tuple[str, ...]:
-        """The members that keep the partition's chunks for owners out of reach. May be empty."""
+        """The members that keep the partition's chunks for unreachable owners. May be empty."""
 
     @property
     def degraded(self) -> frozenset[str]:
@@ -67,14 +67,14 @@ class ChunkRing(Cluster, Protocol):
         """Set the handler for messages of this kind."""
 
     def reads(self, kind: type[Any], read: Callable[[Any], object], lane: Lane) -> None:
-        """Say which rows that handler reads."""
+        """Declare which rows the handler of this kind reads, so that they can be prefetched."""
 
 
 class Bulk(Protocol):
     """Transfers of chunk bytes, each on a connection and in a thread of its own (`peer.rpc.bulkclient.BulkClient`)."""
 
     on_progress: Callable[[str], None]
-    """Called with a member's id some times a second while bytes move to or from it. `Shared` sets it."""
+    """Called with a member's id several times a second while bytes move to or from it. `Shared` sets it."""
 
     def call(
         self, member_id: str, header: Header, payload: memoryview | None,
@@ -90,7 +90,7 @@ class Bulk(Protocol):
 
 
 class Shared:
-    """A peer has one. `Chunks` creates it and passes it to each `Put`, `Get` and `Refer`."""
+    """The per-peer state that `Chunks` passes to each `Put`, `Get` and `Refer`."""
 
     def __init__(
         self,
@@ -112,10 +112,9 @@ class Shared:
         """When each member last made progress: it completed a put or a get, or bytes of a transfer moved."""
         bulk.on_progress = self.heard.note
         self.on_put_progress: Callable[[], None] = lambda: None
-        """Called every few seconds by a put that takes long, but advances."""
+        """Called every few seconds by a slow put that is still making progress."""
         self.stragglers = Lateness(env)
-        """Owners that were silent until their put was over. For a while later puts use fallbacks instead, or cut their
-        transfers sooner."""
+        """Owners that were silent until a put ended. For a while, puts use fallbacks or cancel transfers to them sooner."""
         self.unfit = Lateness(env)
         """Holders that had no room, or were so far behind that a put gave up its fragments. For a while they get none."""
         self.late_holders = Lateness(env)
@@ -123,17 +122,18 @@ class Shared:
         self.work = work
         lingering = budget.scaled(MAX_LINGERING)
         self.load = Load(
-            env, self.heard, self._is_sound, budget.peers, self._is_local, ring.is_far, lingering
+            env, self.heard, self._is_healthy, budget.peers, self._is_local, ring.is_far, lingering
         )
         self.own_writes = OwnWrites(budget.scaled(OWN_WRITES))
         bound, size = budget.scaled(PARITY_BUFFERS), parity_buffer_bytes(chunk_bytes)
         self.parity_pool = BufferPool(bound, name="parity", chunk_bytes=size)
-        """For reads. Puts have a pool of their own, so that reads never wait for them."""
-        self.encoding_pool = BufferPool(bound + 1, name="encoding", chunk_bytes=size)  # TURN-2
+        """Used by reads. Puts have a pool of their own, so that reads never wait for them."""
+        # One extra buffer is the reserve for users who have none (TURN-2).
+        self.encoding_pool = BufferPool(bound + 1, name="encoding", chunk_bytes=size)
         self.siblings: Callable[[], Collection[str]] = tuple
         """The ids of the peers that run under the same `atoll serve`."""
         self.asked_bytes: Counter[str] = Counter()
-        """By member: the sizes of a sibling's READ_RANGE, or of a far member's STORE_CHUNK, that it has not answered."""
+        """Bytes in unanswered messages, by member: READ_RANGE for a sibling, STORE_CHUNK for a far member."""
         self.spread = Spread(lambda member: member in (self.me, *self.siblings()) and ring.is_prompt(member))
         self.counts = {
             "puts": 0, "gets": 0, "hedges": 0, "corrupt": 0, "missed": 0, "remote_gets": 0, "fallbacks": 0,
@@ -141,8 +141,8 @@ class Shared:
             "sibling_fragments": 0, "decoded": 0, "searches": 0, "confirmed": 0, "unconfirmed": 0,
         }  # fmt: skip
 
-    def _is_sound(self, member: str) -> bool:
-        """If most members are degraded, as by a bus that their disks share, nothing is gained by passing one by."""
+    def _is_healthy(self, member: str) -> bool:
+        """Degraded members count as healthy if most are degraded, as on a shared bus: skipping one would gain nothing."""
         ring = self.ring
         stands_out = member in ring.degraded and 2 * len(ring.degraded) <= len(ring.epoch.everybody)
         return ring.may_be_alive(member) and not stands_out
@@ -152,7 +152,7 @@ class Shared:
         return bool(siblings) and (member == self.me or member in siblings)
 
     def avoided(self, member: str) -> bool:
-        """Whether a put should spare this holder its fragment. Call it once for each put (`Lateness.avoided`)."""
+        """Whether a put should skip this holder. Call it once per put (`Lateness.avoided`)."""
         return self.stragglers.avoided(member) or self.unfit.avoided(member)
 
     @staticmethod
@@ -169,7 +169,7 @@ class Shared:
         return epoch.table.owners(partition_of(name, epoch.partition_power))
 
     def quorum(self, name: bytes) -> Quorum:
-        """Which copies of a chunk must have a reference. Fragments that have it do not count (FRAG-2)."""
+        """The quorum that a reference needs among a chunk's copies. Fragments do not count towards it (FRAG-2)."""
         epoch = self.ring.epoch
         return Quorum.of(epoch, partition_of(name, epoch.partition_power), self.ring.zones)
 
@@ -179,21 +179,21 @@ class Shared:
             {*self.owners_of(name), *self.fallbacks_of(name)}.difference(silent)
         ):
             raise Unavailable(
-                f"too few peers stored the bytes ({summary_of(silent_ones(silent))}); try again"
+                f"too few peers stored the bytes ({summary_of(timeouts_of(silent))}); try again"
             )
 
     def fallbacks_of(self, name: bytes) -> tuple[str, ...]:
-        """The members that may keep a chunk for owners out of reach, in the order in which to ask them."""
+        """The members that may keep a chunk for unreachable owners, in the order in which to ask them."""
         return self.ring.fallbacks(partition_of(name, self.ring.epoch.partition_power))
 
 
-def silent_ones(members: Iterable[str]) -> list[tuple[str, AtollError]]:
-    """The errors of members that were given up because they made no progress."""
+def timeouts_of(members: Iterable[str]) -> list[tuple[str, AtollError]]:
+    """An error for each member that was given up because it made no progress."""
     return [(member, Unavailable(f"silent for {SILENT_S:g} s")) for member in sorted(members)]
 
 
 def summary_of(failures: Sequence[tuple[str, AtollError]]) -> str:
-    """Which members failed, and why, for an error message; the first five only."""
+    """Format the first five failures for an error message."""
     return "; ".join(f"{member}: {getattr(error, 'brief', error)}" for member, error in failures[:5])
 
 
@@ -227,7 +227,6 @@ def newest_tag(errors: Iterable[AtollError]) -> int:
     return max((error.tag for error in errors if isinstance(error, OtherEpoch)), default=0)
 
 
-def has_none(error: AtollError) -> bool:
-    """Whether a member's error counts as proof that it has no good copy: NotFound or Corrupt, also as the code of a
-    refusal."""
+def lacks_data(error: AtollError) -> bool:
+    """Whether a member's error proves that it has no good copy."""
     return isinstance(error, NotFound | Corrupt) or error.code == Corrupt.code

@@ -11,11 +11,12 @@ from peer.replication.chunks.store import SMALL_BYTES
 
 
 class Spread:
-    """A peer reads from its own disk first, which costs the least CPU. But while it waits for that disk, a sibling for
-    which it has fewer reads under way is faster."""
+    """A peer prefers its own disk, which costs the least CPU. But when reads miss the page cache, it is faster to ask the
+    sibling to which it has the fewest reads in flight.
+    """
 
     def __init__(self, is_candidate: Callable[[str], bool]) -> None:
-        """`is_candidate(member)`: whether it is a peer of this machine, and is expected to answer promptly."""
+        """`is_candidate` tells whether a member is on this machine and is expected to answer promptly."""
         self.is_cold: Callable[[], bool] = lambda: False
         """Whether this peer's large reads miss the page cache at present."""
         self._is_candidate = is_candidate
@@ -23,8 +24,7 @@ class Spread:
 
     @contextmanager
     def reading(self, members: list[str], length: int, needed: int = 1) -> Iterator[list[str]]:
-        """Yield the members, which come in the preferred order, in the order in which to ask them for `length` bytes.
-        The first `needed` count as busy during the block."""
+        """Reorder the preferred `members` for a read of `length` bytes. In the block, the first `needed` count as busy."""
         if length <= SMALL_BYTES or not self.is_cold():
             yield members
             return

@@ -1,7 +1,7 @@
 """The chunk store: the chunks that one peer holds, and the references that keep them.
 
 A chunk is an extent in a segment file, and a row that names the extent. Each reference to the chunk is another row,
-which says for which attempt at a put the chunk is kept. All bytes are stored with `ChunkStore.put` or `write`, whether they
+which names the put attempt that needs the chunk. All bytes are stored with `ChunkStore.put` or `write`, whether they
 come from this peer as the coordinator of a put, from another coordinator, or from a repair.
 CHUNK-3 is in `damage`, CHUNK-4 in `get`.
 
@@ -12,9 +12,9 @@ CHUNK-1  A chunk's row commits only after its bytes are synced; the row decides 
 CHUNK-2  If two puts store the same chunk on a peer, only one extent gets a row. While the first put commits, the second
     waits; then it adds its reference and releases its own extent. A callback that waits for this must not raise, or
     those behind it would never run.
-CHUNK-5  An extent is released once: when its row has been replaced or deleted, durably. Threads see that before the loop
-    is told, and must not take the extent for a stray meanwhile.
-CHUNK-6  If a chunk is kept for an owner that is out of reach, the hint for that owner is in the same commit. The chunk
+CHUNK-5  An extent is released once: when its row has been replaced or deleted, durably. Threads see the new row before
+    the event loop learns of it, and must not treat the extent as a stray meanwhile.
+CHUNK-6  If a chunk is kept for an unreachable owner, the hint for that owner is in the same commit. The chunk
     is dropped only after the owner has confirmed that it holds the bytes and the reference.
 CHUNK-7  The commit that deletes a chunk's row is queued only if, in the same turn of the event loop, no reference to
     the chunk exists or is being committed. Until the deletion is durable, puts of the chunk and new references to it
@@ -66,15 +66,15 @@ SMALL_BYTES = 256 * 1024
 """Chunks up to this size are sent in a message. For so few bytes a bulk transfer, with a thread at each end, would cost
 more."""
 FULL_MESSAGE = "its disk is full, except for space reserved for deletions"
-_LAST = b"\xff" * 32
+_ATTEMPTS_END = b"\xff" * 32
 """Greater than every attempt, so that chunk key + _LAST ends a scan of the chunk's references."""
 LEEWAY, LEEWAY_TO_SHRINK = 0.5, 0.75
-"""By what share of the floor the coder may pass it (SEG-11); further with a record that will replace a larger one here. With
-one limit, a peer could fill up with fragments that free space only elsewhere, and then never shrink. The last quarter is the
-ballast's."""
+"""The share of the free-space floor that the coder may use (SEG-11). It is larger for a record that will replace a larger
+one here: with a single limit, a peer could fill up with fragments that free space only elsewhere, and then never shrink.
+The last quarter is reserved for the ballast."""
 
 Append = Callable[..., None]
-"""As `Disk.append`."""
+"""A function with the signature of `Disk.append`."""
 
 
 class OtherEpoch(Refused):
@@ -86,7 +86,6 @@ class OtherEpoch(Refused):
 
 
 def answer_to(error: AtollError | None) -> Ack | Refusal:
-    """The reply that tells another peer how its write ended."""
     return ACK if error is None else refusal_for(error)
 
 
@@ -126,11 +125,10 @@ class ChunkStore(ChunkIndex):
         self.on_reference: Callable[[bytes], None] = lambda key: None
         """Called with the key of each new reference row (chunk key + attempt), once it is durable."""
         self.on_touch: Callable[[bytes, bool], None] = lambda key, gained: None
-        """Called with a chunk's key after a commit that wrote or dropped references to it. `gained`: the reference is
-        new."""
-        self.before_drop: Callable[[bytes], Callable[[], None]] = self._changer
-        """Called with the key of a reference that counts (`references`) before its deletion is queued. The result is
-        called once that is durable."""
+        """Called with (chunk key, whether it gained a reference) after a commit that wrote or dropped references."""
+        self.before_drop: Callable[[bytes], Callable[[], None]] = self._change_notifier
+        """Called with the key of a reference that counts as a copy (`references`) before its deletion is queued. Returns
+        the function to call once the deletion is durable."""
         self.damage = Damage(self, rows, disk)
         self._env = env
         self._disk = disk
@@ -138,9 +136,9 @@ class ChunkStore(ChunkIndex):
         self._referring: set[bytes] = set()
         """Keys of new reference rows that are being committed."""
         self._pending: Counter[bytes] = Counter()
-        """By chunk key: how many references to the chunk are being committed."""
+        """The number of references that are being committed, by chunk key."""
         self._dropping: dict[bytes, list[Callable[[], None]]] = {}
-        """By the key of a reference that is being deleted: the functions to call after that."""
+        """Callbacks that wait for the deletion of a reference, by its key."""
         self._had_rows: bool | None = None
 
     # The earlier names of the methods of `damage`.
@@ -165,12 +163,12 @@ class ChunkStore(ChunkIndex):
 
     @property
     def holds_any(self) -> bool:
-        """Whether any chunk has a row here, or is getting one. Raises as `find`."""
+        """Whether any chunk has a row here, or is getting one. May raise like `find`."""
         return bool(self._committing) or self._has_written or self._rows.last(self.tables.chunks) is not None
 
     @property
     def in_use(self) -> bool:
-        """Whether this store's tables may have a row. Only the first call reads, and raises as `find`."""
+        """Whether this store's tables may have a row. Only the first call reads, and may raise like `find`."""
         if self._had_rows is None:
             self._had_rows = self.holds_any or self._rows.last(self.tables.refs) is not None
         return self._had_rows or bool(self.changes or self._pending or self._committing) or self._has_written
@@ -203,11 +201,12 @@ class ChunkStore(ChunkIndex):
         does not need them. There is no deadline, and a put cannot be cancelled.
 
         The reference consists of `attempt`, which identifies a put of an object, and `back`, the row key of the head
-        that will name the attempt. `instead_of` is the owner for which this peer keeps the chunk (CHUNK-6). `tag`:
-        refuse the chunk if the epoch with this tag is no longer in force when the bytes are synced. `append` replaces
+        that will name the attempt. `instead_of` is the owner for which this peer keeps the chunk (CHUNK-6). With `tag`,
+        the chunk is refused if that epoch is no longer in force when the bytes are synced. `append` replaces
         `Disk.append`, for a thread that writes the bytes itself.
 
-        A fragment's data ends with its trailer, and `sum` is its BLAKE3. `by_coder`: it may pass the floor (LEEWAY).
+        A fragment's data ends with its trailer, and `sum` is its checksum. `by_coder` lets the write use part of the
+        free-space floor (LEEWAY).
         """
         append = self._appender(name, sum, append, by_coder)
 
@@ -238,7 +237,7 @@ class ChunkStore(ChunkIndex):
         sum: bytes = b"",
         by_coder: bool = False,
     ) -> None:
-        """As `put`, but the sync and the commit are left to a flush (`unsynced`).
+        """Like `put`, but the sync and the commit are left to a flush (`unsynced`).
 
         `written` gets None when the lease has ended and the bytes are written, which promises nothing (WRITE-1), or the
         error if they are refused. Only then is `tag` checked. `done` follows in either case, as for `put`.
@@ -265,7 +264,7 @@ class ChunkStore(ChunkIndex):
         append(lease.buffer, lease.length, name + sum, lease.until(appended), sync=False)
 
     def flush(self, done: Callable[[], None], attempt: bytes = b"") -> None:
-        """Sync and commit the copies and fragments of `write`, as `Unsynced.flush`."""
+        """Sync and commit the copies and fragments that `write` has stored. See `Unsynced.flush`."""
         self._unsynced.flush(done, attempt)
 
     def _appender(self, name: bytes, sum: bytes, append: Append | None, by_coder: bool) -> Append:
@@ -297,7 +296,7 @@ class ChunkStore(ChunkIndex):
         key = self.key_of(name)
         refused: AtollError | None = self._no_room(instead_of, extent.length)
         try:
-            (state, old), new = self.state_of(name), self._is_new(key + attempt)
+            (state, old_extent), is_new = self.state_of(name), self._is_new(key + attempt)
             if state not in (0, LIVE):
                 self.before_change(key)
             writes: list[Any] = [] if state == LIVE else self.beside_chunk(extent)
@@ -309,10 +308,9 @@ class ChunkStore(ChunkIndex):
         duplicate = state == LIVE
         if not duplicate:
             writes.append((self.tables.chunks, key, encode_chunk_row(key, LIVE, extent)))
-            self.lock(name, old if state == QUARANTINED else None)
+            self.lock(name, old_extent if state == QUARANTINED else None)
 
         def committed(error: AtollError | None) -> None:
-            """Unless the chunk was here already, keep or release the extent and resume waiting calls. Then call `done`."""
             if not duplicate:
                 if error is None:
                     self._disk.named(extent)
@@ -320,15 +318,15 @@ class ChunkStore(ChunkIndex):
                     if state:
                         self.damaged -= 1
                         self.on_change(key)
-                    if state == QUARANTINED and old is not None:
-                        self._release(old)
+                    if state == QUARANTINED and old_extent is not None:
+                        self._release(old_extent)
                 else:
                     self._disk.abandon(extent)
                 self.unlock(name)
             done(error)
 
-        self._refer(key + attempt, back, writes, new, committed, instead_of, extent.length)
-        if duplicate:  # CHUNK-2
+        self._refer(key + attempt, back, writes, is_new, committed, instead_of, extent.length)
+        if duplicate:  # only one extent gets a row (CHUNK-2)
             self.counts["duplicates"] += 1
             self._disk.abandon(extent)
         else:
@@ -344,14 +342,14 @@ class ChunkStore(ChunkIndex):
             return
         key = self.key_of(name) + attempt
         try:
-            extent, new = self.find(name), self._is_new(key)
+            extent, is_new = self.find(name), self._is_new(key)
         except (Corrupt, Unavailable) as error:
             return done(error)
         if extent is None:
             return done(NotFound("it does not hold the chunk"))
         if no_room := self._no_room(instead_of, extent.length):
             return done(no_room)
-        return self._refer(key, back, [], new, done, instead_of, extent.length)
+        return self._refer(key, back, [], is_new, done, instead_of, extent.length)
 
     def refer_all(
         self, names: Sequence[bytes], attempt: bytes, back: bytes, done: Callable[[list[bool] | AtollError], None]
@@ -365,7 +363,7 @@ class ChunkStore(ChunkIndex):
                 return
         try:
             held = [self.find(name) is not None for name in names]
-            keys = [self.key_of(name) + attempt for name, here in zip(names, held, strict=True) if here]
+            keys = [self.key_of(name) + attempt for name, is_held in zip(names, held, strict=True) if is_held]
             references = {key: self._is_new(key) for key in keys}
         except (Corrupt, Unavailable) as error:
             return done(error)
@@ -380,8 +378,9 @@ class ChunkStore(ChunkIndex):
     def confirm(
         self, references: Sequence[tuple[bytes, bytes, bytes]], done: Callable[[list[bool] | AtollError], None]
     ) -> None:  # fmt: skip
-        """As `refer_all`, for references that are each (name, attempt, back). Those that are durable already are not
-        written again, so a confirmation needs no room and no commit."""
+        """Like `refer_all`, for (name, attempt, back) triples. References that are durable already are not written again,
+        so confirming them needs no room and no commit.
+        """
         keys = [self.key_of(name) + attempt for name, attempt, _ in references]
         for key in keys:
             waiting = self._committing.get(key[2 : self.name_end], self._dropping.get(key))
@@ -391,8 +390,8 @@ class ChunkStore(ChunkIndex):
             held = [self.find(name) is not None for name, _, _ in references]
             backs = {
                 key: back
-                for key, (_, _, back), here in zip(keys, references, held, strict=True)
-                if here and (key in self._referring or self.back_of(key) is None)
+                for key, (_, _, back), is_held in zip(keys, references, held, strict=True)
+                if is_held and (key in self._referring or self.back_of(key) is None)
             }
             new = {key: self._is_new(key) for key in backs}
         except (Corrupt, Unavailable) as error:
@@ -405,49 +404,44 @@ class ChunkStore(ChunkIndex):
         return self._add(new, backs, [], lambda error: done(held if error is None else error))
 
     def _refer(
-        self, key: bytes, back: bytes, writes: list[Write], new: bool, done: Ended, instead_of: str, size: int
+        self, key: bytes, back: bytes, writes: list[Write], is_new: bool, done: Ended, instead_of: str, size: int
     ) -> None:  # fmt: skip
-        """Commit the reference row `key` together with `writes`. If the chunk is kept for the owner `instead_of`, the
-        hint for that owner is in the same commit. `new`: whether the reference did not exist before. `size`: the
-        chunk's length in bytes, for the hint."""
+        """Commit the reference row `key` together with `writes` and, for `instead_of`, a hint about `size` bytes."""
         if not instead_of:
-            return self._add({key: new}, {key: back}, writes, done)
+            return self._add({key: is_new}, {key: back}, writes, done)
         hint, hinted = self.hints.write_of(instead_of, key, size, back)
 
         def committed(error: AtollError | None) -> None:
-            """Report the commit's outcome to the hints, then to `done`."""
             hinted(error)
             done(error)
 
-        return self._add({key: new}, {key: back}, [*writes, hint], committed)
+        return self._add({key: is_new}, {key: back}, [*writes, hint], committed)
 
     def _add(
         self, references: Mapping[bytes, bool], backs: Mapping[bytes, bytes], writes: list[Write], done: Ended
     ) -> None:
-        """Commit reference rows together with `writes`. `references` has the rows' keys; a row whose value is True is
-        new, so `on_reference` is called for it once it is durable."""
-        for key, new in references.items():
-            if new:
+        """Commit reference rows together with `writes`. `references` maps each row key to whether the row is new."""
+        for key, is_new in references.items():
+            if is_new:
                 self._referring.add(key)
             self._pending[key[: self.name_end]] += 1
-        revived = [key for key, new in references.items() if not new and key in self._dropping]
+        revived = [key for key, is_new in references.items() if not is_new and key in self._dropping]
 
         def committed(error: AtollError | None) -> None:
-            """Stop counting the references as pending, call `on_reference` for the new durable ones, then `done`."""
             self.changes += 1
             for key in revived:  # it seemed to exist, but was deleted first
                 self.on_change(key[: self.name_end])
-            for key, new in references.items():
+            for key, is_new in references.items():
                 chunk = key[: self.name_end]
                 self._pending[chunk] -= 1
                 if not self._pending[chunk]:
                     del self._pending[chunk]
-                if new:
+                if is_new:
                     self._referring.discard(key)
                     if error is None:
                         self.on_reference(key)
                 if error is None:
-                    self.on_touch(chunk, new)
+                    self.on_touch(chunk, is_new)
                     self.on_write(self.tables.refs, key)
             done(error)
 
@@ -455,13 +449,10 @@ class ChunkStore(ChunkIndex):
         self._rows.commit([*rows, *writes], committed)
 
     def _is_new(self, reference: bytes) -> bool:
-        """Whether there is no such reference row yet, neither stored nor being committed. Raises Corrupt or
-        Unavailable."""
         return reference not in self._referring and self._rows.get(self.tables.refs, reference) is None
 
     def _no_room(self, instead_of: str, size: int) -> Full | None:
-        """The error if there is no room now for another row, or to keep `size` more bytes for the owner `instead_of`,
-        if one is given; else None."""
+        """Return an error if there is no room for another row, or to keep `size` more bytes for the owner `instead_of`."""
         if not self._rows.roomy:
             return Full(FULL_MESSAGE)
         if instead_of and not self.hints.room_for(instead_of, size):
@@ -483,7 +474,6 @@ class ChunkStore(ChunkIndex):
         return None
 
     async def _store_later(self, message: messages.StoreChunk, reply: Reply[Ack]) -> None:
-        """Wait for a free buffer, then store the chunk of a message. Answer FAILED if none is free within TAKE_S."""
         try:
             lease = await self._pool.take(TAKE_S)
         except AtollError as error:
@@ -524,14 +514,15 @@ class ChunkStore(ChunkIndex):
     # --- reading
 
     def touch(self, name: bytes, attempt: bytes = b"") -> None:
-        """Read the rows of a chunk's copy and fragments, and of their references for `attempt` (COLD-2). Of a fragment's
-        store: those of that fragment."""
+        """Read the rows of a chunk's copy and fragments, and their references for `attempt`, into the cache. May run in a
+        thread, so it changes nothing (COLD-2). In the fragment store it reads only the rows of the named fragment.
+        """
         key = self.key_of(name)
         self._rows.get(self.tables.chunks, key)
         if attempt:
             self._rows.get(self.tables.refs, key + attempt)
-        for seated in self.in_seats(key) if self.tables is COPIES else ():
-            self.fragments.touch(seated[2:], attempt)
+        for fragment_key in self.in_seats(key) if self.tables is COPIES else ():
+            self.fragments.touch(fragment_key[2:], attempt)
 
     def touch_all(self, names: Sequence[bytes], attempt: bytes) -> None:
         for name in names:
@@ -554,13 +545,14 @@ class ChunkStore(ChunkIndex):
                 ) from None
 
     def fragments_of(self, name: bytes) -> list[tuple[int, int]]:
-        """(k, index) of each fragment of a chunk that this peer holds, in whichever seat. Raises as `find`."""
+        """(k, index) of each fragment of a chunk that this peer holds, in any seat. May raise like `find`."""
         seats = self._seats(FRAGMENTS.chunks, self.key_of(name)[:2])
         return [(seat[0], seat[1]) for seat in seats if self.fragments.find(seat + name) is not None]
 
     def in_seats(self, key: bytes) -> list[bytes]:
-        """The key of a chunk or of a reference to it, as it would be in each seat of its partition in which this peer has
-        references to fragments. Raises as `find`."""
+        """Convert the key of a chunk or reference to fragment keys, one for each seat of its partition in which this peer
+        has references. May raise like `find`.
+        """
         seats = self._seats(FRAGMENTS.refs, key[:2]) if self.fragments.in_use else ()
         return [key[:2] + seat + key[2:] for seat in seats]
 
@@ -572,9 +564,10 @@ class ChunkStore(ChunkIndex):
             start = max(partition + seat + KEYS_END, page[0][0]) + b"\0"
 
     def names(self, name: bytes, extent: Extent) -> bool:
-        """Whether the row of a chunk or of a fragment names this record (FRAG-8). A row that marks it as lost does not; a
-        damaged one may. A record counts as named until it is released (CHUNK-5). Any thread may call this. Raises as
-        `find`."""
+        """Whether the row of a chunk or fragment names this record (FRAG-8). A row that marks it as lost does not, and a
+        damaged row is assumed to. A record counts as named until it is released (CHUNK-5). Any thread may call this. May
+        raise like `find`.
+        """
         store, key = self.of(name), self.key_of(name)
         # Read the row before `_releasing`, which is set before the commit and cleared after the release.
         row = self._rows.get(store.tables.chunks, key)
@@ -616,14 +609,12 @@ class ChunkStore(ChunkIndex):
             return done(lease, NotFound("this peer does not hold the chunk"))
 
         def read(lease: Lease, result: int | AtollError) -> None:
-            """Pass the result to `done`, after quarantining damaged bytes. If the chunk has moved, read it again
-            instead."""
             if isinstance(result, NotFound | Corrupt):  # a record that is punched already reads as damaged
                 try:
                     moved = self.find(name) not in (None, extent)
                 except (Corrupt, Unavailable) as error:
                     return done(lease, error if isinstance(result, NotFound) else result)
-                if moved:  # after its row was read
+                if moved:  # since its row was read, so read it again
                     return self.read(name, lease, done, verify=verify, wanted=wanted)
             if isinstance(result, Corrupt):
                 with contextlib.suppress(Corrupt, Unavailable):  # the next read, or scrub, tries again
@@ -636,12 +627,11 @@ class ChunkStore(ChunkIndex):
         return disk_read(extent, name, lease.buffer, lease.until(read))
 
     def holds_or_awaits(self, name: bytes) -> bool:
-        """Whether the chunk is here, or is written and awaits a flush. Raises as `find`."""
+        """Whether the chunk is here, or is written and awaits a flush. May raise like `find`."""
         return self.find(name) is not None or any(record.name == name for record in self._unsynced)
 
     def settled(self, name: bytes, then: Callable[[], None]) -> None:
-        """Call `then` when the commit of this chunk's row that is under way, or awaits a flush, has ended; at once if there
-        is none."""
+        """Call `then` once this chunk's row has no commit in flight or waiting for a flush, which may be at once."""
         if name in self._committing:
             self._committing[name].append(then)
         else:
@@ -668,7 +658,7 @@ class ChunkStore(ChunkIndex):
     def references_of(self, chunk: bytes, limit: int) -> list[tuple[bytes, bytes | None]]:
         """Up to `limit` durable references to a chunk, each as (attempt, back pointer). The back pointer is None if the
         row is damaged."""
-        rows = self._rows.scan(self.tables.refs, chunk, chunk + _LAST, limit)
+        rows = self._rows.scan(self.tables.refs, chunk, chunk + _ATTEMPTS_END, limit)
         return [(key[self.name_end :], _back(key, row)) for key, row in rows]
 
     def referenced(self, chunk: bytes) -> bool:
@@ -676,7 +666,7 @@ class ChunkStore(ChunkIndex):
         return (
             chunk in self._pending
             or chunk[2:] in self._committing
-            or bool(self._rows.scan(self.tables.refs, chunk, chunk + _LAST, 1))
+            or bool(self._rows.scan(self.tables.refs, chunk, chunk + _ATTEMPTS_END, 1))
         )
 
     def needs_no_copy(self, chunk: bytes, attempts: Sequence[bytes]) -> bool:
@@ -688,15 +678,15 @@ class ChunkStore(ChunkIndex):
         return self.find(chunk[2:]) is not None and all(self.back_of(chunk + a) is not None for a in attempts)
 
     async def are_durable(self, references: Sequence[tuple[bytes, bytes]]) -> list[bool]:
-        """For each (name of a chunk or fragment, attempt): whether bytes and reference have rows. Raises as `find`."""
+        """Return for each (record name, attempt) whether both bytes and reference have rows. May raise like `find`."""
 
         def read() -> list[bool]:
-            return [self.of(name)._keeps(name, attempt) for name, attempt in references]
+            return [self.of(name)._is_durable(name, attempt) for name, attempt in references]
 
         await warm_rows(self._env, self._rows, read, Lane.KEY)
         return read()
 
-    def _keeps(self, name: bytes, attempt: bytes) -> bool:
+    def _is_durable(self, name: bytes, attempt: bytes) -> bool:
         """Rows do not count while a commit is under way that may delete them."""
         chunk = self.key_of(name)
         is_changing = name in self._committing or chunk + attempt in self._dropping
@@ -707,47 +697,46 @@ class ChunkStore(ChunkIndex):
     def drop(self, keys: Sequence[bytes], done: Ended) -> None:
         """Delete reference rows, given their keys. `done` is called when that is durable or has failed. The chunks
         themselves stay. Raises Corrupt or Unavailable, without calling `done`, if the rows cannot be read."""
-        there = {key: row for key in keys if (row := self._rows.get(self.tables.refs, key)) is not None}
-        if not there:
+        existing = {key: row for key in keys if (row := self._rows.get(self.tables.refs, key)) is not None}
+        if not existing:
             return done(None)
-        dropped = {key: self._dropper(key, row) for key, row in there.items()}
+        on_dropped = {key: self._prepare_drop(key, row) for key, row in existing.items()}
 
         def committed(error: AtollError | None) -> None:
-            """Unless the commit failed, count and report the deletions. Then call `done`."""
             if error is None:
                 self.changes += 1
-                self.counts["dropped"] += len(there)
-                for key in there:
-                    dropped[key]()
-                for chunk in dict.fromkeys(key[: self.name_end] for key in there):
+                self.counts["dropped"] += len(existing)
+                for key in existing:
+                    on_dropped[key]()
+                for chunk in dict.fromkeys(key[: self.name_end] for key in existing):
                     self.on_touch(chunk, False)
                     self.on_write(self.tables.chunks, chunk)
-            for resume in [resume for key in there for resume in self._dropping.pop(key, ())]:
+            for resume in [resume for key in existing for resume in self._dropping.pop(key, ())]:
                 resume()
             done(error)
 
-        self._rows.commit([(self.tables.refs, key, None) for key in there], committed)
-        for key in there:
+        self._rows.commit([(self.tables.refs, key, None) for key in existing], committed)
+        for key in existing:
             self._dropping.setdefault(key, [])
         return None
 
-    def _dropper(self, key: bytes, row: bytes) -> Callable[[], None]:
-        """What to call when the deletion of this reference, which is about to be queued, is durable."""
+    def _prepare_drop(self, key: bytes, row: bytes) -> Callable[[], None]:
+        """Return the function to call once the deletion of this reference, which is about to be queued, is durable."""
         counts = _back(key, row) is not None and self.find(key[2 : self.name_end]) is not None
-        return self.before_drop(key) if counts and key not in self._dropping else self._changer(key)
+        return self.before_drop(key) if counts and key not in self._dropping else self._change_notifier(key)
 
-    def _changer(self, key: bytes) -> Callable[[], None]:
+    def _change_notifier(self, key: bytes) -> Callable[[], None]:
         return lambda: self.on_change(key[: self.name_end])
 
     def remove(
         self, chunk: bytes, done: Callable[[int | None], None], references: Sequence[bytes] | None = None
     ) -> None:
-        """Delete a chunk and release its extent (CHUNK-7). `done` gets the number of bytes that were released, 0 for a
+        """Delete a chunk and release its extent. `done` gets the number of bytes that were released, 0 for a
         lost chunk or a damaged row. It gets None if nothing was deleted: the chunk has no row, it has to stay, or the
         commit failed. Raises Corrupt or Unavailable, without calling `done`, if the rows cannot be read.
 
-        The chunk stays while a commit about it is under way. Without `references`, it also stays if there is any
-        reference to it. `references` is for a peer that no longer owns the chunk: the attempts whose references all
+        The chunk stays while a commit about it is under way (CHUNK-7). Without `references`, it also stays if it has
+        any reference. `references` is for a peer that no longer owns the chunk: the attempts whose references all
         present owners are known to hold. They are deleted with the chunk, which stays if it has any other reference.
         """
         if self._rows.get(self.tables.chunks, chunk) is None:
@@ -782,38 +771,33 @@ class ChunkStore(ChunkIndex):
     def _remove(
         self, chunk: bytes, state: int, extent: Extent | None, writes: list[Any], done: Callable[[int | None], None]
     ) -> None:  # fmt: skip
-        """Commit `writes`, which must delete the chunk's row, then release the extent. `state` and `extent` are what
-        that row says. `done` gets the number of bytes released, 0 for a lost chunk or a damaged row, or None if the
-        commit fails."""
+        """Commit `writes`, which must delete the chunk's row, then release the extent. See `remove` for `done`."""
         name = chunk[2:]
         self.before_change(chunk)
         self.lock(name, extent)
 
         def committed(error: AtollError | None) -> None:
-            """Unless the commit failed, release the extent and call `on_change`. Then resume waiting calls, and call
-            `done`."""
-            gone = extent.record_bytes if extent is not None and state != LOST else 0
+            freed = extent.record_bytes if extent is not None and state != LOST else 0
             if error is None:
                 self.damaged -= state in (QUARANTINED, LOST)
                 self.counts["removed"] += 1
-                self.counts["removed_bytes"] += gone
+                self.counts["removed_bytes"] += freed
                 self.on_write(self.tables.chunks, chunk)
-                if extent is not None and gone:
+                if extent is not None and freed:
                     self._release(extent)
-                if len(writes) > 1:  # references go with it
+                if len(writes) > 1:  # references were deleted with it
                     self.on_change(chunk)
             self.unlock(name)
-            done(gone if error is None else None)
+            done(freed if error is None else None)
 
         self._rows.commit(writes, committed)
 
     def _release(self, extent: Extent) -> None:
-        self._disk.unnamed(extent)  # CHUNK-5
+        self._disk.unnamed(extent)  # only now that its row is durably gone (CHUNK-5)
         self.held_bytes -= extent.length
 
 
 def _back(key: bytes, row: bytes) -> bytes | None:
-    """The back pointer in a reference's row; None if the row is damaged."""
     try:
         return decode_reference(key, row)
     except Corrupt:

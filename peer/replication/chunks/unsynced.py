@@ -3,8 +3,8 @@
 WRITE-1  A written record promises nothing. It has no row, so no read, probe or comparison sees it, and a crash loses it.
 WRITE-2  A flush syncs each segment once, then commits the rows of all its records in one transaction (CHUNK-1), in
     whichever epoch is in force by then.
-WRITE-3  A flush begins on request, after MAX_WAIT_S, or when MAX_BYTES or MAX_RECORDS wait. While twice as much is not
-    durable, further writers wait for their sync.
+WRITE-3  A flush begins on request, after MAX_WAIT_S, or when MAX_BYTES or MAX_RECORDS have accumulated. While twice as
+    much is not durable, further writers wait for their sync.
 WRITE-4  A peer with records from an earlier epoch reports neither that its fragments are in place, nor that it may leave.
 """
 
@@ -45,7 +45,7 @@ class _Flush:
     held_back: list[Callable[[], None]] = field(default_factory=list)  # called after the sync
     waiting: list[Callable[[], None]] = field(default_factory=list)  # called after the commit
     size: int = 0
-    ended: int = 0  # records
+    ended: int = 0  # number of records whose commit has ended
 
     @property
     def fullness(self) -> float:
@@ -66,7 +66,7 @@ class Unsynced:
         return iter([record for flush in tuple(self._flushes) for record in flush.records])
 
     def add(self, record: UnsyncedRecord, admitted: Callable[[], None]) -> None:
-        """Add a record to the next flush, and call `admitted` when its writer may go on (WRITE-3)."""
+        """Add a record to the next flush, and call `admitted` at once, or after the sync if the disk is behind (WRITE-3)."""
         is_behind = sum(flush.fullness for flush in self._flushes) >= 2
         flush = self._flushes[-1]
         flush.records.append(record)
@@ -78,22 +78,22 @@ class Unsynced:
         flush.held_back.append(admitted) if is_behind else admitted()
 
     def flush(self, done: Callable[[], None], attempt: bytes = b"") -> None:
-        """Call `done` when all that is written so far, or all of `attempt`, is durable or has failed; perhaps at once."""
+        """Call `done`, possibly at once, when all records so far, or those of `attempt`, are durable or have failed."""
 
-        def matters(record: UnsyncedRecord) -> bool:
+        def matches(record: UnsyncedRecord) -> bool:
             return attempt in (b"", record.attempt)
 
-        if any(map(matters, self._flushes[-1].records)):
+        if any(map(matches, self._flushes[-1].records)):
             self._begin()
-        self.after(matters, done)
+        self.after(matches, done)
 
-    def after(self, matters: Callable[[UnsyncedRecord], bool], then: Callable[[], None]) -> None:
-        """Call `then` when the records that matter have been flushed, without asking for a flush."""
-        self._after([flush for flush in self._flushes if any(map(matters, flush.records))], then)
+    def after(self, matches: Callable[[UnsyncedRecord], bool], then: Callable[[], None]) -> None:
+        """Call `then` when the matching records have been flushed. Does not start a flush."""
+        self._after([flush for flush in self._flushes if any(map(matches, flush.records))], then)
 
     def _after(self, flushes: list[_Flush], then: Callable[[], None]) -> None:
-        left = [flush for flush in flushes if flush.ended < len(flush.records)]
-        left[-1].waiting.append(partial(self._after, left, then)) if left else then()
+        unfinished = [flush for flush in flushes if flush.ended < len(flush.records)]
+        unfinished[-1].waiting.append(partial(self._after, unfinished, then)) if unfinished else then()
 
     def _begin(self) -> None:
         if self._timer is not None:

@@ -1,14 +1,14 @@
-"""The chunks of one request that are written and not confirmed yet. Peers flush once for many of them, not for each.
+"""The chunks of one request that are written and not confirmed yet. Peers flush once for many of them.
 
-CONFIRM-3  *Written* only frees the buffer. A head or a part may name a chunk once its durable and its confirmed copies
-    are a majority, or such fragments are enough (FRAG-2).
-CONFIRM-4  A chunk with too few gets its reference as in a server-side copy: under the epoch in force, and if need be by
-    being read and put again. If that fails, the request fails.
+CONFIRM-3  The answer *written* only frees the buffer. A head or a part may name a chunk once a majority of its copies, or
+    enough of its fragments (FRAG-2), are durable or confirmed.
+CONFIRM-4  A chunk with too few confirmations gets its reference as in a server-side copy: under the epoch in force, and if
+    necessary by being read and put again. If that fails, the request fails.
 CONFIRM-5  An owner or holder that missed the put or does not confirm gets a hint when the chunk is confirmed. Before that,
     it would find nothing to fetch.
-CONFIRM-6  A request has at most MAX_CHUNKS unconfirmed, besides its puts in flight.
+CONFIRM-6  A request has at most MAX_CHUNKS unconfirmed chunks, besides its puts in flight.
 
-A request that fails confirms nothing more. The peers commit its writes by themselves, and collect them (GARBAGE-4).
+A request that fails confirms nothing more. The peers commit its writes anyway, and garbage-collect them (GARBAGE-4).
 """
 
 from __future__ import annotations
@@ -43,12 +43,11 @@ class Window:
         self._receipts: list[Receipt] = []
 
     async def put(self, lease: Lease) -> bytes:
-        """As `Chunks.put`, but the chunk is neither durable nor readable before `confirm` has returned. `make_room`
-        must follow."""
+        """Like `Chunks.put`, but the chunk is not durable or readable until `confirm` returns. Call `make_room` next."""
         return await self._chunks.write(lease, self._attempt, self._back, self._receipts)
 
     async def make_room(self) -> None:
-        """Confirm the older half of a full window (CONFIRM-6). Raises as `confirm`."""
+        """Confirm the older half of a full window, to bound its size (CONFIRM-6). Raises Unavailable or Full."""
         if len(self._receipts) >= MAX_CHUNKS:
             await self._confirm_oldest(MAX_CHUNKS // 2)
 
@@ -72,6 +71,6 @@ class Window:
         try:
             await self._chunks.refer_all(names, self._attempt, self._back)
         except Corrupt:
-            if confirmation.met_full_disk:
+            if confirmation.saw_full_disk:
                 raise Full("too many peers have a full disk; `atoll status` says how to make room") from None
             raise Unavailable("too many peers failed before they had synced the bytes; try again") from None

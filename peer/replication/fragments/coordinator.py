@@ -1,6 +1,6 @@
 """The operations on fragments, for `Chunks`, the coder and repair.
 
-Buffers are taken in one order: that for a chunk, then that for its parity. None that is sent on comes from the pool that
+Buffers are always taken in the same order: first for the chunk, then for its parity. Data is never sent from the pool that
 receives replicas. So neither the requests of one peer nor peers that send to each other can deadlock.
 """
 
@@ -30,21 +30,22 @@ from peer.replication.fragments.seating import Seating
 from peer.storage.records import TRAILER_BYTES, has_sum, pack_trailer
 
 CODER_BUFFERS = 6
-LOCATED_KEPT = 4_096
+MAX_REMEMBERED = 4_096
 FRESH_S = 300.0
-"""For so long after a fragment was computed here, REPAIR for it probably comes from a read that began before."""
-EPOCHS_MOST = 8
-"""Under how many epochs in a row a client's chunk is offered to its holders."""
+"""For this long after a fragment was rebuilt here, a REPAIR for it probably comes from a read that began earlier."""
+MAX_EPOCHS = 8
+"""How often a put or a reference is tried when the epoch keeps changing."""
 
 Failures = dict[str, AtollError]
 Keep = Callable[[Lease, bytes], Awaitable[None]]
-"""Takes over a lease and stores its data on this peer, given a fragment's sum."""
+"""Takes over a lease and stores its data on this peer, given the fragment's checksum."""
 
 
 class Fragments:
-    """A peer has one: `Chunks.fragments`. The optional `failures` get the errors of the members that took nothing.
-    With `unconfirmed`, members answer when the bytes are written, if they can. Such writes are appended to it, and count as
-    durable in the result, which they are only after `confirm_writes`."""
+    """Available as `Chunks.fragments`. Where a method takes `failures`, it adds the errors of the members that stored
+    nothing. Given `unconfirmed`, members that support it answer before they sync. Those writes are appended to the list
+    and count as successes, but are durable only after `confirm_writes`.
+    """
 
     def __init__(self, shared: Shared, chunk_bytes: int, repair: Callable[[str, bytes, str], None]) -> None:
         """`repair(member, name, source)` tells a member that it lacks its copy or fragment."""
@@ -56,18 +57,18 @@ class Fragments:
         self._computed: OrderedDict[bytes, float] = OrderedDict()
         self._pool = BufferPool(CODER_BUFFERS, name="coder", chunk_bytes=chunk_bytes)
         self.pools = (shared.parity_pool, shared.encoding_pool, self._pool)
-        """They make no buffer before it is needed."""
+        """These pools allocate buffers only on demand."""
 
     # --- for clients
 
     async def put(
         self, lease: Lease, name: bytes, attempt: bytes, back: bytes, receipts: list[Receipt] | None = None
     ) -> bool:
-        """Store the lease's data as fragments, if the epoch asks for that. Return whether enough are durable.
-        Raises Unavailable if it is plain by then that copies would not reach a majority either. `receipts`: as in
-        `Chunks.write`."""
+        """Store the lease's data as fragments, if the epoch asks for that. Return whether enough are durable. Raises
+        Unavailable if copies could not reach a majority either. See `Chunks.write` for `receipts`.
+        """
         shared, ring = self._shared, self._shared.ring
-        for _ in range(EPOCHS_MOST):
+        for _ in range(MAX_EPOCHS):
             if not ring.epoch.coded(lease.length):
                 break
             put, tag = FragmentPut(shared, name, attempt, back, in_window=receipts is not None), ring.tag
@@ -86,13 +87,13 @@ class Fragments:
     async def refer(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> list[bytes]:
         """Add a reference to each chunk that enough holders have. Return the others."""
         ring, left = self._shared.ring, list(dict.fromkeys(names))
-        for _ in range(EPOCHS_MOST):
+        for _ in range(MAX_EPOCHS):
             if not left or ring.epoch.seats is None:
                 break
             confirm = Confirm(self._shared, [(name, attempt, back) for name in left])
             left = [name for name, enough in zip(left, await confirm.by_enough(), strict=True) if not enough]
-            await ring.catch_up(newest_tag(confirm.said.failures.values()))
-            if ring.tag == confirm.said.tag:
+            await ring.catch_up(newest_tag(confirm.result.failures.values()))
+            if ring.tag == confirm.result.tag:
                 break
         return left
 
@@ -100,7 +101,7 @@ class Fragments:
         return Read(self._shared, name, pool, hedge_s, self._repair, also)
 
     def doubt(self, name: bytes) -> None:
-        """Read a chunk soon whose fragment here has the right sum, but was of no use to another peer."""
+        """Schedule a test read of a chunk, because another peer could not use this peer's fragment despite its checksum."""
 
         async def check() -> None:
             try:
@@ -117,7 +118,7 @@ class Fragments:
     # --- for the coder and repair
 
     def note_located(self, name: bytes) -> None:
-        remember(self._located, name, self._shared.env.now(), LOCATED_KEPT)
+        remember(self._located, name, self._shared.env.now(), MAX_REMEMBERED)
         self._located.move_to_end(name)
 
     def was_located(self, name: bytes, since_s: float) -> bool:
@@ -130,16 +131,16 @@ class Fragments:
         ring = self._shared.ring
         if ring.epoch.seats is None:
             return Confirmed.nothing(ring.tag, len(references))
-        said = await Confirm(self._shared, references).by_all()
-        await ring.catch_up(newest_tag(said.failures.values()))
-        return said
+        result = await Confirm(self._shared, references).by_all()
+        await ring.catch_up(newest_tag(result.failures.values()))
+        return result
 
     async def confirm_writes(self, unconfirmed: Iterable[Written]) -> dict[Written, AtollError]:
-        """Have these copies and fragments flushed. Return those that are not durable under their epoch, with the reasons."""
+        """Have these copies and fragments flushed. Return the errors of those that are not durable under their epoch."""
         return await confirm_writes(self._shared, unconfirmed)
 
     async def whole(self, name: bytes) -> tuple[Lease, list[str]]:
-        """The verified chunk, in a buffer that may be sent on, and the members that served it. Raises as `Read.run`."""
+        """Return the verified chunk, in a buffer from which it may be sent, and its sources. Raises like `Read.run`."""
         read = self.read(name, self._pool, None)
         with await read.run() as lease:
             members = list(dict.fromkeys(source.member for source in read.used))
@@ -167,39 +168,40 @@ class Fragments:
                 Written(member, seating.tag, fragment_name(seating.k, index, name), attempt)
                 for member, index in seats.items()
             ]
-            took = await self._each(writes, store, failures, unconfirmed)
-        return {seats[member] for member in took}
+            stored = await self._store_all(writes, store, failures, unconfirmed)
+        return {seats[member] for member in stored}
 
     async def copy_to(
         self, lease: Lease, name: bytes, attempt: bytes, back: bytes, members: Iterable[str], *,
         by_coder: bool = False, failures: Failures | None = None, unconfirmed: list[Written] | None = None,
     ) -> set[str]:  # fmt: skip
-        """As `spread`, but store whole copies, on these members."""
+        """Like `spread`, but store whole copies on these members."""
         shared, tag = self._shared, self._shared.ring.tag
 
         def store(member: str, done: Ended, defer: bool) -> None:
-            with lease.share() as its:
+            with lease.share() as dup:
                 if member == shared.me:
                     put = shared.store.write if defer else shared.store.put
-                    put(its, name, attempt, back, done, tag=tag, by_coder=by_coder)
+                    put(dup, name, attempt, back, done, tag=tag, by_coder=by_coder)
                 else:
                     kind = WriteChunk if defer else PutChunk
-                    send(shared, member, kind(tag, name, attempt, back, "", by_coder), its.data, its, done)
+                    send(shared, member, kind(tag, name, attempt, back, "", by_coder), dup.data, dup, done)
 
         writes = [Written(member, tag, name, attempt) for member in members]
-        return await self._each(writes, store, failures, unconfirmed)
+        return await self._store_all(writes, store, failures, unconfirmed)
 
     async def forward(
         self, fragment: bytes, attempt: bytes, back: bytes, *, by_coder: bool = False,
         failures: Failures | None = None, unconfirmed: list[Written] | None = None,
     ) -> bool:  # fmt: skip
-        """Send one of this peer's fragments to the holder of its seat, if that is another. Return whether it is durable
-        there. If it cannot be read, `failures` gets the error under this peer's id."""
+        """Send one of this peer's fragments to the holder of its seat, if that is another peer. Return whether it is durable
+        there. A read error is added to `failures` under this peer's id.
+        """
         shared, (k, index, name) = self._shared, split_fragment(fragment)
         with await self._pool.take(TAKE_S) as lease:
             read = shared.env.future()
-            with lease.share() as its:
-                self._store.read(fragment, its, lambda _, result: read.set_result(result))
+            with lease.share() as dup:
+                self._store.read(fragment, dup, lambda _, result: read.set_result(result))
             size = await read
             if isinstance(size, AtollError):
                 if failures is not None:
@@ -216,8 +218,8 @@ class Fragments:
                 send(shared, member, put, lease.data, lease, done)
 
             write = Written(seating.holders[index], seating.tag, fragment, attempt)
-            took = await self._each([write], store, failures, unconfirmed)
-        return bool(took)
+            stored = await self._store_all([write], store, failures, unconfirmed)
+        return bool(stored)
 
     async def rebuild(
         self,
@@ -228,16 +230,17 @@ class Fragments:
         keep: Keep,
         sources: list[str] | None = None,
     ) -> int:
-        """Pass a fragment to `keep`, unless it arrives meanwhile: copied if a member has it, else computed. Return the
-        bytes that were read, and add the members that sent them to `sources`. Raises Corrupt if the chunk is lost,
-        Unavailable, or what `keep` raises."""
+        """Copy a fragment from a member that has it, or else compute it, and pass it to `keep`, unless it arrives meanwhile.
+        Return the number of bytes read, and add the members that sent them to `sources`. Raises Corrupt if the chunk is
+        lost, Unavailable, or what `keep` raises.
+        """
         shared, (k, index, name) = self._shared, split_fragment(fragment)
         survey = Survey(shared, name)
         survey.ask(filter(shared.ring.may_be_alive, survey.everybody()))
         await survey.until(lambda: any((k, index) in held for held in survey.held.values()), HEDGE_READ_S * 4)
         for source in survey.sources():
-            is_it = source[1:] == (k, index) and source.member != shared.me
-            is_needed = is_it and not self._store.holds_or_awaits(fragment)
+            is_match = source[1:] == (k, index) and source.member != shared.me
+            is_needed = is_match and not self._store.holds_or_awaits(fragment)
             if is_needed and (size := await self._copy_here(fragment, source, keep)):
                 if sources is not None:
                     sources.append(source.member)
@@ -249,10 +252,10 @@ class Fragments:
             Encoded(shared, name, k, attempt, back) as encoded,
         ):
             await encoded.compute(lease, [index], index)
-            remember(self._computed, name, shared.env.now(), LOCATED_KEPT)
-            record, total = encoded.own(index)
+            remember(self._computed, name, shared.env.now(), MAX_REMEMBERED)
+            record, checksum = encoded.own(index)
             with record:
-                await keep(record, total)
+                await keep(record, checksum)
             return lease.length
 
     async def _copy_here(self, fragment: bytes, source: Source, keep: Keep) -> int:
@@ -260,30 +263,30 @@ class Fragments:
         shared, name = self._shared, split_fragment(fragment)[2]
         with await self._pool.take(TAKE_S) as lease:
             fetched = shared.env.future()
-            with lease.share() as its:
+            with lease.share() as dup:
                 fetch(
-                    shared, name, source, lease.buffer.payload(lease.buffer.capacity), its, fetched.set_result
+                    shared, name, source, lease.buffer.payload(lease.buffer.capacity), dup, fetched.set_result
                 )
             result: Received | AtollError = await fetched
             if isinstance(result, AtollError):
                 return 0
-            size, length, total = result
+            size, length, checksum = result
             payload = lease.select(size + TRAILER_BYTES)
             payload[size:] = pack_trailer(name, source.k, source.seat, length)
-            if not await shared.work(size, partial(has_sum, payload, total)):
+            if not await shared.work(size, partial(has_sum, payload, checksum)):
                 return 0
-            await keep(lease, total)
+            await keep(lease, checksum)
         return size
 
     async def locate(self, name: bytes) -> dict[str, list[tuple[int, int]]]:
-        """The (k, index) of what each member has of a chunk. Those that are dead or do not answer are left out."""
+        """Return the (k, index) pairs that each member has of a chunk. Dead and silent members are left out."""
         survey = Survey(self._shared, name)
         survey.ask(filter(self._shared.ring.may_be_alive, survey.everybody()))
         await survey.until(lambda: False)
         return survey.held
 
     async def is_held(self, name: bytes) -> bool:
-        """Whether living members say that they have a copy of a chunk, or enough fragments. No bytes are read."""
+        """Whether live members report that they have a copy of a chunk, or enough fragments. No bytes are read."""
         survey = Survey(self._shared, name)
         for members in ([self._shared.me], survey.near(), survey.everybody()):
             survey.ask(filter(self._shared.ring.may_be_alive, members))
@@ -292,14 +295,14 @@ class Fragments:
                 return True
         return False
 
-    async def _each(
+    async def _store_all(
         self,
         writes: Sequence[Written],
         store: Callable[[str, Ended, bool], object],
         failures: Failures | None,
         unconfirmed: list[Written] | None,
     ) -> set[str]:
-        """Have all members store something at once, and return those that did."""
+        """Run `store` for all members at once, and return those that succeeded."""
         ends = {write.member: self._shared.env.future() for write in writes}
         deferred = set() if unconfirmed is None else set(filter(self._shared.ring.can_confirm, ends))
         for member, end in ends.items():

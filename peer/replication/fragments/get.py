@@ -1,10 +1,11 @@
-"""One get of fragments: fetches them at once, each to its place in one buffer, decodes if need be, and verifies.
+"""Fetches the fragments of a chunk in parallel into one buffer, decodes them if necessary, and verifies the result.
 
-A range within fewer than k data fragments needs only these, and is checked against their sums. Anything else takes the k
-nearest fragments, and is checked against the chunk's name: decoding costs a tenth of a transfer. If a source fails or is
-late, further ones are asked until any k are there.
+A range within fewer than k data fragments needs only these, and is checked against their checksums. Any other read takes
+the k nearest fragments, since decoding costs a tenth of a transfer, and is checked against the chunk's name. If a source
+fails or is late, further ones are asked until any k have arrived.
 
-As the reader checks the bytes, holders are asked not to. One whose bytes fail is asked again, to verify and quarantine them.
+The reader checks the bytes, so holders are asked not to. A holder whose bytes fail the check is asked again with
+verification, so that it quarantines them.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from peer.base.erasure import PLAIN, combine, fragment_bytes, loaded
 from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication.chunks.get import READ_S, TAKE_S
 from peer.replication.chunks.headers import GetFragment, LendFragment
-from peer.replication.chunks.shared import Shared, Transferred, error_of, silent_ones
+from peer.replication.chunks.shared import Shared, Transferred, error_of, timeouts_of
 from peer.replication.chunks.timings import MOVING_S
 from peer.replication.env import Cancellable, Signal, here
 from peer.replication.fragments.memory import data_place, parity_place
@@ -40,11 +41,11 @@ class Source(NamedTuple):
     member: str
     k: int
     seat: int
-    """The fragment's index; a tuple's field cannot have that name."""
+    """The fragment's index. A tuple's field cannot be named `index`."""
 
 
 class Received(NamedTuple):
-    """What came with a fragment of `size` bytes: the `length` of its chunk, and its `sum`, which is not checked yet."""
+    """A fragment's `size`, the `length` of its chunk, and its checksum `sum`, which is not verified yet."""
 
     size: int
     length: int
@@ -63,7 +64,7 @@ def fetch(
     done: Callable[[Received | AtollError], None], *, lend: bool = False, verify: bool = True,
 ) -> Cancellable:  # fmt: skip
     """Take over `lease`, and receive a fragment into the start of `place`, which lies in its buffer. With `lend`,
-    or without `verify`, the member sends it unverified."""
+    or without `verify`, the member sends it unverified. The request names k and index, as seats may change (FRAG-3)."""
 
     def received(_: Lease, result: Transferred) -> None:
         if isinstance(result, AtollError):
@@ -77,7 +78,7 @@ def fetch(
         return done(Corrupt(f"{source.member} sent bytes that are not the fragment"))
 
     kind = LendFragment if lend else GetFragment
-    header = kind(shared.ring.tag, source.k, source.seat, name, unverified=not (lend or verify))  # FRAG-3
+    header = kind(shared.ring.tag, source.k, source.seat, name, unverified=not (lend or verify))
     return shared.bulk.call(source.member, header, None, place, READ_S, lease.until(received))
 
 
@@ -89,14 +90,15 @@ class Gather:
         length: int = 0, wanted: range | None = None, lenders: Collection[str] = (),
         suspects: Collection[str] = (),
     ) -> None:  # fmt: skip
-        """`sources()` returns the fragments known so far, the preferred first. `length`: 0 if it is not known; `wanted`
-        needs it. `lenders` are asked to send their fragments from their files. `suspects` must verify theirs."""
+        """`sources()` returns the fragments known so far, in order of preference. `length` is 0 if unknown; `wanted`
+        requires it. `lenders` are asked to send straight from their files. `suspects` must verify their fragments.
+        """
         self.failures: dict[Source, AtollError] = {}
         self.doubted: set[str] = set()
-        """Members whose unverified answer was of no use. Asked in the usual way, they tell why, and notice their damage."""
+        """Members whose unverified answer was unusable. A verified read gives the reason, and lets them notice damage."""
         self.silent: list[str] = []
         self.used: list[Source] = []
-        """What the chunk was made of. After a failure: fragments with good sums that do not make the chunk."""
+        """The fragments that were used. After a failure, their checksums were right but the chunk's hash was not."""
         self._shared, self._name, self._k, self._sources = shared, name, k, sources
         self._hedge_s, self._length, self._lenders = hedge_s, length, lenders
         self._wanted, self._suspects = wanted, suspects
@@ -112,7 +114,7 @@ class Gather:
         self._running: dict[int, Source] = {}
         self._transfers: dict[int, Cancellable] = {}
         self._late: set[int] = set()
-        self._over = False
+        self._stopped = False
         self._held = ExitStack()
         self._parity: Lease | None = None
         self._timer: Cancellable | None = None
@@ -129,7 +131,8 @@ class Gather:
                 self._stop()
             if not complete:
                 return False
-            while any(index < self._k for index in self._transfers):  # BULK-1: they write where decoding will
+            # Cancelled transfers may still write where decoding will (BULK-1).
+            while any(index < self._k for index in self._transfers):
                 await self._changed.wait()
             return await self._assemble(chunk)
 
@@ -139,11 +142,11 @@ class Gather:
         shared, watch = self._shared, None
         try:
             while not self._is_complete():
-                source = self._next()
-                if self._over or not self._is_possible():
+                source = self._next_source()
+                if self._stopped or not self._is_possible():
                     return False
                 if source is None:
-                    watch = watch or Watchdog(shared.heard, self._waited_for, self._needed, self._give_up)
+                    watch = watch or Watchdog(shared.heard, self._awaited, self._needed, self._give_up)
                     await self._changed.wait()
                 elif self._parity is None and (source.seat >= self._k or source.member == shared.me):
                     self._parity = self._held.enter_context(await shared.parity_pool.take(TAKE_S))
@@ -167,21 +170,20 @@ class Gather:
     def _untried(self) -> list[Source]:
         have, running = self._have, self._running
         return [
-            one
-            for one in self._sources()
-            if one.seat not in have and one.seat not in running and one not in self.failures
+            source
+            for source in self._sources()
+            if source.seat not in have and source.seat not in running and source not in self.failures
         ]
 
-    def _next(self) -> Source | None:
-        """The source to ask now, if any."""
+    def _next_source(self) -> Source | None:
         untried, me = self._untried(), self._shared.me
-        if me in self._waited_for():  # the parity buffer has room for one record
-            untried = [one for one in untried if one.member != me]
+        if me in self._awaited():  # the parity buffer has room for one record
+            untried = [item for item in untried if item.member != me]
         if not self._any_k and self._covering is not None:
             missing = self._covering.difference(self._have, self._running)
             if not missing:
                 return None
-            source = next((one for one in untried if one.seat in missing), None)
+            source = next((item for item in untried if item.seat in missing), None)
             if source is not None and self._is_prompt(source.member):
                 return source
             self._any_k = True
@@ -199,16 +201,16 @@ class Gather:
         return self._parity, parity_place(self._parity.buffer, self._stride, index - self._k)
 
     def _verifies(self, member: str) -> bool:
-        """Whether the member checks its fragment's sum. It must if the chunk's length is taken from the trailer."""
+        """Whether the member checks its fragment's checksum. It must if the chunk's length is taken from the trailer."""
         if member == self._shared.me and self._covering is not None:
-            return True  # saves a turn of a thread
+            return True  # saves a handoff to a thread
         return not self._length or member in self._suspects
 
     def _start(self, source: Source, chunk: Lease) -> None:
         shared, index = self._shared, source.seat
         self._running[index] = source
         if source.member == shared.me:
-            self._read_here(source, chunk)
+            self._read_local(source, chunk)
         else:
             lend = source.member in self._lenders
             shared.counts["sibling_fragments" if lend else "remote_fragments"] += 1
@@ -222,10 +224,10 @@ class Gather:
         if self._timer is None and self._hedge_s is not None:
             self._timer = shared.env.call_later(self._hedge_s, self._hedge)
 
-    def _read_here(self, source: Source, chunk: Lease) -> None:
+    def _read_local(self, source: Source, chunk: Lease) -> None:
         assert self._parity is not None
         for index, earlier in self._have.items():
-            if earlier.source.member == source.member:  # after a change of seats; it must leave the record
+            if earlier.source.member == source.member:  # after a change of seats: free the record area
                 place = self._place(chunk, index)[1][: len(earlier.view)]
                 place[:] = earlier.view
                 self._have[index] = earlier._replace(view=place)
@@ -236,8 +238,8 @@ class Gather:
             if isinstance(result, AtollError):
                 return self._ended(source, result)
             payload = lease.select(result)
-            length, total = unpack_trailer(payload).length, None if verify else sum_in(lease.buffer)
-            return self._ended(source, _Fetched(source, payload[:-TRAILER_BYTES], length, total))
+            length, checksum = unpack_trailer(payload).length, None if verify else sum_in(lease.buffer)
+            return self._ended(source, _Fetched(source, payload[:-TRAILER_BYTES], length, checksum))
 
         with self._parity.share() as lease:
             self._shared.store.fragments.read(name, lease, read, verify=verify)
@@ -255,7 +257,7 @@ class Gather:
         self._changed.set()
         if isinstance(result, _Fetched):
             self._shared.heard.note(source.member)
-        if self._over:
+        if self._stopped:
             return
         if not isinstance(result, _Fetched):
             self._fail(source, result)
@@ -280,7 +282,7 @@ class Gather:
 
     # --- sources that do not answer
 
-    def _waited_for(self) -> list[str]:
+    def _awaited(self) -> list[str]:
         return [source.member for source in self._running.values()]
 
     def _hedge(self) -> None:
@@ -298,18 +300,18 @@ class Gather:
             self._changed.set()
 
     def _needed(self) -> int:
-        return min(len(set(self._waited_for())), self._k - len(self._have))
+        return min(len(set(self._awaited())), self._k - len(self._have))
 
     def _give_up(self) -> None:
         silent_s = self._shared.heard.silent_s
-        self.silent = [one for one in self._waited_for() if silent_s(one, self._began_s) >= SILENT_S - 0.01]
-        errors = dict(silent_ones(self.silent))
-        self.failures |= {one: errors[one.member] for one in self._running.values() if one.member in errors}
-        self._over = True
+        self.silent = [peer for peer in self._awaited() if silent_s(peer, self._began_s) >= SILENT_S - 0.01]
+        errors = dict(timeouts_of(self.silent))
+        self.failures |= {src: errors[src.member] for src in self._running.values() if src.member in errors}
+        self._stopped = True
         self._changed.set()
 
     def _stop(self) -> None:
-        self._over = True
+        self._stopped = True
         if self._timer is not None:
             self._timer.cancel()
         for transfer in list(self._transfers.values()):
@@ -321,55 +323,55 @@ class Gather:
         wanted, have = self._wanted, self._have
         if self._covering is not None and self._is_covered_by(have.keys()):
             used = [have[index] for index in sorted(self._covering)]
-            size = sum(len(one.view) for one in used if one.sum) + len(wanted or ())
+            size = sum(len(part.view) for part in used if part.sum) + len(wanted or ())
             damaged = await self._shared.work(size, partial(self._check_range, chunk, used))
-            good = not damaged
+            ok = not damaged
         else:
             used = [have[index] for index in sorted(have)[: self._k]]
             decodes = used[-1].source.seat >= self._k
             self._shared.counts["decoded"] += decodes
             is_quick = used[0].length <= LOOP_BYTES and not (decodes and loaded() in ("", PLAIN))
             work = here if is_quick else self._shared.work
-            good, damaged = await work(used[0].length, partial(self._check_whole, chunk, used))
+            ok, damaged = await work(used[0].length, partial(self._check_whole, chunk, used))
         for source in damaged:
             self._reject(source)
         if not damaged:
-            self.used = [one.source for one in used]
-        if good and wanted is not None:
+            self.used = [part.source for part in used]
+        if ok and wanted is not None:
             chunk.select(wanted.stop, start=wanted.start)
-        elif good:
+        elif ok:
             chunk.select(used[0].length)
-        return good
+        return ok
 
     def _damaged(self, used: list[_Fetched]) -> list[Source]:
         return [
             source
-            for source, view, length, total in used
-            if total is not None
-            and not has_sum(view, total, pack_trailer(self._name, self._k, source.seat, length))
+            for source, view, length, checksum in used
+            if checksum is not None
+            and not has_sum(view, checksum, pack_trailer(self._name, self._k, source.seat, length))
         ]
 
     def _check_range(self, chunk: Lease, used: list[_Fetched]) -> list[Source]:
-        """In a thread: put the wanted bytes of this peer's own fragment in place, and return the damaged others."""
+        """Runs in a thread. Copy the wanted bytes of this peer's fragment into place, and return the damaged sources."""
         assert self._wanted is not None
-        for source, view, _, total in used:
-            if total is None:
-                at = source.seat * self._stride
-                start, stop = max(self._wanted.start, at), min(self._wanted.stop, at + self._stride)
-                chunk.buffer.payload()[start:stop] = view[start - at : stop - at]
+        for source, view, _, checksum in used:
+            if checksum is None:
+                offset = source.seat * self._stride
+                start, stop = max(self._wanted.start, offset), min(self._wanted.stop, offset + self._stride)
+                chunk.buffer.payload()[start:stop] = view[start - offset : stop - offset]
         return self._damaged(used)
 
     def _check_whole(self, chunk: Lease, used: list[_Fetched]) -> tuple[bool, list[Source]]:
-        """Make the chunk, and return whether it has its name. If not, also the damaged fragments."""
+        """Decode the chunk. Return whether its hash matches and, if not, the damaged fragments."""
         k, length, size, buffer = self._k, used[0].length, len(used[0].view), chunk.buffer
-        if any(one.length != length for one in used):
+        if any(part.length != length for part in used):
             return False, self._damaged(used)
-        for at, one in enumerate(used):  # ascending, as the places of a shorter chunk than expected move down
-            if one.source.seat < k and (one.source.member == self._shared.me or size != self._stride):
-                place = data_place(buffer, size, one.source.seat)
-                place[:] = one.view
-                used[at] = one._replace(view=place)
-        have = {one.source.seat: one.view for one in used}
+        for i, part in enumerate(used):  # in order: a shorter chunk's fragments move down
+            if part.source.seat < k and (part.source.member == self._shared.me or size != self._stride):
+                place = data_place(buffer, size, part.source.seat)
+                place[:] = part.view
+                used[i] = part._replace(view=place)
+        have = {part.source.seat: part.view for part in used}
         if missing := {index: data_place(buffer, size, index) for index in range(k) if index not in have}:
             combine(k, have, missing)
         if blake3(buffer.payload(length)).digest() == self._name:

@@ -1,7 +1,7 @@
 """What a peer answers about the fragments that it holds.
 
-FRAG-3  Every request names k and index. A holder answers for exactly that fragment, never for one of an earlier seat:
-    two peers with the same fragment would count as two fragments.
+FRAG-3  Every request names k and index. A holder answers for exactly that fragment, never for one of an earlier seat.
+    Otherwise two peers with the same fragment would count as two fragments.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from peer.storage.records import TRAILER_BYTES, has_sum, pack_trailer, sum_in, u
 from ring.epoch import Epoch
 from ring.levels import CODES_LEVEL
 
-REFERENCES_MOST = 256
+MAX_REFERENCES = 256
 
 # Released names.
 PUT_FRAGMENT, GET_FRAGMENT = "put-fragment", "get-fragment"
@@ -32,7 +32,7 @@ decode_get = fields.Decoder(GET_FRAGMENT, GetFragment, grows=False)
 
 
 def complete(put: headers.PutFragment, payload: Lease, epoch: Epoch) -> bytes:
-    """Append the trailer to a fragment that has arrived, check its sum, and return its name. Blocks. Raises Corrupt, or
+    """Append the trailer to a received fragment, verify its checksum, and return its name. Blocks. Raises Corrupt, or
     ProtocolError if this ring has no such fragments."""
     size = payload.length
     if epoch.format_level < CODES_LEVEL:
@@ -46,7 +46,7 @@ def complete(put: headers.PutFragment, payload: Lease, epoch: Epoch) -> bytes:
 
 
 def strip(lease: Lease, size: int) -> PartOk:
-    """Make the fragment, whose payload of `size` bytes was read, the lease's data. Return the answer to its get."""
+    """Narrow the lease to the fragment without its trailer, after `size` bytes were read. Return the answer to the get."""
     length = unpack_trailer(lease.select(size)).length
     lease.select(size - TRAILER_BYTES)
     return PartOk(length, sum_in(lease.buffer))
@@ -56,25 +56,25 @@ class Holder:
     """The handlers of ADD_FRAGMENT_REFS and LOCATE."""
 
     def __init__(self, store: ChunkStore, located: Callable[[bytes], None] = lambda name: None) -> None:
-        """`store` is that of the copies. `located` gets each chunk of which a search finds a fragment here."""
+        """`store` is the store of copies. `located` is called with each chunk of which a search finds a fragment here."""
         self._store = store
         self._located = located
 
     def on_add_refs(self, message: messages.AddFragmentRefs, reply: Reply[Items[bool]]) -> None:
         """Add references to the fragments that this peer holds, and say for each whether it is durable."""
-        if len(message.references) > REFERENCES_MOST:
-            raise ProtocolError(f"ADD_FRAGMENT_REFS: more than {REFERENCES_MOST} references")
+        if len(message.references) > MAX_REFERENCES:
+            raise ProtocolError(f"ADD_FRAGMENT_REFS: more than {MAX_REFERENCES} references")
         if self._store.congested:
             return reply(NoRoom(BUSY))
 
         def done(result: list[bool] | AtollError) -> None:
             reply(refusal_for(result) if isinstance(result, AtollError) else Items(result))
 
-        references = [(fragment_name(*one[:3]), *one[3:]) for one in message.references]
+        references = [(fragment_name(*entry[:3]), *entry[3:]) for entry in message.references]
         return self._store.fragments.confirm(references, done)
 
     def touch_refs(self, message: messages.AddFragmentRefs) -> None:
-        for k, index, name, attempt, _ in message.references[:REFERENCES_MOST]:
+        for k, index, name, attempt, _ in message.references[:MAX_REFERENCES]:
             self._store.fragments.touch(fragment_name(k, index, name), attempt)
 
     def on_locate(self, message: messages.Locate, reply: Reply[Items[tuple[int, int]]]) -> None:

@@ -1,9 +1,9 @@
 """Where the fragments of one chunk lie in memory while it is encoded or decoded.
 
-    chunk's buffer    header | fragment 0 | ... | fragment k - 1        so the chunk itself, and its padding
+    chunk's buffer    header | fragment 0 | ... | fragment k - 1        the chunk itself, and its padding
     parity buffer     header | this peer's own fragment | trailer, sums, to the next page | fragment k | fragment k + 1 ...
 
-Transfers use these places directly. Only the own fragment needs a record around it, for the disk.
+Transfers use these places directly. Only this peer's own fragment is laid out as a record, ready to be written to disk.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ def _pages(size: int) -> int:
 
 
 def parity_buffer_bytes(chunk_bytes: int) -> int:
-    """The size of a parity buffer. The widest need is that of 2+2: three halves of a chunk."""
+    """The size of a parity buffer. The code 2+2 needs the most: one and a half chunks."""
     return _pages(3 * chunk_bytes // 2) + PAGE_BYTES
 
 
@@ -35,5 +35,5 @@ def parity_place(parity: Buffer, size: int, number: int) -> memoryview:
 def sum_of(
     fragment: memoryview, name: bytes, k: int, index: int, length: int, *, xxh3: bool = False
 ) -> bytes:
-    """The sum of a fragment, which also covers its trailer. Releases the interpreter lock."""
+    """The checksum of a fragment, which also covers its trailer. Releases the GIL."""
     return fragment_sum(fragment, pack_trailer(name, k, index, length), xxh3=xxh3)

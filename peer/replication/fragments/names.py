@@ -16,5 +16,5 @@ def fragment_name(k: int, index: int, chunk_name: bytes) -> bytes:
 
 
 def split_fragment(name: bytes) -> tuple[int, int, bytes]:
-    """(k, index, chunk name) of a fragment's name."""
+    """Split a fragment's name into (k, index, chunk name)."""
     return name[0], name[1], name[2:]

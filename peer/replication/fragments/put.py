@@ -1,8 +1,8 @@
-"""One put of fragments: encodes a chunk, and stores each fragment on its holder.
+"""Encodes a chunk, and stores each fragment on its holder.
 
-The put succeeds when enough fragments are durable (FRAG-2); the other holders get a moment more, then a hint. Fragments
-have no fallbacks: a put that cannot get enough gives up early, and its caller stores copies. What it has stored stays.
-In a `chunks.window`, written fragments count. The put then leaves a receipt, and keeps no hints.
+The put succeeds when enough fragments are durable (FRAG-2); the other holders get a little more time, then a hint.
+Fragments have no fallbacks: a put that cannot store enough gives up early, leaves what it has stored, and its caller stores
+copies. In a `chunks.window`, written fragments count. The put then leaves a receipt, and keeps no hints.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class Encoded(ExitStack):
         return fragment_bytes(self._length, self._k)
 
     async def compute(self, chunk: Lease, indexes: Collection[int], own: int | None) -> None:
-        """Compute these fragments and their sums, in one turn of a thread. `own` is the one for this peer's disk."""
+        """Compute these fragments and their checksums in one thread job. `own` is the index for this peer's disk."""
         self._length = chunk.length
         self._leases.append(self.enter_context(chunk.share()))
         self._leases.append(self.enter_context(await self._shared.encoding_pool.take(TAKE_S)))
@@ -84,16 +84,15 @@ class Encoded(ExitStack):
         }
 
     def own(self, index: int) -> tuple[Lease, bytes]:
-        """A new lease on the fragment that was computed for this peer's disk, with its trailer; and its sum."""
-        view, total = self._fragments[index]
+        """Return a new lease on this peer's own fragment, including its trailer, and its checksum."""
+        view, checksum = self._fragments[index]
         with self._leases[1].share() as lease:
             lease.select(len(view) + TRAILER_BYTES)
-            return lease.hand_on(), total
+            return lease.hand_on(), checksum
 
     def store(self, index: int, member: str, tag: int, done: Ended, defer: bool) -> None:
-        """Store a fragment on a member, unless that has left the epoch `tag`.
-        `defer`: call `done` when it is written (CONFIRM-1)."""
-        shared, k, (view, total) = self._shared, self._k, self._fragments[index]
+        """Store a fragment on a member that is in the epoch `tag`. With `defer`, call `done` before the sync (CONFIRM-1)."""
+        shared, k, (view, csum) = self._shared, self._k, self._fragments[index]
         with self._leases[index >= k or member == shared.me].share() as lease:
             if member == shared.me:
                 lease.select(len(view) + TRAILER_BYTES)
@@ -101,41 +100,40 @@ class Encoded(ExitStack):
                 return
             kind = WriteFragment if defer else PutFragment
             put = kind(
-                tag, k, index, self._name, self._length, total, self._attempt, self._back, self._by_coder
+                tag, k, index, self._name, self._length, csum, self._attempt, self._back, self._by_coder
             )
             self._running.append(send(shared, member, put, view, lease, done))
 
     def _store_own(self, lease: Lease, index: int, tag: int, done: Ended, defer: bool) -> None:
-        store, (_, total), by_coder = self._shared.store.fragments, self._fragments[index], self._by_coder
+        store, (_, csum), by_coder = self._shared.store.fragments, self._fragments[index], self._by_coder
         reference = fragment_name(self._k, index, self._name), self._attempt, self._back
 
-        def start(its: Lease, ended: Ended) -> None:
+        def start(dup: Lease, ended: Ended) -> None:
             if defer:
-                store.write(its, *reference, ended, tag=tag, sum=total, by_coder=by_coder)
+                store.write(dup, *reference, ended, tag=tag, sum=csum, by_coder=by_coder)
             else:
                 store.put(
-                    its, *reference, done, tag=tag, sum=total, by_coder=by_coder, written=partial(ended, None)
+                    dup, *reference, done, tag=tag, sum=csum, by_coder=by_coder, written=partial(ended, None)
                 )
 
         def written(error: AtollError | None) -> None:
             if defer or error is not None:
                 done(error)
 
-        if lease.length <= SMALL_BYTES:  # these share their syncs
+        if lease.length <= SMALL_BYTES:  # small writes skip the queue, as they share their syncs
             start(lease, written)
         else:
             self._running.append(self._shared.own_writes.add(lease, start, written, deferred=defer))
 
     def cancel(self) -> None:
-        """End the transfers that still run."""
-        for one in self._running:
-            one.cancel()
+        for transfer in self._running:
+            transfer.cancel()
 
 
 def send(
     shared: Shared, member: str, header: Header, payload: memoryview, lease: Lease, done: Ended
 ) -> Cancellable:
-    """Take over `lease`, and send `payload`, which lies in its buffer, to be stored."""
+    """Take over `lease`, and send `payload`, which lies in its buffer, for the member to store."""
 
     def sent(_: Lease, result: Transferred) -> None:
         done(error_of(result if isinstance(result, AtollError) else result[0]))
@@ -144,7 +142,7 @@ def send(
 
 
 class FragmentPut:
-    """Stores one chunk as fragments, under the epoch in force when it is made."""
+    """Stores one chunk as fragments, under the epoch that is in force at construction."""
 
     def __init__(
         self, shared: Shared, name: bytes, attempt: bytes, back: bytes, *, in_window: bool = False
@@ -155,13 +153,13 @@ class FragmentPut:
         self._encoded = Encoded(shared, name, seating.k, attempt, back)
         self.receipt = seating.receipt() if in_window else None
         self.durable: set[int] = set()
-        """In a window, also the fragments that are only written."""
+        """Indexes of the stored fragments. In a window, this includes those that are only written."""
         self.newest = seating.tag
         """The tag of the newest epoch that a holder named."""
         self.silent: set[str] = set()
-        """The holders for which the put has waited SILENT_S in vain."""
+        """The holders that were silent for SILENT_S."""
         self._pending: set[int] = set()
-        self._lacking: list[int] = []  # pending, and not sent yet
+        self._to_send: list[int] = []  # pending seats whose holders need the bytes
         self._outcome: bool | None = None
         self._changed = Signal(shared.env)
         self._behind: Cancellable | None = None
@@ -169,7 +167,7 @@ class FragmentPut:
 
     async def run(self, lease: Lease) -> bool:
         """Return whether enough fragments are durable. The lease stays the caller's; transfers share it."""
-        self._pending = self._able()
+        self._pending = self._usable_seats()
         if not self._seating.enough(self._pending):
             return False
         try:
@@ -180,35 +178,37 @@ class FragmentPut:
             self._end()
         return bool(self._outcome)
 
-    def _able(self) -> set[int]:
-        """The seats whose holders are worth asking."""
+    def _usable_seats(self) -> set[int]:
         shared, seating = self._shared, self._seating
-        able = {index for index, one in seating.holders.items() if shared.ring.may_be_alive(one)}
-        if seating.enough(able):  # or the trials of avoided members would be used up
+        able = {index for index, holder in seating.holders.items() if shared.ring.may_be_alive(holder)}
+        if seating.enough(able):  # `avoided` uses up a member's trial, so ask it only now
             able = {index for index in able if not shared.avoided(seating.holders[index])}
         if shared.me in shared.ring.degraded and seating.own in able and seating.enough(able - {seating.own}):
             able.remove(seating.own)  # its slow write would hold a buffer
         return able
 
     def _begin(self) -> None:
+        """Send the bytes at once if this peer lacks its fragment. Otherwise probe the holders, which may have theirs."""
         seating = self._seating
         if seating.lacks_own():
-            self._lacking = sorted(self._pending)
+            self._to_send = sorted(self._pending)
             return
         for index in sorted(self._pending):
             references = [(seating.k, index, seating.name, self._attempt, self._back)]
             message = messages.AddFragmentRefs(seating.tag, references)
-            call(self._shared.ring.send, seating.holders[index], message, CALL_S, partial(self._asked, index))
+            call(
+                self._shared.ring.send, seating.holders[index], message, CALL_S, partial(self._probed, index)
+            )
 
     async def _send_until_decided(self, lease: Lease) -> None:
-        await self._until(lambda: bool(self._lacking))
-        if self._outcome is None:  # else the holders had an equal chunk, or failed
+        await self._wait_until(lambda: bool(self._to_send))
+        if self._outcome is None:  # otherwise the holders had the chunk already, or failed
             await self._encoded.compute(lease, sorted(self._pending), self._seating.own)
             self._sent_s = self._shared.env.now()
             self._send()
-            await self._until(lambda: False)
+            await self._wait_until(lambda: False)
 
-    async def _until(self, reached: Callable[[], bool]) -> None:
+    async def _wait_until(self, reached: Callable[[], bool]) -> None:
         """Wait until the put is decided, or `reached`. Only this time counts as the holders' silence."""
         if self._outcome is not None or reached():
             return
@@ -227,8 +227,8 @@ class FragmentPut:
 
     def _send(self) -> None:
         seating = self._seating
-        while self._lacking and self._encoded.ready and self._outcome is not False:
-            index = self._lacking.pop(0)
+        while self._to_send and self._encoded.ready and self._outcome is not False:
+            index = self._to_send.pop(0)
             member, defer = seating.holders[index], False
             if self.receipt is not None and (defer := self._shared.ring.can_confirm(member)):
                 self.receipt.deferred.add(member)
@@ -236,11 +236,11 @@ class FragmentPut:
 
     # --- the holders' answers
 
-    def _asked(self, index: int, reply: Answer[Items[bool]]) -> None:
+    def _probed(self, index: int, reply: Answer[Items[bool]]) -> None:
         if not isinstance(reply, Items) or list(reply.items) == [True]:
             self._answered(index, error_of(reply))
         elif self._outcome is None:
-            self._lacking.append(index)
+            self._to_send.append(index)
             self._send()
             self._changed.set()
         else:
@@ -259,14 +259,14 @@ class FragmentPut:
             shared.stragglers.prompt(member)
             shared.load.stored(member, self._encoded.fragment_bytes)
             if len(self.durable) == seating.k:
-                shared.load.prompt_holders_took(shared.env.now() - self._sent_s)
+                shared.load.note_fastest_time(shared.env.now() - self._sent_s)
         elif isinstance(error, OtherEpoch):
             self.newest = max(self.newest, error.tag)
         elif isinstance(error, Full | ReadOnly):
             shared.unfit.late(member)
         if self._outcome is not None:
             if self._outcome and error is not None:
-                self._miss(index)
+                self._note_missed(index)
         elif seating.enough(self.durable):
             self._decide(True)
         elif error is not None and not seating.enough(self.durable | self._pending):
@@ -280,11 +280,11 @@ class FragmentPut:
             self._changed.set()
             if outcome:
                 for index in sorted(self._seating.row.keys() - self.durable - self._pending):
-                    self._miss(index)
+                    self._note_missed(index)
 
-    def _miss(self, index: int) -> None:
+    def _note_missed(self, index: int) -> None:
         self._shared.counts["missed"] += 1
-        if self.receipt is None:  # CONFIRM-5
+        if self.receipt is None:  # a window keeps its hints later (CONFIRM-5)
             self._seating.hint(index, self._attempt, self._back)
 
     # --- holders that do not answer
@@ -293,12 +293,12 @@ class FragmentPut:
         return [self._seating.holders[index] for index in sorted(self._pending)]
 
     def _needed(self) -> int:
-        """How many of the pending holders must make progress: at least one, and with the durable ones k."""
+        """How many pending holders must make progress: enough to reach k fragments, and at least one."""
         return max(1, self._seating.k - len(self.durable))
 
     def _silent_for(self, seconds: float) -> list[str]:
         silent_s = self._shared.heard.silent_s
-        return [one for one in self._pending_members() if silent_s(one, self._began_s) >= seconds]
+        return [holder for holder in self._pending_members() if silent_s(holder, self._began_s) >= seconds]
 
     def _give_up(self) -> None:
         self.silent = set(self._silent_for(SILENT_S - 0.01))
@@ -314,14 +314,14 @@ class FragmentPut:
         self._decide(False)
         if self._behind is not None:
             self._behind.cancel()
-        while self._lacking:
-            self._answered(self._lacking.pop(), Unavailable("the put has ended"))
+        while self._to_send:
+            self._answered(self._to_send.pop(), Unavailable("the put has ended"))
         if self._pending and self._outcome:
-            Lingering(self._shared.load, STRAGGLE_S, self._pending_members, self._cut)
+            Lingering(self._shared.load, STRAGGLE_S, self._pending_members, self._cancel_stragglers)
         elif self._pending:
-            self._cut()
+            self._cancel_stragglers()
 
-    def _cut(self) -> None:
+    def _cancel_stragglers(self) -> None:
         for member in self._silent_for(STALLED_S):
             if member != self._shared.me:
                 self._shared.stragglers.late(member)

@@ -1,7 +1,7 @@
 """The holders of one chunk's fragments under one epoch, and which of them suffice.
 
 FRAG-2  A reference, with or without bytes, is acknowledged on a majority of copies, or on enough fragments of one k
-    (`Epoch.enough`) that were confirmed under one epoch. Copies and fragments never add up.
+    (`Epoch.enough`) that were confirmed under one epoch. Copies and fragments are never counted together.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ class Seating:
         assert epoch.seats is not None
         self._partition = partition_of(name, epoch.partition_power)
         self.name, self.tag, self.k = name, shared.ring.tag, epoch.seats.code.k
-        self.row = {i: one for i, one in enumerate(epoch.seats.holders(self._partition)) if one is not None}
+        self.row = {i: m for i, m in enumerate(epoch.seats.holders(self._partition)) if m is not None}
         """The holder of each seat that is not vacant."""
         self.holders = self.row
-        """Those that may be given bytes and references: not the members that this epoch removes."""
+        """Like `row`, without the members that this epoch removes. Only these may be given bytes and references."""
         if epoch.previous is not None:
             staying = {member.id for member in epoch.members}
-            self.holders = {index: one for index, one in self.row.items() if one in staying}
+            self.holders = {index: m for index, m in self.row.items() if m in staying}
         self.own = epoch.seats.seat_of(shared.me, self._partition)
         """The index of this peer's seat."""
 
@@ -50,7 +50,7 @@ class Seating:
         return Receipt(self.name, self.tag, records, enough, self.k)
 
     def lacks_own(self) -> bool:
-        """Whether this peer has a seat and not its fragment, so that the other holders probably lack theirs."""
+        """Whether this peer has a seat but lacks its fragment. Then the other holders probably lack theirs too."""
         return self.own is not None and not self._shared.holds(
             self._shared.store.fragments, fragment_name(self.k, self.own, self.name)
         )

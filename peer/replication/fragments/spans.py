@@ -1,4 +1,4 @@
-"""Reads a range of a chunk from the data fragments that hold it, and of each only the wanted bytes.
+"""Reads a range of a chunk from the data fragments that contain it, fetching only the wanted bytes of each.
 
 Nothing is decoded here. If a holder fails or is late, the range is left to `get`, which reads whole fragments.
 """
@@ -30,14 +30,14 @@ class Spans:
         self._shared, self._name, self._length, self._wanted = shared, name, length, wanted
         self._stride = fragment_bytes(length, k)
         self._pending: set[Source] = set()
-        self._over = False
+        self._stopped = False
         self._changed = Signal(shared.env)
 
     def choose(self, sources: Sequence[Source]) -> bool:
         """Put a source for each fragment of the range into `used`. Return False if one is missing, down or was late."""
         shared, wanted = self._shared, self._wanted
         for seat in range(wanted.start // self._stride, (wanted.stop - 1) // self._stride + 1):
-            source = next((one for one in sources if one.seat == seat), None)
+            source = next((src for src in sources if src.seat == seat), None)
             if source is None or not shared.ring.may_be_alive(source.member):
                 return False
             if shared.late_holders.avoided(source.member):
@@ -56,21 +56,21 @@ class Spans:
             for source in self.used:
                 if source.member == me:
                     with await shared.parity_pool.take(TAKE_S) as record:
-                        self._read_here(source, chunk, record)
-            while self._pending and not self._over:
+                        self._read_local(source, chunk, record)
+            while self._pending and not self._stopped:
                 await self._changed.wait()
-            return not self._over
+            return not self._stopped
         finally:
-            self._over = True
-            for one in running:
-                one.cancel()
+            self._stopped = True
+            for operation in running:
+                operation.cancel()
 
     def _span(self, source: Source, chunk: Lease) -> tuple[bytes, range, memoryview]:
         """The name of a fragment, its wanted bytes, and their place in the chunk."""
-        at = source.seat * self._stride
-        start, stop = max(self._wanted.start, at), min(self._wanted.stop, at + self._stride)
+        offset = source.seat * self._stride
+        start, stop = max(self._wanted.start, offset), min(self._wanted.stop, offset + self._stride)
         name = fragment_name(source.k, source.seat, self._name)
-        return name, range(start - at, stop - at), chunk.buffer.payload()[start:stop]
+        return name, range(start - offset, stop - offset), chunk.buffer.payload()[start:stop]
 
     def _fetch(self, source: Source, chunk: Lease) -> Cancellable:
         shared = self._shared
@@ -79,11 +79,11 @@ class Spans:
             ended = partial(self._ended, source)
             return fetch_range(shared, source.member, *self._span(source, chunk), lease, READ_S, ended)
 
-    def _read_here(self, source: Source, chunk: Lease, record: Lease) -> None:
+    def _read_local(self, source: Source, chunk: Lease, record: Lease) -> None:
         name, wanted, place = self._span(source, chunk)
 
         def read(record: Lease, result: int | AtollError) -> None:
-            if isinstance(result, int) and not self._over:  # else `place` may be another request's
+            if isinstance(result, int) and not self._stopped:  # else another request may own `place`
                 result = cut(record, name, result, wanted)
                 if result == self._length:
                     place[:] = record.data
@@ -92,7 +92,7 @@ class Spans:
         self._shared.store.fragments.read(name, record, read, wanted=wanted)
 
     def _ended(self, source: Source, _: Lease, result: int | AtollError) -> None:
-        if self._over:
+        if self._stopped:
             return
         self._pending.remove(source)
         if isinstance(result, AtollError):
@@ -101,12 +101,12 @@ class Spans:
             self.failures[source] = NotFound("its fragment is of a chunk with another length")
         else:
             self._shared.heard.note(source.member)
-        self._over = bool(self.failures)
+        self._stopped = bool(self.failures)
         self._changed.set()
 
     def _give_up(self) -> None:
         shared = self._shared
-        if self._over:
+        if self._stopped:
             return
         self.late = sorted(
             {source.member for source in self._pending if not shared.load.is_moving(source.member)}
@@ -117,5 +117,5 @@ class Spans:
             shared.counts["hedges"] += 1
             shared.ring.was_late(member)
             shared.late_holders.late(member)
-            self._over = True
+            self._stopped = True
         self._changed.set()

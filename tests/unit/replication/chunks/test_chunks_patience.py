@@ -8,7 +8,7 @@ import random
 import pytest
 
 from peer.replication.chunks import patience
-from peer.replication.chunks.patience import FADE_S, MAX_WAIT_S, QUIET_S, SOUND_BYTES_PER_S, Load, Patience
+from peer.replication.chunks.patience import FADE_S, HEALTHY_BYTES_PER_S, MAX_WAIT_S, QUIET_S, Load, Patience
 from peer.replication.selection import LastHeard
 from tests.support.replication.chunks import LARGE, Store
 from tests.support.replication.fragments import DATA, set_code, simulate_coded
@@ -122,14 +122,14 @@ def test_how_long_a_put_waits(
     async def scenario(world: SimPeers, store: Store, *_: Store) -> None:
         heard, ended = LastHeard(store.peer.env), []
         load = Load(store.peer.env, heard, lambda _: sound, senders=4)
-        load.prompt_holders_took(others_s)
+        load.note_fastest_time(others_s)
         await asyncio.sleep(ago_s)
         began = world.now
         Patience(load, 1, lambda: ["holder"], lambda: ended.append(world.now - began))
         for _step in range(100):
             if rate:
                 heard.note("holder")
-                load.stored("holder", int(rate * SOUND_BYTES_PER_S / 4 / 10))
+                load.stored("holder", int(rate * HEALTHY_BYTES_PER_S / 4 / 10))
             await asyncio.sleep(0.1)
         assert ended == [pytest.approx(waited_s, abs=0.3)]
 
