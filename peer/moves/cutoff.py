@@ -1,4 +1,4 @@
-"""Tells the versions from before a moment (MOVE-3), by the attempts that each member had ended then.
+"""Recognizes the versions from before a move's start (MOVE-3), by the attempts that each member had ended by then.
 
 Only the versions of members that did not answer, and restored ones, are judged by their dates.
 """
@@ -23,7 +23,7 @@ DEADLINE_S: Final = 2.0
 class Cutoff(NamedTuple):
     time_us: int
     attempts: dict[str, tuple[bytes, ...]]
-    """By member, its answer to OPEN_ATTEMPTS."""
+    """Each member's answer to OPEN_ATTEMPTS."""
 
     def is_after(self, head: Head) -> bool:
         """Whether the version was stored before the cutoff."""
@@ -44,7 +44,7 @@ async def cutoff_now(replica: Replica) -> Cutoff:
 
 @dataclass(frozen=True, slots=True)
 class Vacant(Conditions):
-    """The name is free, or has a version from `before` that cutoff."""
+    """The condition that the name is free, or has a version from before the cutoff `before`."""
 
     before: Cutoff | None = None
 

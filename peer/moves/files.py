@@ -1,4 +1,4 @@
-"""Judges and moves one file, for a request of its own or as a part of a move."""
+"""Authorizes and moves one file, for a single request or as part of a move."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Asker(Protocol):
 
 
 class FileMove(NamedTuple):
-    """A move that is allowed as far as the names tell."""
+    """A move that has passed the checks that depend only on the names."""
 
     asker: Asker
     source: Permit
@@ -53,8 +53,8 @@ class FileMove(NamedTuple):
         changes: Changes = UNCHANGED,
         keeps_versions: bool = False,
     ) -> Moved:
-        """Judge what depends on the version, and move it. `conditions` apply to the target. Of `changes`, a rename
-        takes only the content type and `more`. `keeps_versions`: do not rename into a bucket without versions."""
+        """Run the checks that depend on the version, and move it. `conditions` apply to the target. Of `changes`, a rename
+        takes only the content type and `more`. `keeps_versions` forbids a rename into a bucket without versions."""
         asker, source, target = self
         bucket, key, to_bucket, to_key = source.ask.bucket, source.ask.key, target.ask.bucket, target.ask.key
         await source.need_tags(found.head)
@@ -86,8 +86,8 @@ async def _leaves_versions(source: Permit, target: Permit) -> bool:
 
 
 async def _may_rename(source: Permit, target: Permit) -> bool:
-    """A rename takes the version away, and counts it for the same user. So the editor of a share renames only within the
-    bucket, and to no name at which further lifecycle rules would remove the version (PEOPLE-4)."""
+    """A rename removes the version from the source, and keeps charging it to the same user. So the editor of a share may
+    rename only within the bucket, and not to a name where further lifecycle rules would remove the version (PEOPLE-4)."""
     if source.own and target.own:
         return True
     if source.bucket is None or source.ask.bucket != target.ask.bucket:

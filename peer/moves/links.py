@@ -1,4 +1,4 @@
-"""Notes in the links and shares of all users that their files are moved or deleted (`peer.access.following`)."""
+"""Records in the links and shares of all users that their files are being moved or deleted (`peer.access.following`)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from peer.errors import Denied
 from peer.objects.heads import Bucket
 
 _TRASH = re.compile(rb"(?i)(^|/)(\.Trash(-\d+|es)?|\$RECYCLE\.BIN)/")
-"""Where desktops put what people delete."""
+"""The trash folders of desktop systems."""
 Stage: TypeAlias = Literal["plan", "begin", "end"]
 Steps: TypeAlias = Mapping[bytes, bytes | None]
 """The new name of each file or folder; None if it is deleted."""
@@ -32,7 +32,7 @@ Planned: TypeAlias = tuple[Follower, Obstacle | None]
 
 
 async def reached(ctx: LinkContext, sender: Principal, name: str) -> Bucket:
-    """A bucket of the sender's own tenant, or one in which the sender has a share."""
+    """Look up a bucket of the sender's own tenant, or one in which the sender has a share."""
     with separate_permits():
         await ctx.gate.permit(sender, Action.DescribeBucket, name, b"", None, ctx.facts)
     return (await ctx.gate.reach(sender, name, ctx.facts, fresh=True))[0]
@@ -52,39 +52,39 @@ async def check(ctx: LinkContext, sender: Principal, source: Bucket, target: Buc
 async def announce(
     ctx: LinkContext, sender: Principal, source: Bucket, target: Bucket, steps: Steps, stage: Stage
 ) -> list[Planned]:
-    """Call it after `check`. Returns the links concerned, including those that the sender must not know of."""
+    """Call `check` first. Returns the affected links, including those that must stay hidden from the sender."""
     is_own = source.tenant == sender.caller.tenant
-    leaves = target.id != source.id and not (is_own and target.tenant == source.tenant)  # no rename does
-    named = await concerned(ctx, sender.caller.user or ROOT_USER, source, steps)
-    held = [] if is_own else await received(ctx, sender.caller, source)
-    folders = [one.link.key for one in held if one.link.edit and one.link.is_prefix and one.opens(source)]
+    leaves = target.id != source.id and not (is_own and target.tenant == source.tenant)  # never a rename
+    affected = await concerned(ctx, sender.caller.user or ROOT_USER, source, steps)
+    shares = [] if is_own else await received(ctx, sender.caller, source)
+    folders = [s.link.key for s in shares if s.link.edit and s.link.is_prefix and s.opens(source)]
     if stage != "end" and not leaves:
-        _keep_in_place([one.link for one in held if one.opens(source)], steps)
-    for one, name in named.items():
+        _refuse_share_renames([s.link for s in shares if s.opens(source)], steps)
+    for item, name in affected.items():
         try:
-            await ctx.gate.permit(sender, Action.DeleteObject, source.name, one.link.key, None, ctx.facts)
+            await ctx.gate.permit(sender, Action.DeleteObject, source.name, item.link.key, None, ctx.facts)
         except Forbidden as error:  # its message names what is shared
             ask = Ask(sender, Action.DeleteObject, source.name, name, None, ctx.facts, NO_PARAMS)
             raise restated(error, ask) from None
 
-    async def note(one: Follower) -> Planned | None:
-        link, to_name = one.link, steps[named[one]]
+    async def note(item: Follower) -> Planned | None:
+        link, to_name = item.link, steps[affected[item]]
         if stage == "end":
-            await one.settle(over=True)
+            await item.settle(over=True)
             return None
-        to_key = (to_name or b"") + link.key[len(named[one]) :]
-        # PEOPLE-7
+        to_key = (to_name or b"") + link.key[len(affected[item]) :]
+        # An editor may move a link's files only within a folder that is shared with the editor (PEOPLE-7).
         within = is_own or any(link.key.startswith(top) and to_key.startswith(top) for top in folders)
         is_deleted = to_name is None or (_TRASH.search(to_key) and not _TRASH.search(link.key))
-        plan = await one.plan(target if not is_deleted and within and not leaves else None, to_key)
+        plan = await item.plan(target if not is_deleted and within and not leaves else None, to_key)
         if plan is not None and stage == "begin":
             await ctx.accounts.links.announce(link, plan[0])
-            one.link = link.noting(plan[0])
-        return None if plan is None else (one, plan[1])
+            item.link = link.noting(plan[0])
+        return None if plan is None else (item, plan[1])
 
-    if named and stage == "begin":
-        audit(ctx, next(iter(named)).link)
-    return await map_links(note, list(named))
+    if affected and stage == "begin":
+        audit(ctx, next(iter(affected)).link)
+    return await map_links(note, list(affected))
 
 
 def audit(ctx: LinkContext, link: Link) -> None:
@@ -97,16 +97,16 @@ async def concerned(
     """Settle the links into a bucket. Return those whose files are all under one of `names`, with that name."""
     links = await ctx.accounts.links.into(source, user, fresh=True)
     followers = await all_settled(ctx, [link for link in links if _may_concern(names, link)])
-    here = [one for one in followers if one.link.bucket_id == source.id and not one.link.lost_files]
-    return {one: name for one in here if (name := covering_name(names, one.link)) is not None}
+    here = [f for f in followers if f.link.bucket_id == source.id and not f.link.lost_files]
+    return {f: name for f in here if (name := covering_name(names, f.link)) is not None}
 
 
 def _may_concern(names: Collection[bytes], link: Link) -> bool:
     return bool(link.moving and not link.lost_files) or covering_name(names, link) is not None
 
 
-def _keep_in_place(shares: list[Link], steps: Steps) -> None:
-    """Raise Denied if a step renames one of the sender's received shares (PEOPLE-7)."""
+def _refuse_share_renames(shares: list[Link], steps: Steps) -> None:
+    """Only the owner of a share may rename it (PEOPLE-7)."""
     for share in shares:
         if (name := covering_name(steps, share)) is not None and steps[name] is not None:
             shown = share.key.decode(errors="replace")[:80]

@@ -1,4 +1,4 @@
-"""The record of a move. It lies in the table `running`, which has one shard, and after its end in `ended`."""
+"""The record of a move. It is stored in the table `running`, which has one shard, and after the move in `ended`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ RUNNING_SPACE, ENDED_SPACE = 40, 41
 MAX_NAMES_BYTES: Final = 32_000
 MAX_ENDED: Final = 20
 KEEPS_VERSIONS: Final = "atoll:keeps-versions"
-"""Among the facts of an order from WebDAV (see `FileMove.run`)."""
+"""A key in the facts of an order from WebDAV. See `keeps_versions` of `FileMove.run`."""
 KEPT_S: Final = 7 * 86_400
 NEW, ADMITTED, ANNOUNCED, LISTED = range(4)
 """The stages of a move: stored; known to overlap no other; noted in the links; at its last batch."""
@@ -34,7 +34,7 @@ def is_folder(key: bytes) -> bool:
 
 
 def shared_name(names: Iterable[tuple[bytes, bytes]]) -> bytes | None:
-    """Among pairs of bucket id and name, a name that equals another or lies in it."""
+    """Given (bucket id, name) pairs, return a name that equals another or lies inside it, if there is one."""
     for (bucket, key), (next_bucket, next_key) in pairwise(sorted(names)):
         if bucket == next_bucket and (next_key.startswith(key) if is_folder(key) else next_key == key):
             return next_key
@@ -61,7 +61,7 @@ class Order(NamedTuple):
     facts: dict[str, bytes]
     request_id: str
     reversible: bool = False
-    """As the sender has stated it. It is only shown."""
+    """Stated by the sender, and only displayed."""
 
     @property
     def names(self) -> list[tuple[bytes, bytes]]:
@@ -129,11 +129,11 @@ class Move(NamedTuple):
     order: Order
     cutoff: Cutoff
     runner: int
-    """A random number of the run that may store progress."""
+    """The random id of the only run that may store progress."""
     beat: int = 0
-    """Raised while that run is alive."""
+    """A heartbeat counter, incremented while that run is alive."""
     takeovers: int = 0
-    """Since the last progress."""
+    """The number of takeovers since the last progress."""
     progress: Progress = Progress()
     reason: Problem | None = None
     """Why it is to stop, or has stopped."""
@@ -155,18 +155,16 @@ class MoveTable(Table[Move]):
 
 
 def _surplus(latest_first: list[Move]) -> list[Move]:
-    """The ended moves beyond MAX_ENDED. Half of the room is for the latest, whose senders may still ask for them. The rest
-    goes first to those that have left files behind, and have not been repeated since."""
-    last_tries = {
-        (one.order.bucket_id, one.order.to_bucket_id, one.order.steps): one for one in reversed(latest_first)
-    }
-    kept = {one.id for one in last_tries.values() if one.progress.left or not one.progress.is_done}
-    kept |= {one.id for one in latest_first[: MAX_ENDED // 2]}
-    return sorted(latest_first, key=lambda one: one.id not in kept)[MAX_ENDED:]
+    """The ended moves beyond MAX_ENDED. The latest get half of the places, as their senders may still ask for them. The rest
+    go first to moves that left files behind and have not been repeated since."""
+    last_tries = {(m.order.bucket_id, m.order.to_bucket_id, m.order.steps): m for m in reversed(latest_first)}
+    kept = {m.id for m in last_tries.values() if m.progress.left or not m.progress.is_done}
+    kept |= {m.id for m in latest_first[: MAX_ENDED // 2]}
+    return sorted(latest_first, key=lambda m: m.id not in kept)[MAX_ENDED:]
 
 
 class Records:
-    """A move enters `ended` before it leaves `running`. So readers ask `running` first, and believe it."""
+    """A move enters `ended` before it leaves `running`. So readers ask `running` first, and prefer its answer."""
 
     def __init__(self, replica: Replica) -> None:
         self._env = replica.env
@@ -184,8 +182,8 @@ class Records:
         return sorted(moves.values(), key=lambda move: move.cutoff.time_us)
 
     async def end(self, move: Move) -> None:
-        others = [one for one in await self.ended.all(move.user, 2 * MAX_ENDED) if one.id != move.id]
-        for old in _surplus([move, *sorted(others, key=lambda one: -one.until_us)]):
+        others = [other for other in await self.ended.all(move.user, 2 * MAX_ENDED) if other.id != move.id]
+        for old in _surplus([move, *sorted(others, key=lambda other: -other.until_us)]):
             await self.ended.delete(old.row)
         ended = move._replace(until_us=self._env.wall_us() + KEPT_S * SECOND_US)
         await self.ended.change(move.row, lambda now: now or ended)

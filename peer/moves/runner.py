@@ -1,4 +1,4 @@
-"""Carries out an admitted move, from where its record stands."""
+"""Carries out an admitted move, resuming from the progress in its record."""
 
 from __future__ import annotations
 
@@ -29,17 +29,17 @@ log = logging.getLogger(__name__)
 
 BEAT_S: Final = 1.0
 LEASE_S: Final = 4.0
-"""A move without a beat for so long is taken over, so its runner begins no further file."""
-FILES_A_BATCH: Final = 48
-"""They move at once, so that they share frames and commits."""
-REKEYED_AT_ONCE: Final = 4
-FILE_PATIENCE_S: Final = 600.0
+"""A move without a heartbeat for this long is taken over, so its runner must not start another file."""
+FILES_PER_BATCH: Final = 48
+"""The files of a batch move concurrently, so that they share frames and commits."""
+MAX_REENCRYPTING: Final = 4
+RETRY_FILE_S: Final = 600.0
 MAX_PAUSE_S: Final = 4.0
 MAX_PROBLEMS: Final = 20
 
 Outcome: TypeAlias = Literal["moved", "was public", "gone", "stopped"] | Problem
 OnFile: TypeAlias = Callable[[Sender, bytes, bytes, AtollError | None], None]
-"""Is told the old and the new key of each file, and why it has not moved."""
+"""Called with the old and the new key of each file, and the error if it was not moved."""
 
 
 class Host(NamedTuple):
@@ -62,12 +62,12 @@ class Run:
         self._inherited = move.progress.batch
         self._saving = asyncio.Lock()
         self._leased_until_s = 0.0
-        self._turns = asyncio.Semaphore(FILES_A_BATCH)
+        self._slots = asyncio.Semaphore(FILES_PER_BATCH)
         self.announced, self.over = asyncio.Event(), asyncio.Event()
 
     async def run(self) -> None:
         """Returns early while peers are missing. The move is then taken over like that of a dead peer."""
-        ADDRESS.set(self._sender.fact("aws:sourceip") or "")  # events name both
+        ADDRESS.set(self._sender.fact("aws:sourceip") or "")  # events report the address and the request id
         requestid.CURRENT.set(self._move.order.request_id)
         beats = partial(every, self._env, BEAT_S, self._save, "the beat of a move", at_once=False)
         beating = self._env.spawn(beats(), "beats of a move")
@@ -85,13 +85,13 @@ class Run:
             self.over.set()
 
     async def _save(self, progress: Progress | None = None, reason: Problem | None = None) -> None:
-        """Store a beat, and learn whether the move is to stop."""
+        """Store a heartbeat, and learn whether the move is to stop."""
 
-        def change(now: Move | None) -> Move | AtollError:
-            if now is None or now.runner != self._move.runner:
+        def change(record: Move | None) -> Move | AtollError:
+            if record is None or record.runner != self._move.runner:
                 return Superseded("another peer has taken the move over")
-            now = now._replace(beat=now.beat + 1, reason=now.reason or reason)
-            return now if progress is None else now._replace(progress=progress, takeovers=0)
+            record = record._replace(beat=record.beat + 1, reason=record.reason or reason)
+            return record if progress is None else record._replace(progress=progress, takeovers=0)
 
         async with self._saving:
             began_s = self._env.now()
@@ -101,7 +101,7 @@ class Run:
             self._move, self._leased_until_s = stored, began_s + LEASE_S
 
     async def _stop(self, error: Exception) -> None:
-        """Stop the move because of this error, or raise it if it may pass."""
+        """Stop the move because of this error, or raise it if it may be temporary."""
         if not isinstance(error, AtollError):
             error = self._env.failed("a move", error)
         elif error.retry or error.code == "LinkChanged":
@@ -121,7 +121,7 @@ class Run:
             return
         source, target = await sender.buckets()
         if source.id != target.id and (source.key_number or target.key_number):
-            self._turns = asyncio.Semaphore(REKEYED_AT_ONCE)
+            self._slots = asyncio.Semaphore(MAX_REENCRYPTING)
         if progress.stage < ANNOUNCED:
             await sender.announce("begin")
             await self._save(progress := progress._replace(stage=ANNOUNCED))
@@ -137,11 +137,11 @@ class Run:
         files = sender.files(progress.last)
         while not (progress.is_done or self._is_stopping()):
             try:
-                progress = await self._carry(progress)
+                progress = await self._move_batch(progress)
                 while (
                     not self._is_stopping()
                     and progress.stage < LISTED
-                    and len(progress.batch) < FILES_A_BATCH
+                    and len(progress.batch) < FILES_PER_BATCH
                 ):
                     if (listed := await anext(files, None)) is None:
                         progress = progress._replace(stage=LISTED)
@@ -149,45 +149,44 @@ class Run:
                         progress = progress._replace(last=listed[0], batch=(*progress.batch, listed[0]))
             except AtollError as error:
                 await self._stop(error)
-            await self._save(progress)  # MOVE-1
+            await self._save(progress)  # before the batch moves, so that a takeover can repeat it (MOVE-1)
 
-    async def _carry(self, progress: Progress) -> Progress:
-        """Move the files of the batch, and count them (MOVE-6)."""
-        outcomes = await asyncio.gather(*map(self._settle, progress.batch), return_exceptions=True)
+    async def _move_batch(self, progress: Progress) -> Progress:
+        """Move the files of the batch, and count them as moved or left behind (MOVE-6)."""
+        outcomes = await asyncio.gather(*map(self._move_with_retries, progress.batch), return_exceptions=True)
         for outcome in outcomes:  # raised only now, so that no file is under way afterwards
             if isinstance(outcome, BaseException):
                 raise outcome
-        problems = [one for one in outcomes if isinstance(one, Problem)]
+        problems = [out for out in outcomes if isinstance(out, Problem)]
         return progress._replace(
-            batch=tuple(file for file, one in zip(progress.batch, outcomes, strict=True) if one == "stopped"),
+            batch=tuple(file for file, out in zip(progress.batch, outcomes, strict=True) if out == "stopped"),
             moved=progress.moved + outcomes.count("moved") + outcomes.count("was public"),
             left=progress.left + len(problems),
             was_public=progress.was_public + outcomes.count("was public"),
             problems=(*progress.problems, *problems)[:MAX_PROBLEMS],
         )
 
-    async def _settle(self, file: File) -> Outcome:
-        """Try a file until it has moved or is refused."""
+    async def _move_with_retries(self, file: File) -> Outcome:
         step = self._move.order.steps[file.step]
         to_key = step.to_key + file.key[len(step.key) :]
-        failing_s: float | None = None
+        failed_s: float | None = None
         while True:
-            async with self._turns, self._host.turns:
+            async with self._slots, self._host.turns:
                 if self._env.now() >= self._leased_until_s:
                     await self._save()
                 if self._is_stopping():
                     return "stopped"
                 try:
                     with separate_permits():
-                        if failing_s is not None or file in self._inherited:
+                        if failed_s is not None or file in self._inherited:
                             await self._host.renames.resume(file.attempt)
                         return await self._move_file(file, to_key)
                 except AtollError as error:
-                    failing_s = self._env.now() if failing_s is None else failing_s
-                    if not error.retry or self._env.now() > failing_s + FILE_PATIENCE_S:
+                    failed_s = self._env.now() if failed_s is None else failed_s
+                    if not error.retry or self._env.now() > failed_s + RETRY_FILE_S:
                         self._host.on_file(self._sender, file.key, to_key, error)
                         return await self._refused(file, error)
-            await self._env.sleep(min(MAX_PAUSE_S, self._env.now() - failing_s) + self._env.rng.random() / 4)
+            await self._env.sleep(min(MAX_PAUSE_S, self._env.now() - failed_s) + self._env.rng.random() / 4)
 
     async def _refused(self, file: File, error: AtollError) -> Outcome:
         """Stop the move if the other files would fail, too (MOVE-2)."""
@@ -228,7 +227,7 @@ class Run:
         return "was public" if was_public else "moved"
 
     async def _end(self) -> None:
-        """Finish what was allowed earlier, which needs no credential (RENAME-5, GUEST-6)."""
+        """Finish the renames and link changes that are authorized already, without a credential (RENAME-5, GUEST-6)."""
         ctx, order = self._sender.ctx, self._move.order
         for file in self._move.progress.batch:
             with suppress(AtollError):  # upkeep finds it

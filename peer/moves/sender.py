@@ -1,4 +1,4 @@
-"""Asks the gate in the name of the request that has started a move (MOVE-2, MOVE-4)."""
+"""Authorizes a move's steps as the request that started it (MOVE-2), and only in its original buckets (MOVE-4)."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from peer.objects.heads import Bucket, Head
 from peer.objects.listing import Listing, list_objects
 from peer.replication.replica import Replica
 
-KEYS_A_PAGE: Final = 500
+KEYS_PER_PAGE: Final = 500
 
 
 class Sender:
-    """The `Facts` of that request, and its sender."""
+    """Provides the `Facts` and the principal of that request."""
 
     is_s3: ClassVar[bool] = False
 
@@ -32,14 +32,14 @@ class Sender:
         self.order = order
         self.received: dict[bytes, object] = {}
         self.principal: Principal = ANONYMOUS
-        """As of the last permit."""
+        """Refreshed for each permit."""
 
     def fact(self, key: str) -> str | None:
         value = self.order.facts.get(key)
         return None if value is None else value.decode(errors="surrogateescape")
 
     def audit(self, kind: str, about: str = "") -> None:
-        """The request itself was audited."""
+        """Does nothing, because the request itself was audited."""
 
     async def need(
         self,
@@ -51,24 +51,24 @@ class Sender:
     ) -> Permit:
         self.principal = await self.ctx.accounts.credentials.holder_of(self.order.credential)
         permit = await self.ctx.gate.permit(self.principal, action, bucket, key, version, self, params)
-        callers.depend_on(bucket, self._confirm)
+        callers.depend_on(bucket, self._check_bucket)
         return permit
 
-    def _confirm(self, bucket: Bucket) -> None:
+    def _check_bucket(self, bucket: Bucket) -> None:
         if bucket.id not in (self.order.bucket_id, self.order.to_bucket_id):
             raise NotFound(f"bucket {bucket.name!r} was deleted during the move", code="NoSuchBucket")
 
     async def buckets(self) -> tuple[Bucket, Bucket]:
-        """Source and target, read anew."""
+        """Return the source and target buckets, freshly read."""
         self.principal = await self.ctx.accounts.credentials.holder_of(self.order.credential)
         source = await links.reached(self.ctx, self.principal, self.order.bucket)
         target = await links.reached(self.ctx, self.principal, self.order.to_bucket)
-        self._confirm(source)
-        self._confirm(target)
+        self._check_bucket(source)
+        self._check_bucket(target)
         return source, target
 
     async def check(self, step: Step) -> None:
-        """Raise unless the step is allowed at its own names. For a whole bucket, a name in it is asked."""
+        """Raise unless the step is allowed at its own names. For a whole bucket, a placeholder key is checked."""
         bucket, key = self.order.bucket, step.key or b"*"
         with separate_permits():
             if is_folder(step.key):
@@ -86,7 +86,7 @@ class Sender:
             return await links.announce(self.ctx, self.principal, source, target, steps, stage)
 
     async def files(self, last: File | None = None) -> AsyncIterator[tuple[File, Head]]:
-        """The files at the old names that follow `last`."""
+        """Yield the files under the old names, starting after `last`."""
         for step in range(last.step if last else 0, len(self.order.steps)):
             after: bytes | None = last.key if last and last.step == step else b""
             while after is not None:
@@ -107,7 +107,7 @@ class Sender:
                 prefix=name,
                 delimiter=b"",
                 after=after,
-                limit=KEYS_A_PAGE,
+                limit=KEYS_PER_PAGE,
             )
         objects = (await self.need(Action.GetObject, bucket, name)).objects
         try:

@@ -1,7 +1,7 @@
-"""The moves of the cluster, as one peer takes part in them.
+"""Starts, lists and stops moves, and takes over those of dead peers.
 
-The peer that gets the request runs the move. The owners of the table `running` look at their own copies of it, so no
-message is sent while it is empty, and take over a move whose beat stands still.
+The peer that gets the request runs the move. The owners of the table `running` take over a move whose heartbeat has
+stopped. They poll their own copies of the table, so no message is sent while it is empty.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ from ring.levels import MOVES_LEVEL
 WATCH_S: Final = 2.0
 POLL_S: Final = 0.25
 WAIT_S: Final = 3.0
-"""How long a request waits for a rival's admission, for the links, or for a count."""
+"""How long a request waits for the admission of an overlapping move, for the links, or for a count."""
 MAX_RUNNING, MAX_RUNNING_OF_USER = 128, 8
 MAX_FILES_AT_ONCE: Final = 64
 MAX_TAKEOVERS: Final = 1000
@@ -73,7 +73,7 @@ class Survey:
 
 
 class Mover:
-    """One for each peer. Run `watch` once its identity is confirmed."""
+    """Each peer has one instance. Run `watch` once the peer's identity is confirmed."""
 
     def __init__(
         self,
@@ -104,7 +104,7 @@ class Mover:
         buckets: tuple[str, str],
         steps: Sequence[Step],
     ) -> Order:
-        """Bind a request to its credential, and to the ids of source and target. `facts`: all that `request` knows."""
+        """Bind a request to its credential, and to the ids of source and target. `facts` are all facts of `request`."""
         need(self._replica.epoch, MOVES_LEVEL)
         source, target = [
             await links.reached(LinkContext(*self._parts, request), principal, name) for name in buckets
@@ -116,15 +116,15 @@ class Mover:
         order.check()
         return order
 
-    async def _judge(self, order: Order) -> list[links.Planned]:
+    async def _authorize(self, order: Order) -> list[links.Planned]:
         sender = Sender(*self._parts, order)
         for step in order.steps:
             await sender.check(step)
         return await sender.announce("plan")
 
     async def survey(self, order: Order) -> Survey:
-        """Count what a move would find, for WAIT_S at most. Raises what would refuse its start."""
-        await self._judge(order)
+        """Count what a move would find, for at most WAIT_S. Raises the error that would prevent its start."""
+        await self._authorize(order)
         await self.refuse_if_moving(order.names)
         return await self._count(order)
 
@@ -147,7 +147,7 @@ class Mover:
         """Start a move, or return the one that this credential has started with this id."""
         user, runner = order.credential.user or ROOT_USER, self._env.rng.getrandbits(63)
         if (move := await self.records.get(user + id)) is None:
-            planned = await self._judge(order)
+            planned = await self._authorize(order)
             if any(is_folder(step.key) and len(step.to_key) > len(step.key) for step in order.steps):
                 await self._count(order)  # the run checks the rest before it moves a file
             if planned:
@@ -163,16 +163,16 @@ class Mover:
         return move
 
     async def _admit(self, move: Move) -> Move:
-        """Admit a new move, or delete it and raise why (MOVE-5). Several peers may try at once."""
+        """Admit a new move if it overlaps no other (MOVE-5), or else delete it and raise. Several peers may try at once."""
         if move.progress.stage != NEW:
             return move
         ended = await self.records.ended.get(move.row)  # a repeated request may have overtaken this one
         refusal = None if ended else await self._refusal(move)
 
-        def decide(now: Move | None) -> Move | None:
-            if now is None or now.cutoff != move.cutoff or now.progress.stage != NEW:
-                return now
-            return None if ended or refusal else now._replace(progress=Progress(ADMITTED))
+        def decide(record: Move | None) -> Move | None:
+            if record is None or record.cutoff != move.cutoff or record.progress.stage != NEW:
+                return record
+            return None if ended or refusal else record._replace(progress=Progress(ADMITTED))
 
         stored = await self.records.running.change(move.row, decide) or ended
         if stored is None or stored.progress.stage == NEW:
@@ -183,21 +183,16 @@ class Mover:
         """Of two new moves that overlap, the one with the lower row waits for the other to give way."""
         names, until_s = move.order.names, self._env.now() + WAIT_S
         while True:
-            others = [
-                one for one in await self.records.running.all(b"", MAX_RUNNING + 1) if one.row != move.row
-            ]
-            if (
-                len(others) >= MAX_RUNNING
-                or sum(one.user == move.user for one in others) >= MAX_RUNNING_OF_USER
-            ):
+            others = [m for m in await self.records.running.all(b"", MAX_RUNNING + 1) if m.row != move.row]
+            if len(others) >= MAX_RUNNING or sum(m.user == move.user for m in others) >= MAX_RUNNING_OF_USER:
                 return Conflict(
                     "too many moves are running; wait until one has ended", code="TooManyMoves", status=409
                 )
-            rivals = [one for one in others if shared_name(names + one.order.names) is not None]
-            if not rivals:
+            overlaps = [m for m in others if shared_name(names + m.order.names) is not None]
+            if not overlaps:
                 return None
             if self._env.now() > until_s or any(
-                one.progress.stage != NEW or one.row < move.row for one in rivals
+                m.progress.stage != NEW or m.row < move.row for m in overlaps
             ):
                 return _in_progress()
             await self._env.sleep(POLL_S)
@@ -224,12 +219,12 @@ class Mover:
     async def all(self, principal: Principal) -> list[Move]:
         if self._replica.epoch.format_level < MOVES_LEVEL:
             return []
-        return [move for move in await self.records.of(_user(principal)) if _sees(principal, move)]
+        return [move for move in await self.records.of(_user(principal)) if _may_see(principal, move)]
 
     async def status_of(self, principal: Principal, id: bytes, wait_s: float = 0.0) -> Move | None:
         """One of the sender's moves, as soon as it has ended, or after `wait_s`."""
         row, until_s = _user(principal) + id, self._env.now() + wait_s
-        while (move := await self.records.get(row)) is not None and _sees(principal, move):
+        while (move := await self.records.get(row)) is not None and _may_see(principal, move):
             if move.until_us or (left_s := until_s - self._env.now()) <= 0:
                 return move
             if (run := self._runs.get(row)) is None:
@@ -240,7 +235,7 @@ class Mover:
         return None
 
     async def stop(self, move: Move) -> None:
-        """The move ends when the files under way have arrived."""
+        """Request a stop. The move ends once the files in flight have been moved."""
         await self.records.running.change(
             move.row, lambda now: now and now._replace(reason=now.reason or CANCELLED)
         )
@@ -248,9 +243,9 @@ class Mover:
     # --- taking over
 
     async def watch(self) -> None:
-        await every(self._env, WATCH_S, self._look, "a look at the moves", at_once=False)
+        await every(self._env, WATCH_S, self._check_heartbeats, "a look at the moves", at_once=False)
 
-    async def _look(self) -> None:
+    async def _check_heartbeats(self) -> None:
         if (sequence := self._replica.rows.sequence) == self._idle_sequence:
             return
         prefix = self.records.running.row(b"")
@@ -278,25 +273,25 @@ class Mover:
                 self._run(taken)
 
 
-def _taken(orphan: Move, runner: int, now: Move | None) -> Move | None:
-    if now is None or now != orphan:
-        return now
-    reason = now.reason or (STUCK if now.takeovers >= MAX_TAKEOVERS else None)
-    return now._replace(runner=runner, beat=now.beat + 1, takeovers=now.takeovers + 1, reason=reason)
+def _taken(orphan: Move, runner: int, record: Move | None) -> Move | None:
+    if record is None or record != orphan:
+        return record
+    reason = record.reason or (STUCK if record.takeovers >= MAX_TAKEOVERS else None)
+    return record._replace(runner=runner, beat=record.beat + 1, takeovers=record.takeovers + 1, reason=reason)
 
 
 def _user(principal: Principal) -> bytes:
     return principal.caller.user or ROOT_USER
 
 
-def _sees(principal: Principal, move: Move) -> bool:
+def _may_see(principal: Principal, move: Move) -> bool:
     """A key that may do less than its user must not learn the names in the user's other moves."""
-    is_whole = principal.grants is None and not principal.narrowed
-    return is_whole or principal.access_key == move.order.credential.access_key
+    has_full_rights = principal.grants is None and not principal.narrowed
+    return has_full_rights or principal.access_key == move.order.credential.access_key
 
 
 def _in_progress() -> Conflict:
-    """It does not name the other move, which may be outside of what the sender may list."""
+    """The error does not name the other move, which may be outside of what the sender may list."""
     return Conflict(
         "files are being moved into or out of this place; wait until that move has ended",
         code="MoveInProgress",

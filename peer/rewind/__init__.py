@@ -1,6 +1,6 @@
-"""Objects at an earlier time, with the rights of a request's sender. The rules are in `peer.objects.versions.past`.
+"""Reads and restores objects as of an earlier time, with the sender's rights. The rules are in `peer.objects.versions.past`.
 
 past       reads and lists objects as they were
-rewinder   makes them so again
-progress   the order of its passes
+rewinder   restores them to that state
+progress   the order of a rewind's passes
 """

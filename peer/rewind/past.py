@@ -20,23 +20,23 @@ from peer.objects.versions.past import UNKEPT, Located, Name, Stop, Timeline, do
 from peer.replication.replica import Replica
 
 PAGE_S: Final = 3.0
-"""After this time a request begins no further key."""
+"""After this time a request starts on no further key."""
 SKEW_S: Final = 2
 """How far a time may be ahead of this peer's clock."""
-AT_ONCE: Final = 32
-PAGES_MOST: Final = 50
-"""How many pages of one key's versions are read."""
-RENAMES_MOST: Final = 32
-"""Through how many renames a version is followed."""
-FEW: Final = 32
-"""How many versions are read at first where few will probably do."""
-_BEHIND: Final = b"\xff"  # no key contains it
+CONCURRENCY: Final = 32
+MAX_PAGES: Final = 50
+"""Limits the pages that are read of one key's versions."""
+MAX_RENAMES: Final = 32
+"""Limits the renames through which a version is followed."""
+SMALL_PAGE: Final = 32
+"""The size of the first page of versions, where a few will probably suffice."""
+_SKIP_PREFIX: Final = b"\xff"  # no key contains it
 
 T = TypeVar("T")
 
 
 class Earlier(NamedTuple):
-    """A page of a listing as of a time. Each object has its key and time of then."""
+    """A page of a listing as of a time. Each object has the key and the modification time that it had then."""
 
     objects: list[tuple[bytes, int, Located]]
     prefixes: list[bytes]
@@ -48,7 +48,7 @@ class Past:
     """The objects at one time, for one request."""
 
     def __init__(self, call: Call[Context], replica: Replica, at_us: int, time: str) -> None:
-        """`time`: `at_us` as the client wrote it."""
+        """`time` is `at_us` as the client wrote it."""
         self.call = call
         self._replica, self._env = replica, replica.env
         self._until_s = self._env.now() + PAGE_S
@@ -70,7 +70,7 @@ class Past:
             self.warnings.append(sentence)
 
     async def open(self, bucket: str, params: Params) -> tuple[Permit, Bucket]:
-        """Ask the gate for the versions of a range, and note what speaks against trusting them."""
+        """Authorize listing the versions of a range, and collect warnings about why they may be incomplete."""
         permit = await self.call.need(Action.ListBucketVersions, bucket, params=params)
         known = await permit.objects.buckets.find(bucket, fresh=True)
         if known.versioning == NEVER:
@@ -89,14 +89,14 @@ class Past:
     async def timelines(
         self, permit: Permit, prefix: bytes, after: bytes, versions: int = MAX_LIMIT
     ) -> tuple[list[Timeline], bytes | None]:
-        """The keys among the next so many versions, and the `after` for those that follow; None at the end."""
+        """Read the next `versions` versions. Return their keys' timelines, and the next `after`, or None at the end."""
         bucket = permit.ask.bucket
         page = await permit.objects.versions(bucket, prefix=prefix, after_key=after, limit=versions)
         lines: list[Timeline] = []
-        for one in page.entries:
-            if not lines or lines[-1].name.key != one.key:
-                lines.append(Timeline(Name(bucket, one.key), self.at_us))
-            lines[-1].add(one.head)
+        for entry in page.entries:
+            if not lines or lines[-1].name.key != entry.key:
+                lines.append(Timeline(Name(bucket, entry.key), self.at_us))
+            lines[-1].add(entry.head)
         if page.next is None:
             return lines, None
         key, version = page.next
@@ -106,15 +106,15 @@ class Past:
         return lines, key
 
     async def timeline(self, name: Name) -> Timeline:
-        """That of any name. Raises Denied, or NotFound if its bucket is gone."""
-        return await self._timeline(await self._may_list(name), name)
+        """Read the timeline of any name. Raises Denied, or NotFound if its bucket is gone."""
+        return await self._timeline(await self._list_permit(name), name)
 
     async def _timeline(self, permit: Permit, name: Name) -> Timeline:
         line, after = Timeline(name, self.at_us), ""
-        for _ in range(PAGES_MOST):
+        for _ in range(MAX_PAGES):
             page = await self._versions(permit, name, after)
-            for one in page.entries:
-                line.add(one.head)
+            for entry in page.entries:
+                line.add(entry.head)
             if page.next is None or line.is_known:
                 return line
             after = page.next[1]
@@ -129,14 +129,14 @@ class Past:
             )
             return await ask is not None
 
-    def _may_list(self, name: Name) -> Awaitable[Permit]:
+    def _list_permit(self, name: Name) -> Awaitable[Permit]:
         return self.call.need(Action.ListBucketVersions, name.bucket, params=Params(prefix=name.key))
 
     def _versions(self, permit: Permit, name: Name, after: str) -> Awaitable[VersionsPage]:
         def page(known: Bucket) -> Awaitable[VersionsPage]:
             lister = VersionLister(
                 self._replica, known, permit.objects.current, prefix=name.key, delimiter=b"",
-                limit=MAX_LIMIT if after else FEW,
+                limit=MAX_LIMIT if after else SMALL_PAGE,
             )  # fmt: skip
             return lister.of_key(name.key, after)
 
@@ -154,64 +154,63 @@ class Past:
             return await self.follow(line.name, line.then)
         return None if line.then is None else Located(line.name, line.then)
 
-    async def follow(self, name: Name, went: Destination) -> Located:
-        """Find the version that a rename has taken from `name`. Errors do not tell where it went."""
-        stop = Stop(name, went.left)
+    async def follow(self, name: Name, moved_to: Destination) -> Located:
+        """Find the version that was renamed from `name`. Errors do not reveal its new name."""
+        stop = Stop(name, moved_to.left)
         if stop not in self._followed:
-            self._followed[stop] = await self._follow(name, went)
+            self._followed[stop] = await self._follow(name, moved_to)
         return self._followed[stop]
 
-    async def _follow(self, name: Name, went: Destination) -> Located:
+    async def _follow(self, name: Name, moved_to: Destination) -> Located:
         try:
-            for _ in range(RENAMES_MOST):
-                left, name = Stop(name, went.left), Name(went.bucket, went.key)
-                head = await self._trace(name, went.version)
+            for _ in range(MAX_RENAMES):
+                origin, name = Stop(name, moved_to.left), Name(moved_to.bucket, moved_to.key)
+                head = await self._find_version(name, moved_to.version)
                 if head is None:
                     break
                 if head.destination is not None:
-                    went = head.destination
-                elif went.version != NULL or left in Located(name, head).stops():
+                    moved_to = head.destination
+                elif moved_to.version != NULL or origin in Located(name, head).stops():
                     return Located(name, head)
                 else:
                     break
             else:
-                raise Invalid(f"it was renamed more than {RENAMES_MOST} times since", code="TooManyVersions")
+                raise Invalid(f"it was renamed more than {MAX_RENAMES} times since", code="TooManyVersions")
         except Denied:
             raise Denied("it was renamed to a name whose versions you may not list") from None
-        except NotFound:  # the bucket
+        except NotFound:  # the bucket is gone
             pass
         raise NotFound("it was renamed, and then removed for good", code="NoSuchVersion")
 
-    async def _trace(self, name: Name, version: str) -> Head | None:
-        """A version, or the marker that its rename has left."""
-        permit, after = await self._may_list(name), ""
-        for _ in range(PAGES_MOST):
+    async def _find_version(self, name: Name, version: str) -> Head | None:
+        """Find a version, or the marker that its rename left behind."""
+        permit, after = await self._list_permit(name), ""
+        for _ in range(MAX_PAGES):
             page = await self._versions(permit, name, after)
-            for one in page.entries:
-                went = one.head.destination
-                if (one.head.version if went is None else went.left) == version:
-                    return one.head if went or not one.head.is_marker else None
+            for entry in page.entries:
+                moved_to = entry.head.destination
+                if (entry.head.version if moved_to is None else moved_to.left) == version:
+                    return entry.head if moved_to or not entry.head.is_marker else None
             if page.next is None:
                 return None
             after = page.next[1]
         raise Invalid("its new name has got too many versions to look through", code="TooManyVersions")
 
     async def each(self, items: Sequence[T], work: Callable[[T], Awaitable[None]]) -> int:
-        """Do the work for the first items, several at once, until the request is late. Return for how many; at least
-        one."""
-        begun = 0
+        """Run `work` concurrently on the items, in order, until the request runs out of time. Return how many were done."""
+        started = 0
 
         async def worker() -> None:
-            nonlocal begun
-            while begun < len(items) and not (begun >= AT_ONCE and self.is_late):
-                begun += 1
+            nonlocal started
+            while started < len(items) and not (started >= CONCURRENCY and self.is_late):
+                started += 1
                 with separate_permits():
-                    await work(items[begun - 1])
+                    await work(items[started - 1])
 
         async with asyncio.TaskGroup() as group:
-            for _ in range(min(AT_ONCE, len(items))):
+            for _ in range(min(CONCURRENCY, len(items))):
                 group.create_task(worker())
-        return begun
+        return started
 
     # --- listing
 
@@ -221,39 +220,39 @@ class Past:
         """A page of the objects as they were. It may be empty although more follow."""
         permit, _ = await self.open(bucket, Params(prefix=prefix, delimiter=delimiter, limit=limit))
         page: PageBuilder[Timeline] = PageBuilder(self._env, prefix, delimiter, limit)
-        goes_on = await self._fill(page, permit, prefix, after) if limit else None
-        found: dict[bytes, Located | AtollError | None] = {}
+        next_after = await self._fill(page, permit, prefix, after) if limit else None
+        states: dict[bytes, Located | AtollError | None] = {}
 
-        async def look(line: Timeline) -> None:
+        async def resolve(line: Timeline) -> None:
             try:
-                found[line.name.key] = await self.state(line)
+                states[line.name.key] = await self.state(line)
             except AtollError as error:
-                found[line.name.key] = error
+                states[line.name.key] = error
 
         lines, prefixes = page.entries, page.prefixes
-        if (done := await self.each(lines, look)) < len(lines):
-            lines, goes_on = lines[:done], lines[done - 1].name.key
-            prefixes = [one for one in prefixes if one < goes_on]
-        told = Earlier([], prefixes, [], goes_on)
+        if (done := await self.each(lines, resolve)) < len(lines):
+            lines, next_after = lines[:done], lines[done - 1].name.key
+            prefixes = [folder for folder in prefixes if folder < next_after]
+        result = Earlier([], prefixes, [], next_after)
         for line in lines:
             key, then = line.name.key, line.then
-            if isinstance(state := found[key], Invalid):
-                told.missing.append((key, state))
+            if isinstance(state := states[key], Invalid):
+                result.missing.append((key, state))
             elif isinstance(state, AtollError):
                 raise state
             elif state is not None:
                 stored_us = then.left_us if isinstance(then, Destination) else state.head.modified_us
-                told.objects.append((key, stored_us, state))
-        if told.missing:
+                result.objects.append((key, stored_us, state))
+        if result.missing:
             self.warn("Some objects of that time cannot be found or read, and are not listed.")
-        return told
+        return result
 
     async def _fill(
         self, page: PageBuilder[Timeline], permit: Permit, prefix: bytes, after: bytes
     ) -> bytes | None:
         """Add the keys that had an object. Return the `after` of the next page."""
-        versions = max(FEW, 2 * page.left)
-        start = after + _BEHIND if after and page.common(after) == after else after
+        versions = max(SMALL_PAGE, 2 * page.left)
+        start = after + _SKIP_PREFIX if after and page.common(after) == after else after
         while True:
             lines, last = await self.timelines(permit, prefix, start, versions)
             for line in lines:
@@ -265,7 +264,7 @@ class Past:
                 return None
             if last < page.behind:  # the rest of this folder need not be read
                 last = page.prefixes[-1]
-                start, versions = last + _BEHIND, FEW
+                start, versions = last + _SKIP_PREFIX, SMALL_PAGE
             else:
                 start, versions = last, min(4 * versions, MAX_LIMIT)
                 if page.common(last) == last:  # as `after`, this key would stand for its whole folder

@@ -1,8 +1,8 @@
-"""The passes of a rewind over its range, and what one request hands to the next. No I/O.
+"""The passes of a rewind over its range, and the state that one request passes to the next. No I/O.
 
-REWIND-6  A rewind adds before it removes. A first pass changes nothing, and measures. Then absent keys return, then present
-    ones change, and last keys go. After a failed addition no key goes. Nor is a key deleted or changed while it has the
-    content that another key did not get back.
+REWIND-6  A rewind adds before it removes. A first pass changes nothing, and measures. Then absent keys are restored, then
+    present ones are changed, and finally keys are deleted. After a failed addition no key is deleted. A key is also neither
+    deleted nor changed while it has content that could not be restored to another key.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from peer.objects.heads import Head
 Kind: TypeAlias = Literal["returns", "changes", "goes"]
 KINDS: Final[tuple[Kind, ...]] = ("returns", "changes", "goes")
 MAX_UNRESTORED: Final = 1000
-"""With so many contents that did not come back, every content is taken for one of them."""
+"""Once this many contents could not be restored, every content is assumed to be one of them."""
 
 
 class Progress(Struct):
@@ -30,14 +30,14 @@ class Progress(Struct):
     added: dict[str, tuple[int, int]] = field(default_factory=dict)
     """The bytes and objects that the rewind adds, by bucket."""
     with_undo: dict[str, tuple[int, int]] = field(default_factory=dict)
-    """What it adds together with its undo."""
+    """The same, including what undoing the rewind would add."""
     failed: bool = False
     """Whether an addition has failed."""
     unrestored: set[int] = field(default_factory=set)
-    """Checksums of the ETags that did not come back."""
+    """Checksums of the ETags of the contents that could not be restored."""
 
     def due(self, *, acts: bool) -> list[Kind]:
-        """The changes of this pass. A preview reports all in its second."""
+        """The kinds of change that this pass handles. A preview reports all kinds in its second pass."""
         if self.measuring or not acts:
             return list(KINDS)
         return [kind for kind in KINDS if kind in self.kinds][:1]
@@ -56,7 +56,7 @@ class Progress(Struct):
                 sums[bucket] = size + head.size, objects + 1
 
     def miss(self, then: Head) -> None:
-        """Note a content that did not come back."""
+        """Record a content that could not be restored."""
         if then.size and len(self.unrestored) < MAX_UNRESTORED:
             self.unrestored.add(zlib.crc32(then.etag.encode()))
 

@@ -1,13 +1,13 @@
-"""Makes objects what they were at an earlier time (PAST-1).
+"""Restores objects to their state at an earlier time (PAST-1).
 
 REWIND-1  A rewind only adds versions and delete markers, each with a version id, as the sender and through the gate.
 REWIND-2  A name is written only if it differs from its past, has no version from after the preview, and still has the
-    object that was judged. So a repeated request adds nothing, and what clients store meanwhile stays.
-REWIND-3  A name to which a file of that time was renamed is deleted only after the file's name of that time has it again.
-REWIND-4  A name outside the range is written only if nothing has happened to it since but renames that have passed through
-    the range, and rewinds of them. What is written there names its key in the range (`fields.PAIRED`), so that a rewind of
-    the same range can take it back.
-REWIND-5  A key is not deleted if it has got a null version since, which may have replaced the one of that time.
+    object that was checked. So a repeated request adds nothing, and what clients store meanwhile stays.
+REWIND-3  If a file was renamed since that time, its new name is deleted only after its old name has been restored.
+REWIND-4  A name outside the range is written only if its only changes since then are renames that passed through the range,
+    and rewinds of those. The written version records its key in the range (`fields.PAIRED`), so that a rewind of the same
+    range can undo it.
+REWIND-5  A key is not deleted if it has received a null version since, which may have replaced the one of that time.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ from peer.objects.versions.past import Located, Name, Stop, Timeline, is_same
 from peer.rewind.past import Past
 from peer.rewind.progress import KINDS, Kind, Progress
 
-_FREE: Final = Conditions(if_none_match=frozenset("*"))
-_OVERTAKEN: Final = ("ChangedMeanwhile", Conflict.code, "NoSuchKey")
+_IF_ABSENT: Final = Conditions(if_none_match=frozenset("*"))
+_RACE_CODES: Final = ("ChangedMeanwhile", Conflict.code, "NoSuchKey")
 """The codes of errors which mean that another request has written the name."""
 _PRIVATE: Final = "Some objects were public by their own ACL. They come back private."
 _UNVERSIONED: Final = "Some objects were moved to a bucket that keeps no versions. They also stay there."
 _EDITED: Final = "Some renamed objects have been changed under their new names. Those stay, too."
-_TWICE: Final = (
+_DUPLICATED: Final = (
     "Some renamed objects also stay under their new names, which a rewind or a client has written since."
 )
 
@@ -53,7 +53,7 @@ class Change:
 
 
 class Rewinder:
-    """The work of one request in one pass (REWIND-6). Without `as_of_us` it is a preview."""
+    """Does one request's share of one pass of a rewind (REWIND-6). Without `as_of_us` it is a preview."""
 
     def __init__(
         self,
@@ -74,7 +74,7 @@ class Rewinder:
         self._due = progress.due(acts=as_of_us is not None) if progress else KINDS
         self._writes = as_of_us is not None and not self._progress.measuring
         self._lines = {line.name: line for line in lines}
-        self._turns: defaultdict[Name, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._locks: defaultdict[Name, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._settled: dict[Name, Change | None] = {}
 
     def _covers(self, name: Name) -> bool:
@@ -84,16 +84,16 @@ class Rewinder:
         )
 
     async def rewind(self, line: Timeline) -> None:
-        """Rewind a key of the range, and the names outside it that renames connect with it."""
+        """Rewind a key of the range, and the names outside it that are related to it by renames."""
         try:
             await self._settle_if_due(line, line.name)
-            for name in await self._connected(line):
-                if (other := await self._outside(name)) is not None:
+            for name in await self._related_names(line):
+                if (other := await self._writable_outside(name)) is not None:
                     await self._settle_if_due(other, line.name)
         except AtollError as error:
             failed = self.changes.setdefault(line.name, _change(line, None))
             failed.error = failed.error or error
-            self._progress.failed = True  # a name outside the range may have had to return
+            self._progress.failed = True  # a name outside the range may have needed restoring
             if self._progress.measuring:
                 self._progress.kinds.update(KINDS)
 
@@ -122,45 +122,45 @@ class Rewinder:
 
     # --- renames
 
-    async def _connected(self, line: Timeline) -> list[Name]:
-        """The names outside the range that files of this key had before or afterwards. Of several keys on a file's way,
-        the last one has them. Renames from before the time lead to what an earlier rewind has written."""
+    async def _related_names(self, line: Timeline) -> list[Name]:
+        """The names outside the range that this key's files had earlier or later. If a file passed through several keys of
+        the range, the last one handles them. Renames from before the time lead to what an earlier rewind wrote."""
         others: dict[Name, None] = {}
         for head in (*line.later, *line.earlier):
-            names = [stop.name for stop in await self._way(line, head)]
+            names = [stop.name for stop in await self._name_history(line, head)]
             if next(filter(self._covers, names), line.name) == line.name:
                 others.update((name, None) for name in reversed(names) if not self._covers(name))
         return list(others)
 
-    async def _way(self, line: Timeline, head: Head) -> list[Stop]:
-        """The stops of the file that a version or marker is about, the latest first; none if it cannot be found."""
+    async def _name_history(self, line: Timeline, head: Head) -> list[Stop]:
+        """The names that the file of this version or marker has had, latest first; empty if it cannot be found."""
         try:
-            went = head.destination
+            moved_to = head.destination
             return (
-                Located(line.name, head) if went is None else await self._past.follow(line.name, went)
+                Located(line.name, head) if moved_to is None else await self._past.follow(line.name, moved_to)
             ).stops()
         except Invalid:  # reported if a key's past needs it
             return []
 
-    async def _is_of_range(self, line: Timeline, head: Head) -> bool:
-        """Whether a version is from a rewind of the range, or about a file that has entered or left it since."""
+    async def _belongs_to_range(self, line: Timeline, head: Head) -> bool:
+        """Whether a version comes from a rewind of the range, or belongs to a file that has entered or left it since."""
         if head.paired is not None:
             return self._covers(Name(*head.paired))
-        for stop in await self._way(line, head):
+        for stop in await self._name_history(line, head):
             if self._covers(stop.name):
-                inside = await self._line(stop.name)
+                inside = await self._timeline(stop.name)
                 if stop in map(inside.stop_of, inside.later):
                     return True
         return False
 
-    async def _line(self, name: Name) -> Timeline:
+    async def _timeline(self, name: Name) -> Timeline:
         line = self._lines.get(name) or await self._past.timeline(name)
         return self._lines.setdefault(name, line)
 
-    async def _outside(self, name: Name) -> Timeline | None:
-        """The timeline of a name outside the range, if it may be written (REWIND-4)."""
+    async def _writable_outside(self, name: Name) -> Timeline | None:
+        """The timeline of a name outside the range, or None if it has unrelated changes or may not be written (REWIND-4)."""
         try:
-            line = await self._line(name)
+            line = await self._timeline(name)
             permit = await self._call.need(
                 Action.ListBucketVersions, name.bucket, params=Params(prefix=name.key)
             )
@@ -170,50 +170,51 @@ class Rewinder:
         if line.was_written or line.is_cut or not line.later:
             return None
         for head in line.later:
-            if not await self._is_of_range(line, head):
+            if not await self._belongs_to_range(line, head):
                 return None
         if known.versioning == NEVER:
             self._past.warn(_UNVERSIONED)
             return None
         return line
 
-    async def _bring_home(self, line: Timeline, key: Name) -> None:
-        """Raise unless the names from which files of that time have come to this one have them again (REWIND-3)."""
+    async def _restore_old_names(self, line: Timeline, key: Name) -> None:
+        """Restore the old names of the files that were renamed to this name. Raise if one is not restored (REWIND-3)."""
         for head in line.later:
             if head.origin is None or head.stored_us > line.at_us:
                 continue
-            home = await self._home(Located(line.name, head))
-            if self._covers(home.name) or await self._outside(home.name):
-                change = await self._settle(home, key)
-                is_back = change is None or not change.error
+            old = await self._old_name(Located(line.name, head))
+            if self._covers(old.name) or await self._writable_outside(old.name):
+                change = await self._settle(old, key)
+                is_restored = change is None or not change.error
             else:
-                is_back = is_same(home.now, head)
-            if not is_back:
-                there = f"{home.name.bucket}/{home.name.key.decode(errors='replace')}"
-                raise _stays(
-                    f"{there!r}, which has been written since or cannot be restored; rewind that name first"
+                is_restored = is_same(old.now, head)
+            if not is_restored:
+                path = f"{old.name.bucket}/{old.name.key.decode(errors='replace')}"
+                raise _not_undone(
+                    f"{path!r}, which has been written since or cannot be restored; rewind that name first"
                 )
 
-    async def _home(self, renamed: Located) -> Timeline:
-        """The name that a file had at the time."""
+    async def _old_name(self, renamed: Located) -> Timeline:
+        """The timeline of the name that a renamed file had at the time."""
         for stop in renamed.stops()[1:]:
             with contextlib.suppress(Denied, NotFound):
-                if (line := await self._line(stop.name)).held(stop):
+                if (line := await self._timeline(stop.name)).held(stop):
                     return line
-        raise _stays("which is no longer known, or which you may not list")
+        raise _not_undone("which is no longer known, or which you may not list")
 
     # --- one name
 
     async def _settle(self, line: Timeline, key: Name) -> Change | None:
-        """Rewind a name, once in this request; None if it is as it was. `key`: the key in the range that has led here.
+        """Rewind a name once per request; None if it is unchanged. `key` is the key in the range that led here.
 
-        A name that goes waits for names that had an object, and these wait for none."""
-        async with self._turns[line.name]:
+        The locks cannot deadlock: a deletion waits only for names that are restored, and those wait for no other name.
+        """
+        async with self._locks[line.name]:
             if line.name not in self._settled:
-                self._settled[line.name] = await self._rewound(line, key)
+                self._settled[line.name] = await self._apply(line, key)
         return self._settled[line.name]
 
-    async def _rewound(self, line: Timeline, key: Name) -> Change | None:
+    async def _apply(self, line: Timeline, key: Name) -> Change | None:
         change, then = _change(line, None), None
         try:
             then = await self._past.state(line)
@@ -232,20 +233,20 @@ class Rewinder:
                     code="PastUnknown",
                 )
             if then is None:
-                await self._bring_home(line, key)
-                await self._hide(line, paired)
+                await self._restore_old_names(line, key)
+                await self._delete(line, paired)
             else:
                 await self._restore(line, then, paired)
                 await self._warn_if_it_stays(then)
         except AtollError as error:
-            is_overtaken = error.code in _OVERTAKEN
-            if (is_overtaken or error.code == undecided().code) and await self._is_back(line.name):
+            lost_race = error.code in _RACE_CODES
+            if (lost_race or error.code == undecided().code) and await self._is_restored(line.name):
                 return None
-            change.error = _changed() if is_overtaken else error
+            change.error = _changed() if lost_race else error
             if then is not None:
                 self._progress.miss(then.head)
             # A client's write would have replaced the addition anyway.
-            self._progress.failed |= change.kind != "goes" and not is_overtaken
+            self._progress.failed |= change.kind != "goes" and not lost_race
         return change
 
     def _check_replaceable(self, line: Timeline, then: Head | None) -> None:
@@ -253,17 +254,17 @@ class Rewinder:
             raise _kept()
 
     async def _warn_if_it_stays(self, source: Located) -> None:
-        """Warn if a renamed file keeps its new name, too. An earlier rewind writes as a client does, so judge by content."""
+        """Warn if a renamed file also keeps its new name. Compare contents, as an earlier rewind looks like a client."""
         if self._covers(source.name):
             return
         with contextlib.suppress(AtollError):
-            line = await self._line(source.name)
-            is_as_then = isinstance(line.then, Head) and is_same(line.now, line.then)
-            if line.was_written and line.now is not None and not is_as_then:
-                self._past.warn(_TWICE if is_same(line.now, source.head) else _EDITED)
+            line = await self._timeline(source.name)
+            is_unchanged = isinstance(line.then, Head) and is_same(line.now, line.then)
+            if line.was_written and line.now is not None and not is_unchanged:
+                self._past.warn(_DUPLICATED if is_same(line.now, source.head) else _EDITED)
 
-    async def _is_back(self, name: Name) -> bool:
-        """Whether a name equals its past by now. The request of an interrupted rewind may still be at work on it."""
+    async def _is_restored(self, name: Name) -> bool:
+        """Whether a name equals its past by now. A request of an interrupted rewind may still be writing it."""
         with contextlib.suppress(AtollError):
             line = await self._past.timeline(name)
             then = await self._past.state(line)
@@ -276,10 +277,10 @@ class Rewinder:
         for head in reversed(line.later):
             if head.origin is not None:
                 with contextlib.suppress(Invalid):
-                    return (await self._home(Located(line.name, head))).name
+                    return (await self._old_name(Located(line.name, head))).name
         return None if key == line.name or self._covers(line.name) else key
 
-    async def _hide(self, line: Timeline, paired: Name | None) -> None:
+    async def _delete(self, line: Timeline, paired: Name | None) -> None:
         permit = await self._call.need(Action.DeleteObject, *line.name)
         self._check_replaceable(line, None)
         if self._writes:
@@ -303,13 +304,13 @@ class Rewinder:
             return
         if head.attempt != then.head.attempt:  # another null version
             raise _changed()
-        conditions = _FREE if line.now is None else Conditions(judged=line.now)
+        conditions = _IF_ABSENT if line.now is None else Conditions(judged=line.now)
         await target.objects.rewinding.restore(found, *line.name, conditions, paired)
         ACCESS_LOG.item(call, (*line.name, None), 200)
 
 
 def _change(line: Timeline, then: Located | None) -> Change:
-    """`then`: None also if the key's past was not found."""
+    """`then` is None if the key was absent, and also if its past was not found."""
     kind: Kind = "returns" if line.now is None else "changes"
     head: Head | None = then and then.head
     if line.then is None and not line.is_cut and line.now is not None:
@@ -317,7 +318,7 @@ def _change(line: Timeline, then: Located | None) -> Change:
     return Change(line.name, kind, 0 if head is None else head.size)
 
 
-def _stays(why: str) -> Conflict:
+def _not_undone(why: str) -> Conflict:
     return Conflict(f"it stays, because it had another name then, {why}", code="RenameNotUndone")
 
 

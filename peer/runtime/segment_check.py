@@ -17,7 +17,7 @@ from typing import NamedTuple, TypeVar
 
 from peer.errors import Full, ReadOnly
 from peer.recovery.watermark import may_be_copy
-from peer.replication.chunks.rows import BOTH, KEYS_END, ROWS_A_PAGE, named_extents
+from peer.replication.chunks.rows import BOTH, KEYS_END, ROWS_PER_PAGE, named_extents
 from peer.replication.env import RowStore, durable
 from peer.replication.healing.adoption import begin_adoption, is_adopting
 from peer.runtime import summary
@@ -137,7 +137,7 @@ async def _compare(parts: Assembly, adopting: bool, is_in_doubt: bool) -> bool:
 
 
 def _few(rows: RowStore) -> bool:
-    return all(len(rows.scan(kind.chunks, b"", KEYS_END, ROWS_A_PAGE)) < ROWS_A_PAGE for kind in BOTH)
+    return all(len(rows.scan(kind.chunks, b"", KEYS_END, ROWS_PER_PAGE)) < ROWS_PER_PAGE for kind in BOTH)
 
 
 def _other_disk(rows: RowStore, segments: Path) -> bool:
@@ -147,7 +147,9 @@ def _other_disk(rows: RowStore, segments: Path) -> bool:
     This reads only one page of each table. Rows are ordered by hash, so any page is a random sample.
     """
     found = {int(path.stem) for path in segments.glob("*.*") if path.stem.isdigit()}
-    pages = (islice(named_extents(rows, lost=lambda name: None, kinds=[kind]), ROWS_A_PAGE) for kind in BOTH)
+    pages = (
+        islice(named_extents(rows, lost=lambda name: None, kinds=[kind]), ROWS_PER_PAGE) for kind in BOTH
+    )
     page = [extent for _, extent in chain(*pages)]
     return 2 * sum(extent.segment not in found for extent in page) > len(page)
 

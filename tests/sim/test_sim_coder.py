@@ -388,7 +388,7 @@ def test_in_a_joint_epoch_fragments_become_copies_on_the_old_owners_too() -> Non
 
 
 def test_references_beyond_a_page_go_page_by_page(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(worker, "REFERENCES_MOST", 4)
+    monkeypatch.setattr(worker, "MAX_REFERENCES", 4)
 
     async def scenario(c: Coding) -> None:
         (name,) = await c.fill(1)

@@ -50,8 +50,7 @@ async def confirm_writes(shared: Shared, writes: Iterable[Written]) -> dict[Writ
 
 async def confirm_page(shared: Shared, writes: Sequence[Written]) -> dict[Written, AtollError]:
     """Confirm up to MAX_WRITES writes of one member, and return the failures. Writes of an earlier epoch fail, but are
-    still flushed, so that they can be read.
-    """
+    still flushed, so that they can be read."""
     try:
         tag, answer = await _ask(shared, writes[0].member, [(write.name, write.attempt) for write in writes])
     except AtollError as error:

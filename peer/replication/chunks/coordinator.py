@@ -58,8 +58,7 @@ class Chunks:
         siblings: Callable[[], Collection[str]] = tuple, *, work: Work = here, budget: Budget = PLENTY,
     ) -> None:  # fmt: skip
         """`pool` has the buffers for client requests, `replica_pool` those for receiving replicas. `work` runs the
-        erasure coding.
-        """
+        erasure coding."""
         self._shared = Shared(env, ring, store, bulk, pool.chunk_bytes, work, budget)
         self._shared.siblings = siblings
         self._env = env
@@ -142,8 +141,7 @@ class Chunks:
         self, lease: Lease, name: bytes, attempt: bytes, back: bytes, receipts: list[Receipt] | None = None
     ) -> None:
         """Take over `lease` and store the chunk as fragments, or else as copies. Start over if the put runs into a newer
-        epoch, which may have another erasure code.
-        """
+        epoch, which may have another erasure code."""
         ring = self._ring
         if self._spin_ups.idle:
             with lease:
@@ -208,8 +206,7 @@ class Chunks:
 
     async def refer_all(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> None:
         """Like `refer`, for many chunks. From format level 2 on, holders and then owners commit up to MAX_NAMES at once,
-        and only the remaining chunks are handled one by one. References that were added before an error stay.
-        """
+        and only the remaining chunks are handled one by one. References that were added before an error stay."""
         await self._wake(names[:MAX_NAMES])
         if self._ring.epoch.format_level < ADD_REFS_LEVEL:
             return await self._refer_each(names, attempt, back)

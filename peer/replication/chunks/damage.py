@@ -31,8 +31,7 @@ class Damage:
 
     def quarantine(self, name: bytes, extent: Extent, done: Callable[[], None] = lambda: None) -> None:
         """Mark a chunk as quarantined, because a read found the bytes in `extent` damaged. Does nothing if its row is
-        being committed, is not LIVE, or names another extent by now (CHUNK-3). `done` is called in any case.
-        """
+        being committed, is not LIVE, or names another extent by now (CHUNK-3). `done` is called in any case."""
         if self._index.is_locked(name) or self._index.find(name) != extent:
             return done()
         self._index.counts["quarantined"] += 1
@@ -63,8 +62,7 @@ class Damage:
 
     def rewrite(self, name: bytes, extent: Extent, lease: Lease, done: Callable[[], None]) -> None:
         """Take over `lease`, which has the verified record from `extent`, and replace that record with one that has correct
-        block checksums (RANGE-2). Nothing changes if that fails or the row has changed meanwhile. Then `done` is called.
-        """
+        block checksums (RANGE-2). Nothing changes if that fails or the row has changed meanwhile. Then `done` is called."""
         key = self._index.key_of(name)
 
         def appended(_: Lease, new: Extent | AtollError) -> None:
@@ -119,8 +117,7 @@ class Damage:
 
     def found_again(self, extents: Iterable[tuple[bytes, Extent]], done: Ended) -> None:
         """Mark these (name, extent) pairs as live again, after an earlier startup missed their bytes, for example because
-        a disk was not mounted. The bytes are verified only when they are read.
-        """
+        a disk was not mounted. The bytes are verified only when they are read."""
         keys = [(self._index.key_of(name), extent) for name, extent in extents]
 
         def committed(error: AtollError | None) -> None:
@@ -132,8 +129,7 @@ class Damage:
 
     def lost(self, extents: Iterable[tuple[bytes, Extent]], done: Ended) -> None:
         """Mark these (name, extent) pairs as lost, because their bytes were missing at startup. Once that is durable, no
-        reference can be added until the bytes are stored again. There are no extents to release.
-        """
+        reference can be added until the bytes are stored again. There are no extents to release."""
         writes: list[Write] = []
         live = 0
         for name, extent in extents:

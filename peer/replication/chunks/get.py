@@ -50,8 +50,7 @@ class Get:
     ) -> None:
         """`places` are the members to ask, in order. If none has the chunk, all others are asked, unless `only` is set.
         `hedge_s` is the delay before the next member is asked as well; None disables hedging. With `wanted`
-        (`ranges.partial_range`), the lease has the chunk's length, but only these bytes are valid.
-        """
+        (`ranges.partial_range`), the lease has the chunk's length, but only these bytes are valid."""
         self.name = name
         self.failures: list[tuple[str, AtollError]] = []
         self.source = ""
@@ -130,8 +129,7 @@ class Get:
 
     def _fetch(self, member: str, lease: Lease, *, lend: bool = False) -> None:
         """Fetch and verify the chunk. With `lend` the member sends it unverified and unsealed. If that fails, the member
-        is asked again without `lend`, so that it notices a damaged copy.
-        """
+        is asked again without `lend`, so that it notices a damaged copy."""
         shared, wanted = self._shared, self._wanted
         if wanted is not None:
             ended = partial(self._ended, member)

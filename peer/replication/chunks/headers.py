@@ -24,8 +24,7 @@ class Header(Record):
 
 class PutChunk(Header, code="put"):
     """Store the payload. Answered with `Ack` when the row and the reference are durable. See `messages.AddRef` for
-    `instead_of`, and `ChunkStore.put` for `by_coder` (from format level 5 on).
-    """
+    `instead_of`, and `ChunkStore.put` for `by_coder` (from format level 5 on)."""
 
     name: f.ChunkName
     attempt: f.Attempt
@@ -85,8 +84,7 @@ class LendFragment(GetFragment, code="lend"):
 
 class GetRange(Header, code="get-range"):
     """Send bytes [start, stop) of a copy or a fragment, up to its end. Answered with `PartOk` and the payload, or with
-    the refusals of `GetChunk`.
-    """
+    the refusals of `GetChunk`."""
 
     name: Annotated[bytes, f.data(NAME_BYTES, FRAGMENT_NAME_BYTES)]
     start: _Offset

@@ -41,8 +41,7 @@ class Load:
         max_lingering: int = MAX_LINGERING,
     ) -> None:
         """`senders` is the number of peers on this machine. Each gets a similar share of the clients, and so of a receiver's
-        throughput. `is_local` tells whether a member is on this machine (BUSY-2).
-        """
+        throughput. `is_local` tells whether a member is on this machine (BUSY-2)."""
         self.env = env
         self._is_local, self._is_far = is_local, is_far
         self._max_lingering = max_lingering

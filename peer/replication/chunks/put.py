@@ -138,8 +138,7 @@ class Put:
 
     def _begin(self, silent: set[str]) -> None:
         """Ask each owner to store the chunk. One that seems unreachable fails at once, so that a fallback is asked, unless
-        there are bytes to send and no fallback in the zones that are needed.
-        """
+        there are bytes to send and no fallback in the zones that are needed."""
         shared, ring = self._shared, self._shared.ring
         name, _, _ = self._reference
         ask_first = self._lease is None or shared.me not in self._owners or shared.holds(shared.store, name)
@@ -282,8 +281,7 @@ class Put:
 
     def _refill_slot(self, slot: str) -> None:
         """After a member has failed, ask a fallback, unless others cover its slot and enough zones. Without a fallback,
-        store this peer's held-back copy if the quorum needs it, and end the put if it can no longer succeed.
-        """
+        store this peer's held-back copy if the quorum needs it, and end the put if it can no longer succeed."""
         expected = self._stored_on | self._pending
         if (slot in expected.values() and self._quorum.is_spread(expected)) or self._ask_fallback(
             slot, expected
@@ -331,8 +329,7 @@ class Put:
 
     def _rank(self, slot: str, fallback: str) -> tuple[bool, ...]:
         """The sort key of a fallback. Avoid a zone in which another fallback is being tried. The owner's zone keeps the
-        copies apart, and a near peer spares the uplink.
-        """
+        copies apart, and a near peer spares the uplink."""
         ring, zone = self._shared.ring, self._quorum.zone_of[fallback]
         return (
             not self._seems_reachable(fallback),
@@ -402,8 +399,7 @@ class Put:
 
     def _cancel_stragglers(self) -> None:
         """Cancel the remaining transfers of a put that has ended. Only a running write to this peer's own disk may then keep
-        the buffer. Later puts avoid the members that have stalled.
-        """
+        the buffer. Later puts avoid the members that have stalled."""
         self._release_for(*self._needs_buffer)
         self._cancelled = True
         for member in sorted(self._pending):

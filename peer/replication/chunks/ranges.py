@@ -155,8 +155,7 @@ def fetch_range(
     done: Callable[[Lease, int | AtollError], None],
 ) -> Cancellable:  # fmt: skip
     """Take over `lease`, and receive the `wanted` bytes of a record into its buffer: into `place` for a fragment, at their
-    offset in the chunk for a copy. `done` gets the chunk's length. If that is not the expected one, bytes may be missing.
-    """
+    offset in the chunk for a copy. `done` gets the chunk's length. If that is not the expected one, bytes may be missing."""
     header = headers.GetRange(shared.ring.tag, name, wanted.start, wanted.stop)
     into = lease.buffer if place is None else place
     fetch = _Fetch(shared, member, header, into, silence_s, lease.until(done))

@@ -52,8 +52,7 @@ class Receipt:
 
 class Confirmation:
     """Asks the members that wrote these chunks to confirm them, then keeps hints for the empty slots (CONFIRM-5). It starts
-    on construction and runs until all members have answered or failed, which may be after `unconfirmed` has returned.
-    """
+    on construction and runs until all members have answered or failed, which may be after `unconfirmed` has returned."""
 
     def __init__(self, shared: Shared, receipts: Sequence[Receipt], attempt: bytes, back: bytes) -> None:
         self._shared = shared

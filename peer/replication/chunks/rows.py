@@ -23,7 +23,7 @@ from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES, Extent
 from ring.hashing import partition_of
 
 LIVE, QUARANTINED, LOST = 1, 2, 3
-ROWS_A_PAGE = 2000
+ROWS_PER_PAGE = 2000
 NAME_END = 34
 """A reference's key is the chunk's key, of this length, followed by the attempt."""
 KEYS_END = b"\xff" * 80
@@ -121,7 +121,7 @@ def named_extents(
     `damaged` is called for each chunk that is marked as lost or quarantined. `lost`, if it is given, is called with the
     name of each lost chunk; then these chunks are yielded, too, because their bytes may be there again.
     """
-    tables = (all_rows(rows, kind.chunks, b"", KEYS_END, ROWS_A_PAGE) for kind in kinds)
+    tables = (all_rows(rows, kind.chunks, b"", KEYS_END, ROWS_PER_PAGE) for kind in kinds)
     for key, row in chain.from_iterable(tables):
         with contextlib.suppress(Corrupt):
             state, extent = decode_chunk_row(key, row)

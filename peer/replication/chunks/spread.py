@@ -12,8 +12,7 @@ from peer.replication.chunks.store import SMALL_BYTES
 
 class Spread:
     """A peer prefers its own disk, which costs the least CPU. But when reads miss the page cache, it is faster to ask the
-    sibling to which it has the fewest reads in flight.
-    """
+    sibling to which it has the fewest reads in flight."""
 
     def __init__(self, is_candidate: Callable[[str], bool]) -> None:
         """`is_candidate` tells whether a member is on this machine and is expected to answer promptly."""

@@ -379,8 +379,7 @@ class ChunkStore(ChunkIndex):
         self, references: Sequence[tuple[bytes, bytes, bytes]], done: Callable[[list[bool] | AtollError], None]
     ) -> None:  # fmt: skip
         """Like `refer_all`, for (name, attempt, back) triples. References that are durable already are not written again,
-        so confirming them needs no room and no commit.
-        """
+        so confirming them needs no room and no commit."""
         keys = [self.key_of(name) + attempt for name, attempt, _ in references]
         for key in keys:
             waiting = self._committing.get(key[2 : self.name_end], self._dropping.get(key))
@@ -515,8 +514,7 @@ class ChunkStore(ChunkIndex):
 
     def touch(self, name: bytes, attempt: bytes = b"") -> None:
         """Read the rows of a chunk's copy and fragments, and their references for `attempt`, into the cache. May run in a
-        thread, so it changes nothing (COLD-2). In the fragment store it reads only the rows of the named fragment.
-        """
+        thread, so it changes nothing (COLD-2). In the fragment store it reads only the rows of the named fragment."""
         key = self.key_of(name)
         self._rows.get(self.tables.chunks, key)
         if attempt:
@@ -551,8 +549,7 @@ class ChunkStore(ChunkIndex):
 
     def in_seats(self, key: bytes) -> list[bytes]:
         """Convert the key of a chunk or reference to fragment keys, one for each seat of its partition in which this peer
-        has references. May raise like `find`.
-        """
+        has references. May raise like `find`."""
         seats = self._seats(FRAGMENTS.refs, key[:2]) if self.fragments.in_use else ()
         return [key[:2] + seat + key[2:] for seat in seats]
 
@@ -566,8 +563,7 @@ class ChunkStore(ChunkIndex):
     def names(self, name: bytes, extent: Extent) -> bool:
         """Whether the row of a chunk or fragment names this record (FRAG-8). A row that marks it as lost does not, and a
         damaged row is assumed to. A record counts as named until it is released (CHUNK-5). Any thread may call this. May
-        raise like `find`.
-        """
+        raise like `find`."""
         store, key = self.of(name), self.key_of(name)
         # Read the row before `_releasing`, which is set before the commit and cleared after the release.
         row = self._rows.get(store.tables.chunks, key)

@@ -44,8 +44,7 @@ Keep = Callable[[Lease, bytes], Awaitable[None]]
 class Fragments:
     """Available as `Chunks.fragments`. Where a method takes `failures`, it adds the errors of the members that stored
     nothing. Given `unconfirmed`, members that support it answer before they sync. Those writes are appended to the list
-    and count as successes, but are durable only after `confirm_writes`.
-    """
+    and count as successes, but are durable only after `confirm_writes`."""
 
     def __init__(self, shared: Shared, chunk_bytes: int, repair: Callable[[str, bytes, str], None]) -> None:
         """`repair(member, name, source)` tells a member that it lacks its copy or fragment."""
@@ -65,8 +64,7 @@ class Fragments:
         self, lease: Lease, name: bytes, attempt: bytes, back: bytes, receipts: list[Receipt] | None = None
     ) -> bool:
         """Store the lease's data as fragments, if the epoch asks for that. Return whether enough are durable. Raises
-        Unavailable if copies could not reach a majority either. See `Chunks.write` for `receipts`.
-        """
+        Unavailable if copies could not reach a majority either. See `Chunks.write` for `receipts`."""
         shared, ring = self._shared, self._shared.ring
         for _ in range(MAX_EPOCHS):
             if not ring.epoch.coded(lease.length):
@@ -195,8 +193,7 @@ class Fragments:
         failures: Failures | None = None, unconfirmed: list[Written] | None = None,
     ) -> bool:  # fmt: skip
         """Send one of this peer's fragments to the holder of its seat, if that is another peer. Return whether it is durable
-        there. A read error is added to `failures` under this peer's id.
-        """
+        there. A read error is added to `failures` under this peer's id."""
         shared, (k, index, name) = self._shared, split_fragment(fragment)
         with await self._pool.take(TAKE_S) as lease:
             read = shared.env.future()
@@ -232,8 +229,7 @@ class Fragments:
     ) -> int:
         """Copy a fragment from a member that has it, or else compute it, and pass it to `keep`, unless it arrives meanwhile.
         Return the number of bytes read, and add the members that sent them to `sources`. Raises Corrupt if the chunk is
-        lost, Unavailable, or what `keep` raises.
-        """
+        lost, Unavailable, or what `keep` raises."""
         shared, (k, index, name) = self._shared, split_fragment(fragment)
         survey = Survey(shared, name)
         survey.ask(filter(shared.ring.may_be_alive, survey.everybody()))

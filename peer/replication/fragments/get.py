@@ -91,8 +91,7 @@ class Gather:
         suspects: Collection[str] = (),
     ) -> None:  # fmt: skip
         """`sources()` returns the fragments known so far, in order of preference. `length` is 0 if unknown; `wanted`
-        requires it. `lenders` are asked to send straight from their files. `suspects` must verify their fragments.
-        """
+        requires it. `lenders` are asked to send straight from their files. `suspects` must verify their fragments."""
         self.failures: dict[Source, AtollError] = {}
         self.doubted: set[str] = set()
         """Members whose unverified answer was unusable. A verified read gives the reason, and lets them notice damage."""

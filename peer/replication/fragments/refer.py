@@ -22,8 +22,7 @@ Reference = tuple[bytes, bytes, bytes]
 
 class Confirmed(NamedTuple):
     """The holders' answers under the epoch `tag`. For each reference, `indexes` has the seats that have fragment and
-    reference durably, and `lacking` those without the fragment. `failures` has the holders that did not answer.
-    """
+    reference durably, and `lacking` those without the fragment. `failures` has the holders that did not answer."""
 
     tag: int
     indexes: list[set[int]]

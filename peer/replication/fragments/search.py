@@ -145,8 +145,7 @@ class Read:
     ) -> Lease:
         """Return a lease on the verified chunk, or on its `wanted` bytes, which require `length`. Raises Corrupt if the
         chunk is lost (FRAG-6) or has another length, else Unavailable. `survey` is one that is already running. The members
-        that a search has read from are added to `sources`.
-        """
+        that a search has read from are added to `sources`."""
         shared = self._shared
         self._length, self._part = length, partial_range(shared, length, wanted)
         with self._held:

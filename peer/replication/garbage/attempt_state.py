@@ -1,4 +1,4 @@
-"""Finds out whether an attempt is dead, so that the references with it are garbage.
+"""Finds out whether an attempt is dead, which makes its references garbage.
 
 An attempt is **dead** when no head names it and no head ever will. There are two ways to prove that:
 
@@ -9,9 +9,8 @@ STATE-2  The attempt's coordinator says that the attempt is over. After that, an
     finds another attempt or none (ATTEMPT-3), and no old version in the history names the attempt. A plain read of the
     head is no proof, because an accept in flight can still be chosen.
 
-In every other case the data stays, for example if an owner is out of reach, a gate is changing or the format of a head
-is unknown. If a single owner says that a head names an attempt, that is believed: if it is wrong, only too much is
-kept.
+In every other case the data stays, for example if an owner is unreachable, a gate is changing or the format of a head
+is unknown. If a single owner says that a head names an attempt, that is believed: a mistake only keeps too much.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ from typing import Any
 from peer.errors import AtollError, Corrupt, Unavailable
 from peer.replication import messages
 from peer.replication.env import Cluster, Env, Reply
-from peer.replication.garbage.attempts import ASKED_MOST, OVER, coordinator_of
+from peer.replication.garbage.attempts import MAX_ASKED, OVER, coordinator_of
 from peer.replication.garbage.batches import Batches
 from peer.replication.keys import OBJECT, gate_key_of, partition_in
 from peer.replication.messages import NO_GATE, Items, Request, T
@@ -37,10 +36,10 @@ from peer.replication.registers.gates import gate_passed
 from peer.replication.value import Accepted, payload_of
 
 ASK_S = 3.0
-PAIRS_MOST = 512
-AT_ONCE = 16
-DEAD_KEPT = 16_384
-GUESSED_MOST = 10_000
+MAX_PAIRS = 512
+CONCURRENCY = 16
+MAX_KNOWN_DEAD = 16_384
+MAX_GUESSED = 10_000
 
 Pair = tuple[bytes, bytes]
 """(back pointer of a reference, which is the row key of a head; attempt)."""
@@ -65,9 +64,8 @@ class Naming:
 
 
 class AttemptStates:
-    """What one peer knows about attempts, and how it finds out more. `stored(row key)` returns what this peer itself
-    holds of a register, and raises Corrupt if the row is damaged.
-    """
+    """Determines and caches the states of attempts. `stored(row key)` returns this peer's own copy of a register, and
+    raises Corrupt if the row is damaged."""
 
     def __init__(
         self, env: Env, cluster: Cluster, registers: Registers,
@@ -77,7 +75,7 @@ class AttemptStates:
         self._cluster = cluster
         self._registers = registers
         self._stored = stored
-        self._batches = Batches(env, PAIRS_MOST, ASK_S)
+        self._batches = Batches(env, MAX_PAIRS, ASK_S)
         self._attempt_in = naming.attempt_in
         self._elsewhere = naming.elsewhere
         self._first_row = naming.first_row
@@ -92,9 +90,9 @@ class AttemptStates:
         self.counts = {"named": 0, "open": 0, "dead": 0, "undecided": 0}
 
     def learn(self, attempt: bytes) -> None:
-        """Note that this attempt is dead, which never changes. The latest DEAD_KEPT are remembered."""
+        """Remember that this attempt is dead, which never changes."""
         self._dead[attempt] = None
-        if len(self._dead) > DEAD_KEPT:
+        if len(self._dead) > MAX_KNOWN_DEAD:
             self._dead.popitem(last=False)
 
     def known_dead(self, attempt: bytes) -> bool:
@@ -102,15 +100,15 @@ class AttemptStates:
         return attempt in self._dead
 
     def was_guessed(self, row: bytes) -> bool:
-        """Take a row that is replaced out of `guessed`, and return whether it may have been in it."""
-        found = row in self.guessed or len(self.guessed) >= GUESSED_MOST
+        """Remove a replaced row from `guessed`, and return whether it may have been there."""
+        guessed = row in self.guessed or len(self.guessed) >= MAX_GUESSED
         self.guessed.discard(row)
-        return found
+        return guessed
 
-    # --- an owner of heads answers
+    # --- answering as an owner of heads
 
     def on_named(self, message: messages.Named, reply: Reply[Items[bool | None]]) -> None:
-        reply(Items([self.names(back, attempt) for back, attempt in message.pairs[:PAIRS_MOST]]))
+        reply(Items([self.names(back, attempt) for back, attempt in message.pairs[:MAX_PAIRS]]))
 
     def names(self, back: bytes, attempt: bytes) -> bool:
         """Whether this peer's copy of the head, or of a row to which its record may have moved (`Naming.elsewhere`),
@@ -122,42 +120,41 @@ class AttemptStates:
         return False
 
     def _named_in(self, row: bytes, payload: bytes | None, attempt: bytes, own: bool = False) -> bool:
-        """Whether this payload of a row names the attempt. False for None (no value); True if it cannot be decoded.
-        `own`: it is this peer's copy."""
+        """Whether this payload names the attempt. `own` means that it is this peer's copy of the row."""
         if payload is None:
             return False
         try:
             return self._attempt_in(row, payload) == attempt
         except Corrupt:
-            if own and len(self.guessed) < GUESSED_MOST:
+            if own and len(self.guessed) < MAX_GUESSED:
                 self.guessed.add(row)
             return True  # perhaps of a newer format, so assume that it does
 
-    # --- an owner of chunks asks
+    # --- asking as an owner of chunks
 
     async def named(self, pairs: Sequence[Pair]) -> list[bool | None]:
         """For each pair (head's row key, attempt), ask one owner of the head whether its own rows name the attempt
         (`names`). None if that owner failed or refused."""
-        found: dict[Pair, bool | None] = dict.fromkeys(pairs)
+        answers: dict[Pair, bool | None] = dict.fromkeys(pairs)
         batches: dict[str, list[Pair]] = {}
         asked: dict[int, str] = {}  # by partition
-        for pair in found:
+        for pair in answers:
             if (partition := partition_in(pair[0])) not in asked:
-                asked[partition] = self._cluster.prefer(self._informed_owners(partition))[0]
+                asked[partition] = self._cluster.prefer(self._settled_owners(partition))[0]
             batches.setdefault(asked[partition], []).append(pair)
 
-        async def request(member: str, some: Sequence[Pair]) -> bool:
-            message = messages.Named(self._cluster.tag, some)
+        async def request(member: str, page: Sequence[Pair]) -> bool:
+            message = messages.Named(self._cluster.tag, page)
             reply = await ask_for_each(self._env, self._cluster.send, member, message, ASK_S)
-            found.update(zip(some, reply or (), strict=reply is not None))
+            answers.update(zip(page, reply or (), strict=reply is not None))
             return reply is not None
 
         for member, batch in batches.items():
             await self._batches.send(member, batch, partial(request, member))
-        return [found[pair] for pair in pairs]
+        return [answers[pair] for pair in pairs]
 
-    def _informed_owners(self, partition: int) -> Sequence[str]:
-        """The owners, if possible without new ones: until these have merged, each of their answers costs quorum reads."""
+    def _settled_owners(self, partition: int) -> Sequence[str]:
+        """The owners, if possible without new ones, which need quorum reads to answer until they have merged the rows."""
         epoch = self._cluster.epoch
         owners = epoch.table.owners(partition)
         old = () if epoch.previous is None else epoch.previous.owners(partition)
@@ -171,17 +168,17 @@ class AttemptStates:
         One owner's yes is believed. Otherwise quorum reads decide, which may make identity changes (`_read`).
         """
         answers = await self.named(pairs)
-        doubtful = [at for at, answer in enumerate(answers) if not answer]
-        for at in range(0, len(doubtful), AT_ONCE):
-            some = doubtful[at : at + AT_ONCE]
-            read = await self._each(self._read, [pairs[index] for index in some])
-            for index, answer in zip(some, read, strict=True):
+        doubtful = [start for start, answer in enumerate(answers) if not answer]
+        for start in range(0, len(doubtful), CONCURRENCY):
+            batch = doubtful[start : start + CONCURRENCY]
+            read = await self._gather(self._read, [pairs[index] for index in batch])
+            for index, answer in zip(batch, read, strict=True):
                 answers[index] = answer
         return answers
 
     async def may_be_named_later(self, pairs: Sequence[Pair], *, of_dead: bool) -> set[Pair]:
-        """Of pairs that were not `wanted` a moment ago, those whose attempt may be open, or has ended with a head since.
-        Those of a coordinator that is believed dead count only with `of_dead`."""
+        """Given pairs that were not `wanted` a moment ago, return those whose attempt may be open or has committed a head
+        since. Pairs whose coordinator is believed dead are included only with `of_dead`."""
         pairs = [
             pair
             for pair in pairs
@@ -212,28 +209,26 @@ class AttemptStates:
             elif pair[1] in over:
                 self.counts["open"] += 1
                 verdicts[pair] = False
-        for at in range(0, len(asked), AT_ONCE):
-            some = asked[at : at + AT_ONCE]
-            verdicts.update(zip(some, await self._each(self._decide, some), strict=True))
+        for start in range(0, len(asked), CONCURRENCY):
+            batch = asked[start : start + CONCURRENCY]
+            verdicts.update(zip(batch, await self._gather(self._decide, batch), strict=True))
         self.counts["undecided"] += sum(1 for verdict in verdicts.values() if verdict is None)
         return [verdicts[pair] for pair in pairs]
 
-    async def _each(self, find: Callable[[Pair], Any], pairs: Sequence[Pair]) -> list[bool | None]:
-        """Run `find` for all pairs at the same time, and return the results in their order."""
+    async def _gather(self, find: Callable[[Pair], Any], pairs: Sequence[Pair]) -> list[bool | None]:
         tasks = [self._env.spawn(find(pair), "verdict") for pair in pairs]
         return list(await asyncio.gather(*tasks))
 
     async def _over(self, attempts: set[bytes]) -> tuple[dict[bytes, bool], tuple[str, ...]]:
-        """Ask the coordinators of these attempts. Return attempt -> whether it is over (ATTEMPT-1, ATTEMPT-2), and the
-        names of those that are believed dead or did not answer. Attempts of coordinators outside the ring are over. One
-        is left out if it is malformed, or its coordinator does not know it or does not answer."""
+        """Ask the coordinators, which alone know (ATTEMPT-1). Return attempt -> whether it is over, and the names of the
+        silent coordinators. An attempt is left out if it is malformed, unknown to its coordinator, or unanswered."""
         names = {member.id: member.name for member in self._cluster.epoch.everybody}
         over: dict[bytes, bool] = {}
         asked: dict[str, list[bytes]] = {}
         for attempt in sorted(attempts):
             coordinator = coordinator_of(attempt)
             if coordinator and coordinator not in names:
-                over[attempt] = True
+                over[attempt] = True  # only members may coordinate (ATTEMPT-2)
             elif coordinator:
                 asked.setdefault(coordinator, []).append(attempt)
         silent = set()
@@ -241,21 +236,20 @@ class AttemptStates:
             if not self._cluster.may_be_alive(coordinator):
                 silent.add(coordinator)
                 continue
-            for at in range(0, len(batch), ASKED_MOST):
-                some = batch[at : at + ASKED_MOST]
-                message = messages.Attempts(self._cluster.tag, some)
+            for start in range(0, len(batch), MAX_ASKED):
+                page = batch[start : start + MAX_ASKED]
+                message = messages.Attempts(self._cluster.tag, page)
                 states = await ask_for_each(self._env, self._cluster.send, coordinator, message, ASK_S)
                 if states is None:
                     silent.add(coordinator)
-                for attempt, state in zip(some, states or (), strict=states is not None):
+                for attempt, state in zip(page, states or (), strict=states is not None):
                     if state:
                         over[attempt] = state == OVER
-        return over, tuple(sorted(names[one] or one for one in silent))
+        return over, tuple(sorted(names[peer] or peer for peer in silent))
 
     async def _decide(self, pair: Pair) -> bool | None:
-        """Whether an attempt that is over is dead: after an identity change of the head, neither the head nor a row to
-        which its record may have moved names the attempt (STATE-2). None if a row cannot be read or settled now, or the
-        shard has no gate. A dead attempt is remembered (`learn`)."""
+        """Whether an attempt that is over is dead: no row names it after an identity change of the head (STATE-2). None if
+        a row cannot be read or settled now, or the shard has no gate."""
         back, attempt = pair
         first = self._first_row(back)
         try:
@@ -274,9 +268,7 @@ class AttemptStates:
         return True
 
     async def _read(self, pair: Pair) -> bool | None:
-        """Whether the head or a row to which its record may have moved names the attempt now, by quorum reads;
-        `_named_elsewhere` may also make an identity change. False if the shard has no gate. None if a row cannot be
-        read now."""
+        """Whether a row names the attempt now, by quorum reads. None if a row cannot be read."""
         back, attempt = pair
         try:
             gate = await self._gate(back)
@@ -289,12 +281,10 @@ class AttemptStates:
             return None
 
     async def _named_elsewhere(self, pair: Pair, gate: int) -> bool:
-        """Whether a row to which the record may have moved (`Naming.elsewhere`) names the attempt, by quorum reads.
-        Raises as `Registers.read` and `Registers.settle`.
+        """Whether a row to which the record may have moved names the attempt, by quorum reads.
 
-        The caller must have read the head (`Naming.first_row`) before, or a record that moves meanwhile is missed
-        (VERSION-8). If the back pointer is among the rows, it gets an identity change instead of a read, because an
-        accept in flight may still write the attempt there (STATE-2).
+        The caller must read the head first, or a record that moves meanwhile is missed (VERSION-8). The back pointer's
+        row gets an identity change instead, because an accept in flight may still write the attempt there (STATE-2).
         """
         for row in self._elsewhere(*pair):
             if row == pair[0]:
@@ -310,9 +300,8 @@ class AttemptStates:
         return await self._registers.settle(row, gate=gate, above=b"")
 
     async def _gate(self, back: bytes) -> int | None:
-        """The gate generation that the head's owners accept, also while the bucket is being deleted. None if there is
-        no gate, and so no head: all its owners were lost, and an operator decided to go on without them. NO_GATE for a
-        row of a table without gates. Raises as `Registers.read`."""
+        """The gate generation that the head's owners accept, also while the bucket is being deleted. None if there is no
+        gate, and so no head: all its owners were lost, and an operator decided to go on without them."""
         if back[0] < OBJECT:
             return NO_GATE
         gate = await self._registers.read(gate_key_of(back))
@@ -322,8 +311,8 @@ class AttemptStates:
 async def ask_for_each(
     env: Env, send: Send, member: str, message: Request[Items[T]], deadline_s: float
 ) -> Sequence[T] | None:
-    """Send a member a message whose last field is a list of items, and return the list in its answer, which has one
-    answer for each item. None if the member fails, refuses, or sends a list of another length."""
+    """Send a message whose last field is a list, and return the member's answer for each item. None if the member fails,
+    refuses, or sends a list of another length."""
     try:
         answers = (await ask(env, send, member, message, deadline_s)).items
     except Unavailable:

@@ -41,7 +41,7 @@ from peer.replication.registers.coordinator import Assign, Current, Judge, Keep
 from ring.epoch import Epoch
 
 ATTEMPT_BYTES = 20
-ASKED_MOST = 1_000
+MAX_ASKED = 1_000
 MAX_LISTED = 256
 OPEN, OVER, UNKNOWN = 1, 2, 0
 _ATTEMPT = struct.Struct(">8sIQ")
@@ -58,16 +58,14 @@ def place_of(attempt: bytes) -> bytes:
     return attempt[12:] + attempt[:12]
 
 
-def _ended() -> Unavailable:
-    """The error of a write whose attempt was ended by `Attempts.ring_changed`."""
+def _aborted() -> Unavailable:
     return Unavailable(
         "the join of this peer may have been interrupted during the write, so nothing was changed; try again"
     )
 
 
 class Attempts:
-    """Issues this process's attempts. Only the open ones are kept, in memory; there are at most as many as requests in
-    flight."""
+    """Issues this process's attempts, and keeps the open ones in memory: at most one for each request in flight."""
 
     def __init__(self, me: str, boot: int, clock: BallotClock) -> None:
         """`clock` is the one that issues the ballots of this member and boot."""
@@ -115,13 +113,12 @@ class Attempts:
             self._at_end[attempt] = callback
 
     def while_open(self, attempt: bytes, judge: Judge) -> Judge:
-        """Return a judge that decides like `judge`, but refuses to store a value, with Unavailable, unless `attempt` is
-        open (ATTEMPT-4). An `attempt` of b"" is for values that name no new chunks: `judge` itself is returned."""
+        """Wrap `judge` so that it refuses to store a value, with Unavailable, unless `attempt` is still open (ATTEMPT-4).
+        An `attempt` of b"" is for values that name no new chunks, and is not checked."""
 
         def guarded(current: Current) -> Assign | type[Keep] | AtollError:
-            """Return the decision of `judge`, or Unavailable if it assigns a value and the attempt is not open."""
-            said = judge(current)
-            return _ended() if isinstance(said, Assign) and self.state(attempt) != OPEN else said
+            decision = judge(current)
+            return _aborted() if isinstance(decision, Assign) and self.state(attempt) != OPEN else decision
 
         return guarded if attempt else judge
 
@@ -129,7 +126,7 @@ class Attempts:
         """Raise Unavailable unless `attempt` is open (ATTEMPT-4). Call it before the attempt's chunks are used for
         another attempt: if they were collected, reading them would report lost data."""
         if self.state(attempt) != OPEN:
-            raise _ended()
+            raise _aborted()
 
     def state(self, attempt: bytes) -> int:
         """Whether an attempt is OPEN or OVER. Those of this member's earlier starts are OVER (ATTEMPT-1). UNKNOWN for
@@ -147,4 +144,4 @@ class Attempts:
         reply(Items([_ATTEMPT.pack(self._me, self._boot, number) for number in numbers]))
 
     def on_ask(self, message: messages.Attempts, reply: Reply[Items[int]]) -> None:
-        reply(Items([self.state(attempt) for attempt in message.attempts[:ASKED_MOST]]))
+        reply(Items([self.state(attempt) for attempt in message.attempts[:MAX_ASKED]]))

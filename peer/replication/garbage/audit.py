@@ -29,7 +29,7 @@ from peer.replication.chunks.rows import NAME_END, chunk_key
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Cluster, Env, Reply, RowStore, read_rows
 from peer.replication.garbage.attempt_state import AttemptStates, Pair
-from peer.replication.garbage.orphans import told_of
+from peer.replication.garbage.orphans import recipients_of
 from peer.replication.garbage.survey import survey
 from peer.replication.messages import AuditOk
 from peer.replication.quorum import ask
@@ -37,8 +37,8 @@ from peer.replication.registers.acceptor import Stored
 from peer.replication.value import payload_of
 from ring.levels import SEEKS_LEVEL
 
-NOTES_MOST = 20_000
-NOTES_A_STEP = 256
+MAX_NOTES = 20_000
+NOTES_PER_STEP = 256
 ASK_S = 5.0
 
 
@@ -52,7 +52,7 @@ class _Note(NamedTuple):
 
 
 class Audit:
-    """One peer's token, and the replacements that it has yet to check. `after_s`: how long a report may take."""
+    """One peer's token, and the replacements that it has yet to check. `after_s` is how long a report may take."""
 
     def __init__(
         self, env: Env, cluster: Cluster, store: ChunkStore, states: AttemptStates, after_s: float,
@@ -68,35 +68,35 @@ class Audit:
         self._token: int | None = None  # drawn when it is first asked for
 
     def lapse(self) -> None:
-        """Have every peer make its next walk (LAPSE-1)."""
+        """Replace this peer's token, so that the next walk of every peer reads all rows (LAPSE-1)."""
         self._token = None
 
     def summary(self) -> tuple[Any, ...]:
         return self._token, [note[1:] for note in self._notes], list(self._states.guessed)
 
     def resume(self, summary: Sequence[Any]) -> None:
-        """Go on from the `summary` of the last process."""
+        """Restore the state from the previous process's `summary`."""
         self._token, notes, guessed = summary
         self._notes.extend(_Note(self._env.now() + self._after_s, *note) for note in notes)
         self._states.guessed.update(guessed)
 
     @property
-    def _all_audit(self) -> bool:
+    def _all_peers_audit(self) -> bool:
         return self._cluster.epoch.format_level >= SEEKS_LEVEL
 
     async def survey(self) -> bytes | None:
-        """A hash that stays the same while there is no lapse, and the epoch and the living members stay. None if the ring
-        is changing, or a member that may be alive does not answer."""
+        """Return a hash that changes with any lapse, with the epoch, and with the set of live members. None if the ring is
+        changing, or a member that may be alive does not answer."""
         epoch, tag = self._cluster.epoch, self._cluster.tag
-        if epoch.previous is not None or not self._all_audit:
+        if epoch.previous is not None or not self._all_peers_audit:
             return await survey(self._env, self._cluster)
-        found = blake3(tag.to_bytes(16, "big"))
-        for member in filter(self._cluster.may_be_alive, sorted(one.id for one in epoch.members)):
+        hasher = blake3(tag.to_bytes(16, "big"))
+        for member in filter(self._cluster.may_be_alive, sorted(peer.id for peer in epoch.members)):
             try:
-                found.update(b"%s %d" % (member.encode(), (await self._ask(member, [])).token))
+                hasher.update(b"%s %d" % (member.encode(), (await self._ask(member, [])).token))
             except Unavailable:
                 return None
-        return found.digest(16)
+        return hasher.digest(16)
 
     def on_audit(self, message: messages.Audit, reply: Reply[AuditOk]) -> None:
         if self._token is None:
@@ -104,27 +104,27 @@ class Audit:
         reply(AuditOk(self._token, self.backs(message)))
 
     def backs(self, message: messages.Audit) -> list[bytes | None]:
-        return [self._back_of(key) for key in message.references[:NOTES_A_STEP]]
+        return [self._back_of(key) for key in message.references[:NOTES_PER_STEP]]
 
     def _back_of(self, key: bytes) -> bytes | None:
-        seated = filter(None, map(self._store.fragments.back_of, self._store.in_seats(key)))
-        return self._store.back_of(key) or next(seated, None)
+        of_fragments = filter(None, map(self._store.fragments.back_of, self._store.in_seats(key)))
+        return self._store.back_of(key) or next(of_fragments, None)
 
     async def _ask(self, member: str, references: list[bytes]) -> AuditOk:
         return await ask(
             self._env, self._cluster.send, member, messages.Audit(self._cluster.tag, references), ASK_S
         )
 
-    # --- an owner of heads checks
+    # --- checking as an owner of heads
 
     def watch(self, stored: Stored) -> None:
         """Note what a commit has replaced (`Acceptor.watchers`)."""
         if self._states.was_guessed(stored.key):
             self.lapse()
         old = payload_of(stored.replaced) if stored.replaced else None
-        if old is None or old == payload_of(stored.value) or not self._all_audit:
+        if old is None or old == payload_of(stored.value) or not self._all_peers_audit:
             return
-        if len(self._notes) < NOTES_MOST:
+        if len(self._notes) < MAX_NOTES:
             self._notes.append(_Note(self._env.now() + self._after_s, stored.key, old, stored.copied))
         else:
             self.lapse()
@@ -133,38 +133,38 @@ class Audit:
         return self._notes[0].due_s if self._notes else inf
 
     async def step(self) -> bool:
-        """Check some replacements that are due, and return whether more may be. They are checked again later if a
-        living member does not answer."""
+        """Check a batch of due replacements, and return whether more may be due. They are checked again later if a live
+        member does not answer."""
         now = self._env.now()
-        notes = list(takewhile(lambda note: note.due_s <= now, islice(self._notes, NOTES_A_STEP)))
+        notes = list(takewhile(lambda note: note.due_s <= now, islice(self._notes, NOTES_PER_STEP)))
         if not notes:
             return False
         try:
             await read_rows(
                 self._env, self._rows, lambda: [self._rows.get("rows", note.row) for note in notes]
             )
-            left = await self._still_there([key for note in notes if (key := self._witness(note))])
+            surviving = await self._surviving([key for note in notes if (key := self._witness(note))])
         except Unavailable:
             self._notes.extend(note._replace(due_s=self._env.now() + self._after_s) for note in notes)
         except BaseException:
             self.lapse()  # the notes are dropped, so that they cannot fail again and again
             raise
         else:
-            if not all(await self._states.named(left)):
+            if not all(await self._states.named(surviving)):
                 self.lapse()
         finally:
             for _ in notes:
                 self._notes.popleft()
-        return len(notes) == NOTES_A_STEP
+        return len(notes) == NOTES_PER_STEP
 
     def _witness(self, note: _Note) -> bytes | None:
         """The key of the reference to look for; None if this peer can tell without asking."""
-        found = None
+        first = None
         with suppress(Corrupt):
-            found = self._states.first_chunk(note.row, note.payload)
-        if found is None:
+            first = self._states.first_chunk(note.row, note.payload)
+        if first is None:
             return None
-        name, attempt = found
+        name, attempt = first
         reported = self._states.known_dead(attempt) and not note.copied
         if reported or self._states.names(note.row, attempt):
             return None
@@ -173,14 +173,14 @@ class Audit:
             return None
         return chunk_key(name, self._cluster.epoch.partition_power) + attempt
 
-    async def _still_there(self, witnesses: list[bytes]) -> list[Pair]:
-        """Those of these references that a living owner or holder has. Raises Unavailable."""
+    async def _surviving(self, witnesses: list[bytes]) -> list[Pair]:
+        """Return those of these references that a live owner or holder still has. Raises Unavailable."""
         epoch, by_member = self._cluster.epoch, dict[str, list[bytes]]()
         for key in witnesses:
-            for member in filter(self._cluster.may_be_alive, sorted(told_of(epoch, key))):
+            for member in filter(self._cluster.may_be_alive, sorted(recipients_of(epoch, key))):
                 by_member.setdefault(member, []).append(key)
-        found: list[Pair] = []
+        pairs: list[Pair] = []
         for member, keys in by_member.items():
             backs = (await self._ask(member, keys)).backs
-            found += [(back, key[NAME_END:]) for key, back in zip(keys, backs, strict=True) if back]
-        return found
+            pairs += [(back, key[NAME_END:]) for key, back in zip(keys, backs, strict=True) if back]
+        return pairs

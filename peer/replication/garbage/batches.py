@@ -1,4 +1,4 @@
-"""Splits a request about many rows into messages that meet their deadline, even if each row costs its member a seek."""
+"""Splits a request about many rows into messages that meet their deadline, even if each row costs the receiver a seek."""
 
 from __future__ import annotations
 

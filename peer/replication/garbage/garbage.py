@@ -10,18 +10,18 @@ GARBAGE-2  A chunk's row is deleted only in a turn of the event loop in which no
     left (SEG-6, SEG-7).
 
 The coordinator that replaced a head tells the owners at once which references to delete. It keeps that list only in
-memory, so a crash, an owner out of reach or a full queue can lose entries. The **walk** finds what was missed: it reads
+memory, so a crash, an unreachable owner or a full queue can lose entries. The **walk** finds what was missed: it reads
 all references and all chunks of this peer. It takes at most half of the time while other work waits.
 
 GARBAGE-3  A pass of the walk reads all rows, unless the epoch is the same as when the last such pass began and no peer has
-    had a lapse since (`audit`). Otherwise it reads only the rows that were doubted when they were last checked.
+    had a lapse since (`audit`). Otherwise it reads only the **doubted** rows: those that the last check could not clear.
 GARBAGE-4  Each reference that is written, and each chunk that loses one, is checked as in the walk a moment later, while
     its pages are still in the cache. A reference for which this peer would get no report stays doubted. If too many rows
     are written or doubted, the next pass reads all. So does the first pass after a rebuild (`expect_many`).
 
 These races are safe:
 
-- A put of equal bytes asks for a reference while the chunk is being deleted. The request waits for the commit of the
+- A put of identical bytes asks for a reference while the chunk is being deleted. The request waits for the commit of the
   deletion, is answered "missing", and the put sends the bytes, which are stored in a new place. If the reference comes
   first, the chunk stays.
 - A put has stored chunks and not yet committed its head, perhaps for hours. Its attempt is open, so it is not dead
@@ -62,7 +62,7 @@ from peer.replication.env import Cluster, Env, Reply, RowStore, read_rows
 from peer.replication.garbage.attempt_state import AttemptStates, Pair
 from peer.replication.garbage.audit import Audit
 from peer.replication.garbage.batches import Batches
-from peer.replication.garbage.orphans import ORPHANS_MOST, FragmentOrphans, Orphans, told_of
+from peer.replication.garbage.orphans import MAX_ORPHANS, FragmentOrphans, Orphans, recipients_of
 from peer.replication.garbage.walk import Reference, Walk, WalkLimits
 from peer.replication.messages import ACK, Ack
 from peer.replication.quorum import Round
@@ -71,19 +71,19 @@ from ring.members import LEAVING
 
 GRACE_S = 300.0
 PASS_EVERY_S = 3600.0
-UNSURE_S = 60.0
-"""The shortest pause after a pass of the walk in which an owner of heads did not answer."""
+RETRY_PASS_S = 60.0
+"""The minimum pause after a pass of the walk in which an owner of heads did not answer."""
 RESUME_S = 300.0
 SETTLED_S = 10.0
 """By then most puts have committed their head, and most reports of garbage have arrived."""
-NOTED_MOST = 50_000
-NOTED_A_STEP = 256
-KEYS_A_STEP = 512
-KEYS_A_MESSAGE = 256
-CHECKED_A_STEP = 64
-REPLACED_MOST = 10_000
-FAILED_MOST = 1_000
-DOUBTED_MOST = 10_000
+MAX_NOTED = 50_000
+NOTED_PER_STEP = 256
+KEYS_PER_STEP = 512
+KEYS_PER_MESSAGE = 256
+CHECKS_PER_STEP = 64
+MAX_REPLACED = 10_000
+MAX_FAILED = 1_000
+MAX_DOUBTED = 10_000
 RETRY_S = 30.0
 ASK_S = 5.0
 DRAIN_S = 5.0
@@ -93,8 +93,7 @@ _TABLES = tuple(table for kind in BOTH for table in (kind.refs, kind.chunks))
 
 @dataclass(slots=True)
 class _Replaced:
-    """References of a dead attempt that must be deleted. If `kind` is 0, `names` are those of its chunks. Else they are
-    manifests that list the chunks, and `kind` is that of the head."""
+    """References of a dead attempt that must be deleted. See `Garbage.replaced` for `names` and `kind`."""
 
     attempt: bytes
     names: bytes
@@ -104,8 +103,7 @@ class _Replaced:
 
 @dataclass(slots=True)
 class _Failed:
-    """References of a put whose head may or may not have been accepted. `back` is the head's row key. `names` and
-    `kind` are as in `_Replaced`."""
+    """References of a put whose head may or may not have been accepted. See `Garbage.failed` for the fields."""
 
     attempt: bytes
     back: bytes
@@ -115,8 +113,8 @@ class _Failed:
 
 
 class Garbage(Worker):
-    """One peer's garbage collector. `grace_s`: how long bytes stay after their last reference was dropped.
-    `pass_every_s`: the longest pause between two passes of the walk."""
+    """One peer's garbage collector. Bytes stay for `grace_s` after their last reference was dropped. `pass_every_s` is the
+    longest pause between two passes of the walk."""
 
     name = "garbage"
     every_s = 0.5
@@ -126,7 +124,6 @@ class Garbage(Worker):
         grace_s: float = GRACE_S, pass_every_s: float = PASS_EVERY_S, scratch: Scratch | None = None,
         limits: WalkLimits | None = None,
     ) -> None:  # fmt: skip
-        """Load the stored position of the walk, which goes on from there."""
         super().__init__(env)
         self._rows = rows
         self._cluster = cluster
@@ -144,7 +141,7 @@ class Garbage(Worker):
         self.fragment_orphans = FragmentOrphans(
             env, rows, cluster, chunks.store.fragments, states, self._drop, self.check_reference
         )
-        self._drops = Batches(env, KEYS_A_MESSAGE, ASK_S)
+        self._drops = Batches(env, KEYS_PER_MESSAGE, ASK_S)
         self._walk = Walk(
             env,
             rows,
@@ -158,20 +155,20 @@ class Garbage(Worker):
         self._deleted, self._room = 0, -math.inf  # when the walk last waited for room in the queues
         self._bulk_until_s = -math.inf
         self._has_unnoted = False
-        self._unsure = False
+        self._had_no_answer = False
         self._began: bytes | None = None
-        """The survey when the last pass over all rows began; None if the next pass must read them all."""
+        """The audit's survey at the start of the last full pass; None if the next pass must read all rows."""
         self._settled_s = min(SETTLED_S, pass_every_s / 2)
         self.audit = Audit(env, cluster, chunks.store, states, self._settled_s, rows)
         self._noted: OrderedDict[tuple[str, bytes], float] = OrderedDict()  # (table, key) -> when to check it
         self._again: dict[tuple[str, bytes], None] = {}  # doubted rows, for the next pass
-        self._dropping = 0  # calls of `_drop` that have not ended well
+        self._dropping = 0  # calls of `_drop` that are running or were interrupted
         self._store.on_write = self._store.fragments.on_write = self._written
         chunks.on_spare_copy = self._check_now
         self._forgotten = 0
         self._missed_at_begin = self._missed_at_count = -1  # `forgotten` when a pass began; -1: no whole pass
-        self._gives_away = False
-        self._about_silent = ""
+        self._loses_partitions = False
+        self._silence_error = ""
         """The last error about coordinators that do not answer."""
         self.detail = dict.fromkeys(
             ("dropped", "removed", "removed_bytes", "kept", "walked", "passes", "untold", "forgotten"), 0
@@ -180,50 +177,46 @@ class Garbage(Worker):
     # --- what may be garbage
 
     def replaced(self, attempt: bytes, names: bytes, kind: int) -> None:
-        """Note that an attempt is dead, because this peer has replaced its head as coordinator (STATE-1), and queue its
-        references to be deleted. `names` are concatenated chunk names, 32 bytes each. With `kind` 0 these are all its
-        chunks. Otherwise they are the manifests of a head of that kind, and the references to the chunks that they list
-        are deleted, too. If REPLACED_MOST are queued, the references are left to the walk."""
+        """Queue the references of an attempt for deletion. It is dead, because this peer has replaced its head (STATE-1).
+
+        `names` are concatenated chunk names. If `kind` is 0, they are all its chunks. Otherwise they are the manifests of a
+        head of that kind, and the references to the chunks that they list are deleted, too.
+        """
         self._states.learn(attempt)
         self._drop_all(attempt, names, kind)
 
     def failed(self, attempt: bytes, back: bytes, names: bytes, kind: int) -> None:
-        """Called when a put ended without knowing whether its head was accepted. Its references are deleted once the
-        attempt proves to be dead. `back` is the head's row key. `names` are the concatenated names of its chunks if
-        `kind` is 0, else those of the manifests of a head of that kind. If FAILED_MOST are queued, the references are
-        left to the walk."""
-        if len(self._failed) >= FAILED_MOST:
+        """Queue a put that ended without knowing whether its head was accepted. Its references are deleted once the attempt
+        proves to be dead. `back` is the head's row key. See `replaced` for `names` and `kind`."""
+        if len(self._failed) >= MAX_FAILED:
             self._leave_to_walk()
             return
         self._failed.append(_Failed(attempt, back, names, kind, 0.0))
         self.wake()
 
     def _drop_all(self, attempt: bytes, names: bytes, kind: int) -> None:
-        """Queue references of a dead attempt to be deleted; `names` and `kind` are as in `replaced`. If the queue is
-        full, the walk finds them later."""
-        if len(self._replaced) >= REPLACED_MOST:
+        if len(self._replaced) >= MAX_REPLACED:
             self._leave_to_walk()
             return
         self._replaced.append(_Replaced(attempt, names, kind, self.env.now()))
         self.wake()
 
     def check_reference(self, key: bytes, back: bytes) -> None:
-        """Check soon whether a reference is garbage, because no head seems to name its attempt. `key` is as for a copy,
-        `back` its back pointer. If DOUBTED_MOST are queued, it is left to the walk."""
-        if len(self._doubted) < DOUBTED_MOST:
+        """Queue a check of a reference whose attempt no head seems to name. `key` has the form for a copy."""
+        if len(self._doubted) < MAX_DOUBTED:
             self._doubted.setdefault(key, (back, 0.0))
             self.wake()
         else:
             self._leave_to_walk()
 
     def _leave_to_walk(self) -> None:
+        """Called when a queue is full. The lapse makes the next walk read all rows, and so find what was dropped."""
         self._forgotten += 1
         self.audit.lapse()
 
     def check(self, chunk: bytes) -> None:
-        """Queue a chunk or a fragment, given its key, to be checked as an orphan (`Orphans.add`). The check comes after
-        `grace_s`, so that readers can end. It comes at once if this peer has no good bytes of it, because it then has no
-        readers."""
+        """Queue a chunk or fragment, by its key, for the orphan check. The check waits `grace_s` so that readers can finish,
+        unless this peer has no good bytes of it, and so no readers."""
         store = self._store.of(chunk[2:])
         extent, orphans = store.find(chunk[2:]), self._orphans_in(store)
         grace_s = self.grace_s if store is self._store else self._fragment_grace_s
@@ -235,8 +228,8 @@ class Garbage(Worker):
 
     @property
     def has_counted(self) -> bool:
-        """Whether `waiting_bytes` of the orphans is complete. A start empties their queues, and a full queue drops
-        entries; the next pass of the walk finds those again."""
+        """Whether `waiting_bytes` of the orphans is complete. A restart empties their queues, and a full queue drops
+        entries. The next pass of the walk finds those again."""
         return self._missed_at_count == self.detail["forgotten"]
 
     def _check_now(self, chunk: bytes) -> None:
@@ -250,7 +243,7 @@ class Garbage(Worker):
 
     @property
     def _fragment_grace_s(self) -> float:
-        """A leaving member waits for its last fragment (FRAG-7), so not for days."""
+        """Capped on a leaving member, which cannot leave before its last fragment is gone (FRAG-7)."""
         return GRACE_S if self.grace_s > GRACE_S and self._is_leaving else self.grace_s
 
     def ring_changed(self) -> None:
@@ -258,9 +251,9 @@ class Garbage(Worker):
         for their chunks now: its disk may be full."""
         epoch, me = self._cluster.epoch, self._cluster.me
         if epoch.previous is not None:
-            self._gives_away = epoch.table.partitions_of(me) < epoch.previous.partitions_of(me)
-        elif self._gives_away:
-            self._gives_away = False
+            self._loses_partitions = epoch.table.partitions_of(me) < epoch.previous.partitions_of(me)
+        elif self._loses_partitions:
+            self._loses_partitions = False
             self.start()
         if self._is_leaving and self._store.fragments.held_bytes:
             self.fragment_orphans.hasten(self._fragment_grace_s)
@@ -270,13 +263,12 @@ class Garbage(Worker):
         return self.orphans if store is self._store else self.fragment_orphans
 
     def touch_drop(self, message: messages.Drop) -> None:
-        for key in message.references[:KEYS_A_MESSAGE]:
+        for key in message.references[:KEYS_PER_MESSAGE]:
             self._store.touch(key[2:NAME_END], key[NAME_END:])
 
     def on_drop(self, message: messages.Drop, reply: Reply[Ack]) -> None:
-        """Answer once the references are deleted here. Their attempts are remembered as dead, and the chunks are queued
-        to be checked as orphans."""
-        keys = message.references[:KEYS_A_MESSAGE]
+        """Delete these references, remember their attempts as dead, and queue the chunks for the orphan check."""
+        keys = message.references[:KEYS_PER_MESSAGE]
         for key in keys:
             self._states.learn(key[NAME_END:])
             self._doubted.pop(key, None)
@@ -287,7 +279,7 @@ class Garbage(Worker):
         errors: list[AtollError | None] = []
 
         def dropped(error: AtollError | None) -> None:
-            """When the commits of both stores have ended, queue what they may have made orphans, and answer."""
+            """Called once for each of the two stores."""
             errors.append(error)
             if len(errors) < 2:
                 return None
@@ -307,7 +299,6 @@ class Garbage(Worker):
     # --- Worker
 
     def queue(self) -> int:
-        """The number of replaced, failed, doubted and orphaned items that wait to be checked or deleted."""
         return (
             len(self._replaced)
             + len(self._failed)
@@ -332,7 +323,7 @@ class Garbage(Worker):
         self._bulk_until_s = self.env.now() + BULK_S
 
     def summary(self) -> tuple[Any, ...]:
-        """What the next process needs to leave out the walk, and to let the other peers leave out theirs."""
+        """The state that the next process needs to skip the walk, and to let the other peers skip theirs."""
         if self._replaced or self._dropping:
             self.audit.lapse()
         is_cut_off = self._walk.under_way and not self._walk.is_stored
@@ -340,7 +331,7 @@ class Garbage(Worker):
         return began, [*self._noted, *self._again], self.audit.summary()
 
     def resume(self, summary: Sequence[Any]) -> None:
-        """Go on from the `summary` of the last process. The first pass then waits, as other members may be starting, too."""
+        """Restore the previous process's `summary`. The first pass then waits, as other members may be starting too."""
         self._began, rows, audit = summary
         self.audit.resume(audit)
         self._again = dict.fromkeys((table, key) for table, key in rows)
@@ -348,14 +339,12 @@ class Garbage(Worker):
             self._page_at_s = self.env.now() + min(self.pass_every_s, RESUME_S)
 
     def oldest_s(self) -> float | None:
-        """Seconds for which the oldest dead attempt has waited for the deletion of its references; None if none
-        waits."""
+        """How long the oldest dead attempt has waited for the deletion of its references; None if none waits."""
         return self.env.now() - self._replaced[0].since_s if self._replaced else None
 
     def due_s(self) -> float:
-        """The time of the next scheduled work, on the clock of `env.now()`."""
         doubts = min((not_before_s for _, not_before_s in self._doubted.values()), default=math.inf)
-        failed = min((one.not_before_s for one in self._failed), default=math.inf)
+        failed = min((put.not_before_s for put in self._failed), default=math.inf)
         orphans = min(self.orphans.due_s(), self.fragment_orphans.due_s())
         noted = next(iter(self._noted.values()), math.inf)
         return min(self._page_at_s, orphans, doubts, failed, noted, self.audit.due_s())
@@ -365,14 +354,14 @@ class Garbage(Worker):
         worked = await self._check_failed()
         worked = await self._drop_replaced() or worked
         worked = await self._check_doubted() or worked
-        if not (self._doubted or self._failed) and self.last_error == self._about_silent:
+        if not (self._doubted or self._failed) and self.last_error == self._silence_error:
             self.last_error = ""  # nothing waits for a coordinator now
         counts = Counter(forgotten=self._forgotten)
         for orphans in (self.orphans, self.fragment_orphans):
-            looked_at, size = await orphans.step()
-            self.did(looked_at, size)
+            checked, size = await orphans.step()
+            self.did(checked, size)
             counts.update(orphans.counts)
-            worked = bool(looked_at) or worked
+            worked = bool(checked) or worked
         self.detail.update(counts)
         worked = await self.audit.step() or worked
         worked = await self._check_noted() or worked
@@ -383,28 +372,26 @@ class Garbage(Worker):
     # --- checking and deleting references
 
     async def _drop_replaced(self) -> bool:
-        """Delete some queued references of dead attempts, from replaced heads or failed puts. Return whether there were
-        any."""
+        """Delete a batch of queued references of dead attempts. Return whether there were any."""
         keys: list[bytes] = []
         power = self._cluster.epoch.partition_power
-        while self._replaced and len(keys) < KEYS_A_STEP:
-            one = self._replaced[0]
-            if one.kind and one.names:
-                name, one.names = one.names[:NAME_BYTES], one.names[NAME_BYTES:]
-                listed = await self._listed(name, one.kind)
-                self._replaced.appendleft(_Replaced(one.attempt, listed + name, 0, one.since_s))
+        while self._replaced and len(keys) < KEYS_PER_STEP:
+            item = self._replaced[0]
+            if item.kind and item.names:
+                name, item.names = item.names[:NAME_BYTES], item.names[NAME_BYTES:]
+                listed = await self._names_in_manifest(name, item.kind)
+                self._replaced.appendleft(_Replaced(item.attempt, listed + name, 0, item.since_s))
                 continue
-            names = split_names(one.names)[: KEYS_A_STEP - len(keys)]
-            one.names = one.names[NAME_BYTES * len(names) :]
-            keys += [chunk_key(name, power) + one.attempt for name in names]
-            if not one.names:
+            names = split_names(item.names)[: KEYS_PER_STEP - len(keys)]
+            item.names = item.names[NAME_BYTES * len(names) :]
+            keys += [chunk_key(name, power) + item.attempt for name in names]
+            if not item.names:
                 self._replaced.popleft()
         await self._drop(keys)
         return bool(keys)
 
-    async def _listed(self, manifest: bytes, kind: int) -> bytes:
-        """Load the manifest with this chunk name, and return the names in it, concatenated. `kind` is that of its head.
-        If it cannot be read now, set `last_error` and return b"". The walk finds those references later."""
+    async def _names_in_manifest(self, manifest: bytes, kind: int) -> bytes:
+        """Return the concatenated chunk names in a manifest, or b"" if it cannot be read. The walk then finds them."""
         try:
             return self._states.names_in(kind, await self._chunks.load(manifest))
         except AtollError as error:
@@ -413,52 +400,47 @@ class Garbage(Worker):
             return b""
 
     async def _check_failed(self) -> bool:
-        """Check the attempts of some failed puts, and queue the references of dead ones to be deleted. Undecided ones
-        are checked again after RETRY_S. Those that are not dead are left to the walk. Return whether there was anything
-        to check."""
+        """Check a batch of failed puts, and return whether any were due. Those that are not dead are left to the walk."""
         now = self.env.now()
-        some = [one for one in self._failed if one.not_before_s <= now][:CHECKED_A_STEP]
-        if not some:
+        batch = [put for put in self._failed if put.not_before_s <= now][:CHECKS_PER_STEP]
+        if not batch:
             return False
-        answers = await self._are_dead([(one.back, one.attempt) for one in some])
-        for one, dead in zip(some, answers, strict=True):
+        answers = await self._are_dead([(put.back, put.attempt) for put in batch])
+        for put, dead in zip(batch, answers, strict=True):
             if dead is None:
-                one.not_before_s = self.env.now() + RETRY_S
+                put.not_before_s = self.env.now() + RETRY_S
                 continue
-            self._failed.remove(one)
+            self._failed.remove(put)
             if dead:
-                self._drop_all(one.attempt, one.names, one.kind)
+                self._drop_all(put.attempt, put.names, put.kind)
         return True
 
     async def _are_dead(self, pairs: Sequence[Pair]) -> list[bool | None]:
-        """For each (head's row key, attempt), whether the attempt is dead; None if undecided. This may make identity
-        changes (`AttemptStates.are_dead`). If coordinators did not answer, `last_error` names them."""
+        """Call `AttemptStates.are_dead`, and name the coordinators that did not answer in `last_error`."""
         answers = await self._states.are_dead(pairs)
         if silent := self._states.silent:
             names = ", ".join(silent)
-            self._about_silent = (
+            self._silence_error = (
                 f"garbage of uploads through {names} stays until it answers, or is removed from the ring"
             )
-            self.last_error = self._about_silent
+            self.last_error = self._silence_error
         return answers
 
     async def _check_doubted(self) -> bool:
-        """Check some references that no head seemed to name, and delete those of dead attempts. Undecided ones are
-        checked again after RETRY_S. Those that are not dead are left to the walk. Return whether there were any to
-        check."""
+        """Check a batch of doubted references, and return whether any were due. Live ones are left to the walk."""
         now = self.env.now()
-        some: list[tuple[bytes, bytes]] = []
+        batch: list[tuple[bytes, bytes]] = []
         for key, (back, not_before_s) in self._doubted.items():
             if not_before_s <= now:
-                some.append((key, back))
-                if len(some) >= CHECKED_A_STEP:
+                batch.append((key, back))
+                if len(batch) >= CHECKS_PER_STEP:
                     break
-        if not some:
+        if not batch:
             return False
-        unreported = {key for key, _ in some if not self._states.known_dead(key[NAME_END:])}
-        answers = await self._are_dead([(back, key[NAME_END:]) for key, back in some])
+        unreported = {key for key, _ in batch if not self._states.known_dead(key[NAME_END:])}
+        answers = await self._are_dead([(back, key[NAME_END:]) for key, back in batch])
         unneeded = []
-        for (key, back), dead in zip(some, answers, strict=True):
+        for (key, back), dead in zip(batch, answers, strict=True):
             self._doubted.pop(key, None)
             if dead:
                 unneeded.append(key)
@@ -470,31 +452,30 @@ class Garbage(Worker):
         return True
 
     async def _drop(self, keys: Sequence[bytes]) -> None:
-        """Delete these references on this peer and on all owners and holders of their chunks. Those that gossip believes
-        dead are skipped. A failure sets `last_error`, and is not raised: their walk finds them."""
+        """Delete these references here and on all live owners and holders. Their walks find those that fail."""
         epoch, by_member = self._cluster.epoch, dict[str, list[bytes]]()
-        untold = self.detail["untold"]
+        unreported = self.detail["untold"]
         self._dropping += 1
         for key in keys:
-            for member in sorted(told_of(epoch, key) | {self._cluster.me}):
+            for member in sorted(recipients_of(epoch, key) | {self._cluster.me}):
                 by_member.setdefault(member, []).append(key)
         await asyncio.gather(
-            *(self.env.spawn(self._report(*one), "report garbage") for one in by_member.items())
+            *(self.env.spawn(self._report(*item), "report garbage") for item in by_member.items())
         )
         self._dropping -= 1
-        if self.detail["untold"] != untold:
+        if self.detail["untold"] != unreported:
             self.audit.lapse()
         self.did(len(keys))
 
     async def _report(self, member: str, keys: Sequence[bytes]) -> None:
         error = ""
 
-        async def request(some: Sequence[bytes]) -> bool:
+        async def request(batch: Sequence[bytes]) -> bool:
             nonlocal error
-            one = Round(self.env, self._cluster.send, messages.Drop(self._cluster.tag, some), 1, ASK_S)
-            if await one.start([member]):
+            drop = Round(self.env, self._cluster.send, messages.Drop(self._cluster.tag, batch), 1, ASK_S)
+            if await drop.start([member]):
                 return True
-            error = one.summary()
+            error = drop.summary()
             return False
 
         if not self._cluster.may_be_alive(member):
@@ -503,7 +484,7 @@ class Garbage(Worker):
             self.detail["untold"] += 1
             self.last_error = error
 
-    # --- rows that have changed (GARBAGE-4)
+    # --- checking changed rows while they are still cached (GARBAGE-4)
 
     def _written(self, table: str, key: bytes) -> None:
         store = self._store if table in _TABLES[:2] else self._store.fragments
@@ -518,25 +499,25 @@ class Garbage(Worker):
             self._note(self._store.tables.chunks, key[:NAME_END], self._settled_s)
 
     def _note(self, table: str, key: bytes, after_s: float) -> None:
-        if len(self._noted) < NOTED_MOST:
+        if len(self._noted) < MAX_NOTED:
             self._noted[table, key] = self.env.now() + after_s
             self._noted.move_to_end((table, key), last=after_s > 0)
         else:
             self.forget()
 
     async def _check_noted(self) -> bool:
-        """Check some noted rows that are due, and return whether more may be. Few are left to add up to a batch."""
+        """Check a batch of changed rows, and return whether more may be due. After a partial batch, let rows accumulate."""
         now = self.env.now()
-        due = list(takewhile(lambda one: one[1] <= now, islice(self._noted.items(), NOTED_A_STEP)))
+        due = list(takewhile(lambda item: item[1] <= now, islice(self._noted.items(), NOTED_PER_STEP)))
         for row, _ in due:
             del self._noted[row]
-            self._doubt(*row)  # until it is checked, which may fail
+            self._check_next_pass(*row)  # until it is checked, which may fail
         for store in (self._store, self._store.fragments):
             if keys := [key for (table, key), _ in due if table == store.tables.refs]:
                 await self._check_references(store, keys)
             if keys := [key for (table, key), _ in due if table == store.tables.chunks]:
                 await self._check_chunks(store, keys)
-        return len(due) == NOTED_A_STEP
+        return len(due) == NOTED_PER_STEP
 
     def _recheck(self) -> None:
         self._rechecked_s = self.env.now()
@@ -546,7 +527,7 @@ class Garbage(Worker):
     # --- the walk
 
     async def _continue_walk(self) -> bool:
-        """Do the next page, if it is due. Return whether there is more to do at once."""
+        """Process the next page, if it is due. Return whether there is more to do at once."""
         walk, now = self._walk, self.env.now()
         if now < self._page_at_s:
             return False
@@ -556,7 +537,7 @@ class Garbage(Worker):
         self._page_at_s = now + (0.0 if self._rows.cache.cold else walk.limits.page_every_s)
         if not walk.under_way:
             self._pass_began_s = self._rechecked_s = now
-            if await self._is_needless():
+            if await self._can_skip_pass():
                 self._end_pass(now + self.pass_every_s)
                 self._recheck()
                 return bool(self._noted)
@@ -568,16 +549,16 @@ class Garbage(Worker):
         self.detail["walked"] = walk.walked
         self.set_progress(walk.part(self._cluster.epoch.partition_power) if walk.pages > 2 else None)
         if not walk.under_way:
-            pause_s = max(UNSURE_S, now - self._pass_began_s) if self._unsure else math.inf
+            pause_s = max(RETRY_PASS_S, now - self._pass_began_s) if self._had_no_answer else math.inf
             self._end_pass(now + min(self.pass_every_s, pause_s))
-            self._unsure = False
+            self._had_no_answer = False
         return self._page_at_s <= self.env.now()
 
     def _is_draining(self) -> bool:
-        """Whether the next page could overflow a queue, which costs another pass, and deletions are making room. Each
-        further wait needs more room than the last, as a queue may stay full while clients keep deleting."""
+        """Whether to wait because the next page could overflow a queue, which costs another pass, and deletions are making
+        room. Each further wait requires more room than the last, as a queue may stay full while clients keep deleting."""
         orphans = max(len(self.orphans), len(self.fragment_orphans))
-        room = min(DOUBTED_MOST - len(self._doubted), ORPHANS_MOST - orphans)
+        room = min(MAX_DOUBTED - len(self._doubted), MAX_ORPHANS - orphans)
         deleted = self.detail["dropped"] + self.detail["removed"]
         if self._room < room < self._walk.limits.page_rows and deleted != self._deleted:
             self._deleted, self._room = deleted, room
@@ -588,45 +569,45 @@ class Garbage(Worker):
     def _end_pass(self, next_s: float) -> None:
         self.detail["passes"] += 1
         self._missed_at_count = self._missed_at_begin
-        if not self._requested:  # WORK-6
+        if not self._requested:  # a pass that was requested meanwhile stays due (WORK-6)
             self._page_at_s = next_s
 
     @property
     def _tables(self) -> tuple[str, ...]:
         return _TABLES if self._store.fragments.in_use else _TABLES[:2]
 
-    async def _is_needless(self) -> bool:
-        """Whether the pass that is due need not read all rows (GARBAGE-3). If it must, note on what it begins."""
+    async def _can_skip_pass(self) -> bool:
+        """Whether nothing has happened that requires a full pass (GARBAGE-3). Also records the survey for the next call."""
         requested, self._missed_at_begin = self._take_request(), self.detail["forgotten"]
         if await read_rows(
-            self.env, self._rows, lambda: all(self._rows.last(one) is None for one in self._tables)
+            self.env, self._rows, lambda: all(self._rows.last(name) is None for name in self._tables)
         ):
             return True
         # Ask twice, because one timeout must not cost a pass.
-        found = await self.audit.survey() or await self.audit.survey()
-        before, self._began = self._began, found
+        survey = await self.audit.survey() or await self.audit.survey()
+        before, self._began = self._began, survey
         requested |= self._has_unnoted and self.env.now() >= self._bulk_until_s
-        if before is not None and before == found and not requested:
+        if before is not None and before == survey and not requested:
             return True
         self._again.clear()
         self._has_unnoted = False
         return False
 
-    # --- what may be garbage is queued, and doubted until the next pass; it is checked again before it is deleted
+    # --- finding candidates, which stay doubted until the next pass and are checked again before deletion
 
     async def _check_chunks(self, store: ChunkStore, keys: Sequence[bytes]) -> None:
-        """Queue those that have no reference, or that this peer does not own."""
+        """Queue the chunks that have no reference, or that this peer does not own."""
         table, queue = store.tables.chunks, self._orphans_in(store)
 
-        def is_needless(chunk: bytes) -> bool:
+        def is_orphan(chunk: bytes) -> bool:
             needed = queue.owns(chunk) and store.referenced(chunk)
             return not needed and self._rows.get(table, chunk) is not None
 
-        needless = await read_rows(self.env, self._rows, lambda: list(filter(is_needless, keys)))
+        orphans = await read_rows(self.env, self._rows, lambda: list(filter(is_orphan, keys)))
         for chunk in keys:
             self._again.pop((table, chunk), None)
-        for chunk in needless:
-            self._doubt(table, chunk)
+        for chunk in orphans:
+            self._check_next_pass(table, chunk)
             if chunk not in queue:  # or a grace time longer than a pass would never end
                 self.check(chunk)
 
@@ -642,12 +623,12 @@ class Garbage(Worker):
 
     async def _check_collected(self, references: Sequence[Reference]) -> None:
         named = await self._named(references)
-        self._unsure |= None in named.values()
-        # One that was deleted since it was collected would look like a lost report, and cost every peer a pass.
+        self._had_no_answer |= None in named.values()
+        # A reference deleted since it was collected would look like a lost report, and cost every peer a pass.
         unnamed = [reference for reference, answer in named.items() if answer is False]
         if unnamed:
             deleted = await read_rows(
-                self.env, self._rows, lambda: [one for one in unnamed if one.store.back_of(one.key) is None]
+                self.env, self._rows, lambda: [ref for ref in unnamed if ref.store.back_of(ref.key) is None]
             )
             for reference in deleted:
                 del named[reference]
@@ -659,13 +640,13 @@ class Garbage(Worker):
 
     def _queue_unnamed(self, named: dict[Reference, bool | None]) -> None:
         for (store, key, back), answer in named.items():
-            if not answer or self._cluster.me not in told_of(self._cluster.epoch, key):
-                self._doubt(store.tables.refs, key)
+            if not answer or self._cluster.me not in recipients_of(self._cluster.epoch, key):
+                self._check_next_pass(store.tables.refs, key)
             if answer is False:
                 self.check_reference(copy_key(key, store.tables), back)
 
-    def _doubt(self, table: str, key: bytes) -> None:
-        if len(self._again) < NOTED_MOST:
+    def _check_next_pass(self, table: str, key: bytes) -> None:
+        if len(self._again) < MAX_NOTED:
             self._again[table, key] = None
         else:
             self.forget()

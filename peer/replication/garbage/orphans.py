@@ -3,8 +3,8 @@
 Before a chunk is deleted, its other owners are asked. An owner may know references that this peer lacks.
 
 FRAG-10  A fragment is an orphan only if it has no reference; a misplaced one with references is left to the coder. It is
-    deleted when k holders, and every living one, know no reference to its chunk. Unless it is in its seat and has just lost
-    its last reference, every living member must know none: after an adoption only former holders may know them.
+    deleted when k holders, and every live one, know no reference to its chunk. Unless it is in its seat and has just lost
+    its last reference, every live member must know none: after an adoption only former holders may know them.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ from peer.replication.hints import Hints
 from peer.replication.messages import Backs, Items, Request, T
 from ring.epoch import Epoch
 
-CHUNKS_A_STEP = 64
-REFERENCES_MOST = 1_000
-"""Most references to one chunk that owners compare in one message."""
-ORPHANS_MOST = 100_000
-OFFERED_MOST = 1_000
-"""An owner for which so many hints wait is offered no further chunk."""
+CHUNKS_PER_STEP = 64
+MAX_REFERENCES = 1_000
+"""Limits the references to one chunk that owners compare in one message."""
+MAX_ORPHANS = 100_000
+MAX_OFFERED = 1_000
+"""An owner with this many waiting hints is offered no further chunk."""
 RETRY_S = 30.0
 ASK_S = 5.0
 
@@ -40,8 +40,7 @@ Sets = tuple[tuple[str, ...], ...]
 
 
 def live_sets(epoch: Epoch, key: bytes) -> Sets:
-    """The sets of owners of a chunk, given its key: the present owners and, in a joint epoch, the previous ones as a
-    second set."""
+    """The sets of owners for a chunk's key: the present owners and, in a joint epoch, the previous ones."""
     tables = (epoch.table,) if epoch.previous is None else (epoch.table, epoch.previous)
     return tuple(table.owners(chunk_partition(key)) for table in tables)
 
@@ -51,25 +50,23 @@ def holders_of(epoch: Epoch, key: bytes) -> set[str]:
     return set(epoch.holders(chunk_partition(key)))
 
 
-def told_of(epoch: Epoch, key: bytes) -> set[str]:
+def recipients_of(epoch: Epoch, key: bytes) -> set[str]:
     """The members to which a dead reference with this row key is reported: the owners and holders of its chunk."""
     return holders_of(epoch, key).union(*live_sets(epoch, key))
 
 
 def references_in_both(store: ChunkStore, chunk: bytes) -> list[tuple[bytes, bytes | None]]:
-    """As `ChunkStore.references_of`, for a chunk's copy and all its fragments on this peer."""
-    found = dict(store.references_of(chunk, REFERENCES_MOST))
+    """Like `ChunkStore.references_of`, for a chunk's copy and all its fragments on this peer."""
+    backs = dict(store.references_of(chunk, MAX_REFERENCES))
     for key in store.in_seats(chunk):
-        for attempt, back in store.fragments.references_of(key, REFERENCES_MOST):
-            found[attempt] = found.get(attempt) or back
-    return list(found.items())[:REFERENCES_MOST]
+        for attempt, back in store.fragments.references_of(key, MAX_REFERENCES):
+            backs[attempt] = backs.get(attempt) or back
+    return list(backs.items())[:MAX_REFERENCES]
 
 
 class Orphans:
-    """A bounded queue of chunks that may be orphans. Each is checked at its time, and deleted if it is an orphan.
-    `drop(references)` tries to delete these references on all owners. `check_reference(reference, back pointer)` has
-    the garbage collector check whether a reference is still needed.
-    """
+    """A bounded queue of chunks that may be orphans. Each is checked when it is due, and deleted if it is one. `drop` tries
+    to delete references on all owners. `check_reference` has the garbage collector check whether one is still needed."""
 
     def __init__(
         self, env: Env, rows: RowStore, cluster: Cluster, store: ChunkStore, states: AttemptStates,
@@ -86,7 +83,7 @@ class Orphans:
         self._hints = hints
         self._due: list[tuple[float, bytes]] = []  # a heap: (when to check, chunk)
         self._queued: dict[bytes, float] = {}  # chunk -> when to check it; the heap may say earlier
-        self._sizes: dict[bytes, int] = {}  # of the queued chunks that are expected to go
+        self._sizes: dict[bytes, int] = {}  # of the queued chunks that will probably be deleted
         self.waiting_bytes = 0
         """The sum of these sizes."""
         self.counts = {"removed": 0, "removed_bytes": 0, "kept": 0, "forgotten": 0}
@@ -98,19 +95,18 @@ class Orphans:
         return chunk in self._queued
 
     def hasten(self, within_s: float) -> None:
-        """Have all that is queued checked within this time."""
+        """Make all queued chunks due within this time."""
         latest_s = self._env.now() + within_s
         self._queued = {chunk: min(due_s, latest_s) for chunk, due_s in self._queued.items()}
         self._due = sorted((due_s, chunk) for chunk, due_s in self._queued.items())
 
     def add(self, chunk: bytes, after_s: float) -> None:
-        """Queue a chunk, given its key, to be checked in `after_s` seconds. If it is queued already, the later of the
-        two times counts, except that 0 always makes it due at once; that is for chunks whose bytes are lost or damaged.
-        If ORPHANS_MOST are queued, a new chunk is left to the walk."""
+        """Queue a chunk's key for a check in `after_s` seconds. If it is queued already, the later time counts, except that
+        0, which is for lost or damaged chunks, always makes it due at once."""
         due_s = self._env.now() + after_s
         queued_s = self._queued.get(chunk)
         if queued_s is None:
-            if len(self._queued) >= ORPHANS_MOST:
+            if len(self._queued) >= MAX_ORPHANS:
                 self.counts["forgotten"] += 1  # the walk finds it
                 return
         elif after_s > 0.0 or due_s >= queued_s:
@@ -127,8 +123,7 @@ class Orphans:
             self.waiting_bytes += size
 
     def due_s(self) -> float:
-        """When `step` must be called next, in seconds of the monotonic clock. It may find nothing to do then. Infinite
-        if nothing is queued."""
+        """When to call `step` next, on the monotonic clock; infinite if nothing is queued."""
         return self._due[0][0] if self._due else math.inf
 
     def owns(self, chunk: bytes) -> bool:
@@ -136,16 +131,16 @@ class Orphans:
         return any(self._cluster.me in owners for owners in live_sets(self._cluster.epoch, chunk))
 
     async def step(self) -> tuple[int, int]:
-        """Check up to CHUNKS_A_STEP chunks whose time has come, and delete the orphans among them. A chunk is queued
-        again if too few owners confirm that it may go. Returns (chunks checked, bytes deleted)."""
+        """Check up to CHUNKS_PER_STEP due chunks, and delete the orphans among them. A chunk is queued
+        again if too few owners confirm that it may be deleted. Returns (chunks checked, bytes deleted)."""
         chunks: list[bytes] = []
         now = self._env.now()
-        while self._due and self._due[0][0] <= now and len(chunks) < CHUNKS_A_STEP:
+        while self._due and self._due[0][0] <= now and len(chunks) < CHUNKS_PER_STEP:
             _, chunk = heapq.heappop(self._due)
             due_s = self._queued.get(chunk)
             if due_s is None:
                 continue  # it was checked already, because an earlier time was set
-            if due_s > now:  # its time began anew
+            if due_s > now:  # it was postponed
                 heapq.heappush(self._due, (due_s, chunk))
                 continue
             del self._queued[chunk]
@@ -165,45 +160,42 @@ class Orphans:
         tag = self._cluster.tag
         unreferenced = [chunk for chunk in mine if not self._store.referenced(chunk)]
         useless = [chunk for chunk in unreferenced if self._is_useless(chunk)]
-        unnamed = await self._unnamed([one for one in unreferenced if one not in useless])
+        unnamed = await self._unreferenced([key for key in unreferenced if key not in useless])
         size = await self._remove_all(tag, dict.fromkeys([*useless, *unnamed]))
         foreign = [chunk for chunk in chunks if chunk not in mine]
         size += await self._remove_all(tag, await self._held_by_owners(foreign))
         return len(chunks), size
 
     async def _remove_all(self, tag: int, chunks: Mapping[bytes, Sequence[bytes] | None]) -> int:
-        """As `_remove`, for all at once, so that they share commits."""
-        removals = [self._env.spawn(self._remove(tag, *one), "remove an orphan") for one in chunks.items()]
+        """Remove the chunks concurrently, so that they share commits."""
+        removals = [self._env.spawn(self._remove(tag, *item), "remove an orphan") for item in chunks.items()]
         return sum(await asyncio.gather(*removals))
 
     def _with_rows(self, chunks: list[bytes]) -> list[bytes]:
-        """Those that have a row. Their references are read, too, as the step needs them next."""
-        found = [chunk for chunk in chunks if self._rows.get(self._store.tables.chunks, chunk) is not None]
-        for chunk in found:
+        """Return the chunks that have a row, and prefetch their references, which the step needs next."""
+        existing = [chunk for chunk in chunks if self._rows.get(self._store.tables.chunks, chunk) is not None]
+        for chunk in existing:
             self._store.referenced(chunk)
-        return found
+        return existing
 
     def _is_useless(self, chunk: bytes) -> bool:
-        """Whether a row without references has no good bytes, and may be misplaced. Then it can take no reference that
-        others know, and no repair would replace it."""
+        """Whether an unreferenced row has no good bytes and may be misplaced. It could neither take a reference from other
+        owners nor be repaired."""
         coded = self._store.tables is not COPIES or self._cluster.epoch.seats is not None
         return coded and self._store.find(chunk[2:]) is None
 
     async def _remove(self, tag: int, chunk: bytes, references: Sequence[bytes] | None = None) -> int:
-        """Delete a chunk (`ChunkStore.remove`). Returns the number of bytes deleted; 0 if the chunk stays or its bytes
-        were lost. `tag` is that of the epoch in which it was found to be an orphan. If that epoch has ended, the chunk
-        is checked again later.
+        """Delete a chunk that was found to be an orphan under the epoch `tag`, and return the number of bytes freed.
 
-        `references` is for a chunk that this peer does not own: the attempts whose references the owners have
-        confirmed. These references are deleted with the chunk. If they number REFERENCES_MOST, there may be more. Then
-        the chunk stays, and is queued for the rest.
+        See `ChunkStore.remove` for `references`. If that list is full there may be more, so only the listed references are
+        deleted, and the chunk is queued again.
         """
         if self._cluster.tag != tag:
             self.add(chunk, RETRY_S)
             return 0
-        if references is not None and len(references) >= REFERENCES_MOST:
+        if references is not None and len(references) >= MAX_REFERENCES:
             try:
-                await durable(self._env, partial(self._store.drop, [chunk + one for one in references]))
+                await durable(self._env, partial(self._store.drop, [chunk + ref for ref in references]))
             except AtollError:
                 self.add(chunk, RETRY_S)
             else:
@@ -219,14 +211,9 @@ class Orphans:
         self.counts["removed_bytes"] += size
         return int(size)
 
-    async def _unnamed(self, chunks: Sequence[bytes]) -> list[bytes]:
-        """Ask the other owners of these chunks, which this peer owns as well, for references. Return the chunks without
-        any. That takes answers from a majority of every set of owners, this peer counted; with fewer, the chunk is
-        checked again later.
-
-        References whose attempts are known to be dead do not count, and are passed to `drop`. The others are copied to
-        this peer (`_take_over`).
-        """
+    async def _unreferenced(self, chunks: Sequence[bytes]) -> list[bytes]:
+        """Return the chunks to which the other owners have no reference either. That takes answers from a majority of every
+        set of owners, including this peer. References of dead attempts are dropped; the others are copied here."""
         epoch, tables = self._cluster.epoch, self._store.tables
         sets = {chunk: self._to_ask(epoch, chunk) for chunk in chunks}
         heard: dict[bytes, set[str]] = {chunk: {self._cluster.me} for chunk in chunks}
@@ -243,7 +230,7 @@ class Orphans:
                         dead.append(copy_key(chunk, tables) + attempt)
                     else:
                         named.add(chunk)
-                        await self._take_over(chunk, attempt, back)
+                        await self._copy_reference(chunk, attempt, back)
         await self._drop(dead)
         free = []
         for chunk in chunks:
@@ -259,24 +246,22 @@ class Orphans:
     def _suffice(self, epoch: Epoch, chunk: bytes, asked: Sets, heard: set[str]) -> bool:
         return all(2 * len(heard.intersection(owners)) > len(owners) for owners in live_sets(epoch, chunk))
 
-    async def _take_over(self, chunk: bytes, attempt: bytes, back: bytes | None) -> None:
-        """Add a reference that another owner has and this peer lacks, and have it checked. Does nothing if that owner's
-        row is damaged (`back` None). A failure to store it is ignored."""
+    async def _copy_reference(self, chunk: bytes, attempt: bytes, back: bytes | None) -> None:
+        """Add a reference that another owner has, unless its row there is damaged (`back` is None), and have it checked."""
         if back is not None:
             with suppress(AtollError):  # anti-entropy then fetches the reference
                 await durable(self._env, partial(self._store.refer, chunk[2:], attempt, back))
             self._check_reference(copy_key(chunk, self._store.tables) + attempt, back)
 
     async def _held_by_owners(self, chunks: Sequence[bytes]) -> dict[bytes, list[bytes]]:
-        """Of these chunks, which this peer does not own, return those of which no owner needs a copy
-        (`ChunkStore.needs_no_copy`). Every owner must say so, in a joint epoch the old ones, too. The result maps a
-        chunk to the attempts of its first REFERENCES_MOST references here. Other chunks are checked again later.
+        """Return the chunks of which no owner needs this peer's copy, each with the attempts of its references here. Every
+        owner must confirm that, in a joint epoch the old ones too. Other chunks are checked again later.
 
-        Owners that know nothing of a chunk say so, too. That is safe only for copies (FRAG-10).
+        Owners that know nothing of an unreferenced chunk also confirm. That is safe only for copies (FRAG-10).
         """
         tag, tables = self._cluster.tag, self._store.tables
         references = {
-            chunk: [attempt for attempt, _ in self._store.references_of(chunk, REFERENCES_MOST)] for chunk in chunks
+            chunk: [attempt for attempt, _ in self._store.references_of(chunk, MAX_REFERENCES)] for chunk in chunks
         }  # fmt: skip
         sets = {chunk: live_sets(self._cluster.epoch, chunk) for chunk in chunks}
         held_by: dict[bytes, set[str]] = {chunk: set() for chunk in chunks}
@@ -291,7 +276,7 @@ class Orphans:
                     lacking[chunk].append(member)
         done = {}
         for chunk in chunks:
-            owners = {owner for one in sets[chunk] for owner in one}
+            owners = {owner for group in sets[chunk] for owner in group}
             if owners <= held_by[chunk]:
                 done[chunk] = references[chunk]
             else:
@@ -301,8 +286,8 @@ class Orphans:
         return done
 
     def _offer(self, chunk: bytes, owners: Sequence[str]) -> None:
-        """Keep hints for the owners of a chunk that none of them has: they may not know that this peer owned it, as
-        when they joined later. With a code, the coder hands it over."""
+        """Keep hints for the owners of a chunk that none of them has: they may have joined later, and not know that this
+        peer owned it. With an erasure code, the coder hands the chunk over instead."""
         if (
             self._hints is None
             or self._cluster.epoch.seats is not None
@@ -310,22 +295,20 @@ class Orphans:
         ):
             return
         owing = self._hints.owing()
-        for attempt, back in self._store.references_of(chunk, REFERENCES_MOST):
+        for attempt, back in self._store.references_of(chunk, MAX_REFERENCES):
             for owner in owners:
-                if back is not None and owing.get(owner, 0) < OFFERED_MOST:
+                if back is not None and owing.get(owner, 0) < MAX_OFFERED:
                     self._hints.missed_chunk(owner, chunk + attempt, back)
 
     def _by_member(self, sets: dict[bytes, Sets]) -> dict[str, list[bytes]]:
-        """Member -> the chunks that it owns, for all owners but this peer. `sets` has the sets of owners of each
-        chunk."""
+        """Group the chunks by owner, leaving out this peer."""
         asked: dict[str, list[bytes]] = {}
         for chunk, owners in sets.items():
-            for member in sorted({member for one in owners for member in one} - {self._cluster.me}):
+            for member in sorted({member for group in owners for member in group} - {self._cluster.me}):
                 asked.setdefault(member, []).append(chunk)
         return asked
 
     async def _ask(self, member: str, message: Request[Items[T]]) -> Sequence[T] | None:
-        """As `ask_for_each`; None, without asking, if gossip believes the member dead."""
         if not self._cluster.may_be_alive(member):
             return None
         return await ask_for_each(self._env, self._cluster.send, member, message, ASK_S)
@@ -333,17 +316,17 @@ class Orphans:
     # --- messages from other owners
 
     def on_references(self, message: messages.References, reply: Reply[Items[Backs]]) -> None:
-        """Answer with up to REFERENCES_MOST references to each chunk: to its copy or its fragments."""
-        chunks = message.chunks[:CHUNKS_A_STEP]
+        """Answer with up to MAX_REFERENCES references to each chunk: to its copy or its fragments."""
+        chunks = message.chunks[:CHUNKS_PER_STEP]
         reply(Items([references_in_both(self._store, chunk) for chunk in chunks]))
 
     def on_held(self, message: messages.Held, reply: Reply[Items[bool]]) -> None:
-        chunks = message.chunks[:CHUNKS_A_STEP]
+        chunks = message.chunks[:CHUNKS_PER_STEP]
         reply(Items([self._store.needs_no_copy(chunk, attempts) for chunk, attempts in chunks]))
 
 
 class FragmentOrphans(Orphans):
-    """The same for the store of fragments (FRAG-10)."""
+    """The queue for fragments. A fragment is an orphan only if it has no reference, wherever it lies (FRAG-10)."""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)

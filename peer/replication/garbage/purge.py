@@ -2,7 +2,7 @@
 
 The first owner of a partition coordinates. It takes a ballot from `age_s` ago and has every owner promise it for the
 whole partition. If all owners then hold the same rows, the ballot becomes the partition's purge floor, and each owner
-deletes its tombstones up to the floor. While an owner is out of reach or the ring changes, nothing is purged. So an
+deletes its tombstones up to the floor. While an owner is unreachable or the ring changes, nothing is purged. So an
 owner that was down, for however long, still finds the tombstones.
 
 Listings have to skip tombstones. So a partition with more than `CROWDED` of them is purged sooner: after `early_s`.
@@ -10,8 +10,8 @@ Listings have to skip tombstones. So a partition with more than `CROWDED` of the
 PURGE-1  If one owner has a floor, all owners had agreed to it. So every owner may adopt it at any later time, also one
     that has joined since: it holds only what it merged from those owners. The floor is sent again until all owners have
     it.
-PURGE-2  A partition is searched once, as a rule while its digest is built. From then on its tombstones are noted as they
-    are stored, unless there are more than NOTED_MOST in all partitions together.
+PURGE-2  A partition is searched once, usually while its digest is built. From then on its tombstones are noted as they
+    are stored, unless there are more than MAX_NOTED in all partitions together.
 """
 
 from __future__ import annotations
@@ -39,15 +39,14 @@ from ring.epoch import Epoch
 AGE_S = 3600.0
 EARLY_S = 600.0
 CROWDED = 10_000
-PARTITIONS_A_STEP = 32
-CROWDED_A_STEP = 4
-ROWS_A_SLICE = 500
-ROWS_A_COMMIT = 1_000
-NOTED_MOST = 50_000
+PARTITIONS_PER_STEP = 32
+CROWDED_PER_STEP = 4
+ROWS_PER_SLICE = 500
+ROWS_PER_COMMIT = 1_000
+MAX_NOTED = 50_000
 ASK_S = 5.0
 REMOVE_S = 60.0
-"""How long an owner may take to delete its tombstones. A million take some 20 s. If it takes longer, it gets the
-message again."""
+"""How long an owner may take to delete its tombstones. A million take about 20 s. After that it is asked again."""
 
 
 @dataclass(slots=True)
@@ -58,7 +57,7 @@ class _Wait:
     since_s: float
     ends_s: float
     ahead: dict[int, bytes] = field(default_factory=dict)
-    """By partition: the ballot of a tombstone that the last pass has found in the future."""
+    """The ballot of a tombstone that the last pass found to be in the future, by partition."""
 
 
 @dataclass(slots=True)
@@ -85,13 +84,12 @@ class Purge(Worker):
         self, env: Env, rows: RowStore, cluster: Cluster, acceptor: Acceptor, digests: Digests, *,
         age_s: float = AGE_S, early_s: float = EARLY_S,
     ) -> None:  # fmt: skip
-        """Begin the waits for the first passes."""
         super().__init__(env)
         self._rows = rows
         self._cluster = cluster
         self._acceptor = acceptor
         self._digests = digests
-        self._noted: dict[int, _Noted] = {}  # by partition (PURGE-2)
+        self._noted: dict[int, _Noted] = {}  # by partition, so that each is searched only once (PURGE-2)
         self._noted_keys = 0
         acceptor.watchers.append(self._watch)
         digests.followers.append(self._follow)
@@ -101,9 +99,9 @@ class Purge(Worker):
         self._early = False  # whether this pass is only for crowded partitions
         self._pass: deque[int] = deque()
         self._pass_size = 0
-        self._floor = self._began = NONE  # of this pass, and of the moment at which it began
+        self._floor = self._began = NONE  # this pass's floor, and the ballot of its start
         self._reported: dict[int, tuple[bytes, tuple[str, ...]]] = {}
-        """By partition: its floor, and the owners, if all of them have adopted it."""
+        """Partition -> (floor, owners), if all these owners have adopted the floor."""
         self.detail = dict.fromkeys(("purged", "partitions", "waiting", "passes"), 0)
 
     def summary(self) -> tuple[Any, Any]:
@@ -111,7 +109,7 @@ class Purge(Worker):
         return {at: list(one.keys) for at, one in self._noted.items() if one.whole}, self._reported
 
     def resume(self, summary: tuple[Any, Any]) -> None:
-        """Go on from the `summary` of the last process."""
+        """Restore the state from the previous process's `summary`."""
         noted, self._reported = summary
         self._noted = {at: _Noted(set(keys), whole=True) for at, keys in noted.items()}
         self._noted_keys = sum(map(len, noted.values()))
@@ -125,12 +123,12 @@ class Purge(Worker):
         if noted is not None:
             self._noted_keys -= len(noted.keys)
             noted.keys.update(keys)
-            if self._noted_keys + len(noted.keys) > NOTED_MOST:
+            if self._noted_keys + len(noted.keys) > MAX_NOTED:
                 del self._noted[partition]
             else:
                 self._noted_keys += len(noted.keys)
 
-    # --- the first owner coordinates
+    # --- coordinating as the first owner
 
     def queue(self) -> int:
         """The number of partitions left in the present pass."""
@@ -148,9 +146,8 @@ class Purge(Worker):
         return min(self._next.ends_s, self._next_early.ends_s) if early else self._next.ends_s
 
     async def step(self) -> bool:
-        """Begin a pass if none is running and one is due, and try to purge its next partitions. Floors that an owner
-        may lack are sent again (PURGE-1). Return whether the pass has partitions left. Does nothing while the ring
-        changes, or the time is not known."""
+        """Purge the next partitions, beginning a pass if one is due, and resend floors that an owner may lack (PURGE-1).
+        Return whether the pass has partitions left. Does nothing while the ring changes or the time is unknown."""
         epoch = self._cluster.epoch
         if epoch.previous is not None or not self.env.clocks.known:
             return False
@@ -158,12 +155,12 @@ class Purge(Worker):
             if self.env.now() < self.due_s():
                 return False
             self._begin(epoch)
-        at_once = CROWDED_A_STEP if self._early else PARTITIONS_A_STEP
-        some = [self._pass.popleft() for _ in range(min(at_once, len(self._pass)))]
+        count = CROWDED_PER_STEP if self._early else PARTITIONS_PER_STEP
+        batch = [self._pass.popleft() for _ in range(min(count, len(self._pass)))]
         self.set_progress(1 - len(self._pass) / self._pass_size if self._pass else None)
-        agree: dict[tuple[tuple[str, ...], bytes], list[int]] = {}
-        again: dict[tuple[str, ...], list[tuple[int, bytes]]] = {}
-        for partition in some:
+        to_agree: dict[tuple[tuple[str, ...], bytes], list[int]] = {}
+        to_resend: dict[tuple[str, ...], list[tuple[int, bytes]]] = {}
+        for partition in batch:
             # Without other owners, nothing else builds the digest.
             await self._digests.make_ready(partition, self.env, self._rows)
             if self._early and not await self._is_crowded(partition):
@@ -171,20 +168,19 @@ class Purge(Worker):
             owners, known = epoch.table.owners(partition), self._acceptor.floors.floor_of(partition)
             floor = await self._floor_for(partition)
             if floor != NONE:
-                agree.setdefault((owners, floor), []).append(partition)
+                to_agree.setdefault((owners, floor), []).append(partition)
             elif known != NONE and self._reported.get(partition) != (known, owners):
-                again.setdefault(owners, []).append((partition, known))
-        for (owners, floor), partitions in agree.items():
+                to_resend.setdefault(owners, []).append((partition, known))
+        for (owners, floor), partitions in to_agree.items():
             lacking = len(partitions) - await self._agree(owners, partitions, floor)
             self.detail["waiting"] += 0 if self._early else lacking
-        for owners, floors in again.items():
-            await self._tell(owners, floors)
+        for owners, floors in to_resend.items():
+            await self._send_floors(owners, floors)
         return bool(self._pass)
 
     def _begin(self, epoch: Epoch) -> None:
-        """Begin the pass that is due, and the wait for the next of its kind. A full pass covers the partitions whose
-        first owner is this peer. An early pass covers those of them that may be crowded; the first one after a start,
-        all."""
+        """Begin the due pass over the partitions whose first owner is this peer. An early pass covers only those that may
+        be crowded, except for the first one after startup, which has no counts yet."""
         self._early = self.env.now() < self._next.ends_s
         wait = self._next_early if self._early else self._next
         now_s, now_us = self.env.now(), self.env.clocks.cautious_us()
@@ -207,13 +203,12 @@ class Purge(Worker):
         self._pass_size = len(mine)
 
     async def _is_crowded(self, partition: int) -> bool:
-        """Whether a partition has more than CROWDED tombstones. This counts them in the rows until the answer is known,
-        and sets `Acceptor.tombstones` to that count. The acceptor only knows how many were written since the start,
-        including those that were replaced."""
+        """Count the tombstones in the rows, until they exceed CROWDED, and correct `Acceptor.tombstones`. The acceptor only
+        counts writes since startup, including tombstones that were replaced."""
         count = 0
         async with aclosing(self._tombstones(partition)) as slices:
-            async for found in slices:
-                count += len(found)
+            async for page in slices:
+                count += len(page)
                 if count > CROWDED:
                     break
                 await self.env.sleep(0)
@@ -230,11 +225,11 @@ class Purge(Worker):
         floor = max(self._floor, ahead.pop(partition, NONE))
         newest, count, old = NONE, 0, False
         async with aclosing(self._tombstones(partition)) as slices:
-            async for found in slices:
-                ballots = [ballot for _, ballot in found]
+            async for page in slices:
+                ballots = [ballot for _, ballot in page]
                 newest, count = max(newest, *ballots, NONE), count + len(ballots)
                 old = old or any(ballot <= floor for ballot in ballots)
-                if old and count >= ROWS_A_COMMIT:
+                if old and count >= ROWS_PER_COMMIT:
                     break
                 await self.env.sleep(0)
         if newest > self._began:
@@ -242,12 +237,8 @@ class Purge(Worker):
         return floor if old else NONE
 
     async def _agree(self, owners: Sequence[str], partitions: list[int], floor: bytes) -> int:
-        """Have all owners agree on a floor for these partitions (FLOOR-1, FLOOR-2), then tell them to purge (FLOOR-3).
-        Returns in how many partitions they agreed, even if the purge fails; 0 if an owner fails or refuses before that.
-
-        Where rows differ or an owner has a higher floor, the highest existing floor is sent to all instead (PURGE-1).
-        No floor is sent if the ring has changed meanwhile.
-        """
+        """Have all owners promise the floor (FLOOR-1), and purge the partitions in which their rows are equal (FLOOR-2).
+        Return the number of those partitions, even if the purge then fails."""
         tag = self._cluster.tag
         promised = await self._ask(owners, messages.PurgePromise(tag, partitions, floor))
         if promised is None:
@@ -257,20 +248,19 @@ class Purge(Worker):
             return 0
         agreed: list[tuple[int, bytes]] = []
         behind: list[tuple[int, bytes]] = []
-        for at, partition in enumerate(partitions):
-            floors = {reply.items[at] for reply in promised}
-            if len({reply.items[at] for reply in roots}) == 1 and max(floors) <= floor:
-                agreed.append((partition, floor))  # FLOOR-2
+        for i, partition in enumerate(partitions):
+            floors = {reply.items[i] for reply in promised}
+            if len({reply.items[i] for reply in roots}) == 1 and max(floors) <= floor:
+                agreed.append((partition, floor))
             elif max(floors):
-                behind.append((partition, max(floors)))  # PURGE-1
-        for some in (agreed, behind):
-            if some and self._cluster.tag == tag:
-                await self._tell(owners, some)
+                behind.append((partition, max(floors)))  # all owners once agreed to it (PURGE-1)
+        for group in (agreed, behind):
+            if group and self._cluster.tag == tag:
+                await self._send_floors(owners, group)
         return len(agreed)
 
-    async def _tell(self, owners: Sequence[str], floors: list[tuple[int, bytes]]) -> None:
-        """Have all owners adopt these floors, each (partition, floor), and delete their tombstones up to them. If one
-        fails or refuses, a later pass sends the floors again."""
+    async def _send_floors(self, owners: Sequence[str], floors: list[tuple[int, bytes]]) -> None:
+        """Have all owners adopt these (partition, floor) pairs and purge. After a failure, a later pass sends them again."""
         if await self._ask(owners, messages.Purge(self._cluster.tag, floors), REMOVE_S) is not None:
             self._reported.update((partition, (floor, tuple(owners))) for partition, floor in floors)
 
@@ -278,31 +268,31 @@ class Purge(Worker):
         self, owners: Sequence[str], message: Request[R], within_s: float = ASK_S
     ) -> list[R] | None:
         """The replies of all owners. If one fails or refuses, set `last_error` and return None."""
-        one = Poll(self.env, self._cluster.send, message, owners, within_s)
-        if await one.run():
-            return [reply for _, reply in one.oks]
-        self.last_error = f"not all owners agree on what may be purged: {one.summary()}"
+        poll = Poll(self.env, self._cluster.send, message, owners, within_s)
+        if await poll.run():
+            return [reply for _, reply in poll.oks]
+        self.last_error = f"not all owners agree on what may be purged: {poll.summary()}"
         return None
 
     async def _tombstones(self, partition: int) -> AsyncGenerator[list[tuple[bytes, bytes]], None]:
-        """Yield the tombstones of a partition as lists of (row key, ballot), one list, possibly empty, for each
-        ROWS_A_SLICE rows. Damaged rows are left out. The caller must let other tasks run in between."""
+        """Yield a partition's intact tombstones as (row key, ballot), in one list, possibly empty, for each slice of rows.
+        The caller must let other tasks run in between."""
         noted = self._noted.setdefault(partition, _Noted())
         if noted.whole:
             keys = sorted(noted.keys)
-            for at in range(0, len(keys), ROWS_A_SLICE):
-                some = keys[at : at + ROWS_A_SLICE]
-                found = _tombstones_in(await read_rows(self.env, self._rows, partial(self._rows_at, some)))
+            for offset in range(0, len(keys), ROWS_PER_SLICE):
+                batch = keys[offset : offset + ROWS_PER_SLICE]
+                page = _tombstones_in(await read_rows(self.env, self._rows, partial(self._rows_at, batch)))
                 if self._noted.get(partition) is noted:
-                    gone = noted.keys.intersection(some).difference(key for key, _ in found)
+                    gone = noted.keys.intersection(batch).difference(key for key, _ in page)
                     noted.keys -= gone
                     self._noted_keys -= len(gone)
-                yield found
+                yield page
             return
         start: bytes | None = b""
         while start is not None:
-            found, start = await self._search(partition, noted, start)
-            yield found
+            page, start = await self._search(partition, noted, start)
+            yield page
 
     async def _follow(self, partition: int, is_first: bool) -> None:
         noted = self._noted.setdefault(partition, _Noted()) if is_first else self._noted.get(partition)
@@ -314,25 +304,25 @@ class Purge(Worker):
     ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
         """Note the tombstones in the slice at `start`. Return them, and where the next slice begins."""
         scan = partial(
-            scan_ranges, partial(self._rows.scan, "rows"), ranges_of(partition), start, ROWS_A_SLICE
+            scan_ranges, partial(self._rows.scan, "rows"), ranges_of(partition), start, ROWS_PER_SLICE
         )
         page, following = await read_rows(self.env, self._rows, scan)
-        found = _tombstones_in(page)
-        self._note(partition, [key for key, _ in found])
+        tombstones = _tombstones_in(page)
+        self._note(partition, [key for key, _ in tombstones])
         if following is None:
             noted.whole = True
         else:
             noted.cursor = max(noted.cursor, following)
-        return found, following
+        return tombstones, following
 
     def _rows_at(self, keys: list[bytes]) -> list[tuple[bytes, bytes]]:
         return [(key, row) for key in keys if (row := self._rows.get("rows", key))]
 
-    # --- answers of an owner
+    # --- answering as an owner
 
     def on_promise(self, message: messages.PurgePromise, reply: Reply[Items[bytes]]) -> None:
         """Answer once the promise is durable (FLOOR-1)."""
-        partitions = message.partitions[:PARTITIONS_A_STEP]
+        partitions = message.partitions[:PARTITIONS_PER_STEP]
         floors = self._acceptor.floors
 
         def durable(error: AtollError | None) -> None:
@@ -350,7 +340,7 @@ class Purge(Worker):
         """If the ring changes or a commit fails, what was purged until then stays purged."""
         answer: messages.Answer[Ack] = Failed("ServiceUnavailable", "the ring changed during the purge")
         try:
-            for partition, floor in message.floors[:PARTITIONS_A_STEP]:
+            for partition, floor in message.floors[:PARTITIONS_PER_STEP]:
                 if not await self._purge_one(partition, floor, message.tag):
                     break
                 self.detail["partitions"] += 1
@@ -366,11 +356,11 @@ class Purge(Worker):
         keys: list[tuple[bytes, bytes]] = []
         adopted = False
         async with aclosing(self._tombstones(partition)) as slices:
-            async for found in slices:
+            async for page in slices:
                 if self._cluster.tag != tag:
                     return False
-                keys += [(key, ballot) for key, ballot in found if ballot <= floor]
-                if len(keys) >= ROWS_A_COMMIT:
+                keys += [(key, ballot) for key, ballot in page if ballot <= floor]
+                if len(keys) >= ROWS_PER_COMMIT:
                     await self._remove(partition, floor, keys)
                     keys, adopted = [], True
                 await self.env.sleep(0)
@@ -381,8 +371,7 @@ class Purge(Worker):
         return True
 
     async def _remove(self, partition: int, floor: bytes, keys: list[tuple[bytes, bytes]]) -> None:
-        """Delete these tombstones, each (row key, ballot), and adopt the floor, in one commit. Tombstones that were
-        replaced meanwhile stay. Raises the error if the commit fails."""
+        """Delete these (row key, ballot) tombstones, unless they were replaced, and adopt the floor, in one commit."""
         keys = [(key, ballot) for key, ballot in keys if self._acceptor.may_purge(key, ballot)]
         folds = [self._digests.deleting(key, ballot) for key, ballot in keys]
         done = self.env.future()
@@ -404,9 +393,9 @@ class Purge(Worker):
 
 def _tombstones_in(rows: Sequence[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
     """(key, ballot) of the intact tombstones among these rows."""
-    found: list[tuple[bytes, bytes]] = []
+    tombstones: list[tuple[bytes, bytes]] = []
     for key, row in rows:
         if row[KIND_SLICE] >= TOMBSTONES:
             with suppress(Corrupt):
-                found.append((key, decode_row(key, row).ballot))
-    return found
+                tombstones.append((key, decode_row(key, row).ballot))
+    return tombstones

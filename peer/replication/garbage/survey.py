@@ -12,7 +12,7 @@ from peer.replication.quorum import Round
 
 
 async def survey(env: Env, cluster: Cluster) -> bytes | None:
-    """A hash of the epoch, and of what each living owner holds of its registers. None if the ring is changing, or a
+    """A hash of the epoch, and of each live owner's register digests. None if the ring is changing, or a
     member that may be alive does not answer."""
     epoch, tag = cluster.epoch, cluster.tag
     if epoch.previous is not None:
@@ -21,13 +21,13 @@ async def survey(env: Env, cluster: Cluster) -> bytes | None:
     for partition, owners in enumerate(epoch.table.all_owners):
         for owner in owners:
             owned.setdefault(owner, []).append(partition)
-    found = blake3(tag.to_bytes(16, "big"))
+    hasher = blake3(tag.to_bytes(16, "big"))
     for member in filter(cluster.may_be_alive, sorted(owned)):
-        found.update(member.encode())
-        for at in range(0, len(owned[member]), PARTITIONS_MOST):
-            message = messages.CopyDigests(tag, REGISTERS, owned[member][at : at + PARTITIONS_MOST])
-            one = Round(env, cluster.send, message, 1, ASK_S)
-            if not await one.start([member]):
+        hasher.update(member.encode())
+        for i in range(0, len(owned[member]), PARTITIONS_MOST):
+            message = messages.CopyDigests(tag, REGISTERS, owned[member][i : i + PARTITIONS_MOST])
+            request = Round(env, cluster.send, message, 1, ASK_S)
+            if not await request.start([member]):
                 return None
-            found.update(b"".join(one.reply.items))
-    return found.digest(16)
+            hasher.update(b"".join(request.reply.items))
+    return hasher.digest(16)

@@ -1,13 +1,13 @@
 """The order of a pass over all references and chunks, in which it reads each page of the database once.
 
-References lie in the order of hashes, so each would cost a seek for its head. A sweep therefore collects a range of them,
+References are stored in hash order, so each would cost a seek for its head. A sweep therefore collects a range of them,
 sorts them by their back pointers, and has them checked in that order. Chunks are checked while their references are
 collected. The range is all rows, unless the sorter runs out of room, as on a full disk; then further sweeps follow.
 
 GARBAGE-5  A stored position is never ahead of the work: all rows before its `start` are checked, and so are the references
     before its `end` that sort no later than `checked`. Earlier software sees only `start`.
-GARBAGE-6  A restart loses what was collected. So until checking begins, the stored range is at most half of that, and a
-    peer that never runs for long still ends its pass.
+GARBAGE-6  A restart loses what was collected. So until checking begins, the stored range covers at most half of the
+    collected rows, and a peer that restarts often still finishes its pass.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Reference(NamedTuple):
 
 
 class _Position(NamedTuple):
-    """See GARBAGE-5."""
+    """Rows before `start` are checked, and so are references before `end` that sort up to `checked` (GARBAGE-5)."""
 
     start: RowKey = RowKey(False, b"")
     end: RowKey = END
@@ -57,7 +57,7 @@ class _Position(NamedTuple):
 
     @staticmethod
     def decode(table: int, cursor: bytes) -> _Position:
-        """Also takes the plain row key that earlier software stored."""
+        """Also accepts the plain row key that earlier software stored."""
         if len(cursor) < _RANGE.size:
             return _Position(RowKey(table >= 2, cursor))
         start, *end = _RANGE.unpack_from(cursor)
@@ -91,8 +91,8 @@ class Walk:
         table, cursor = self._notes.load(_NOTE, (0, b""))
         self.under_way = bool(table or cursor)
         self.is_stored = self.under_way
-        """Whether the next process would go on with the present pass."""
-        self.pages = self.walked = 0  # of this pass; rows since the start
+        """Whether the next process would continue the present pass."""
+        self.pages = self.walked = 0  # pages of this pass; rows since startup
         self._begin_sweep(_Position.decode(table, cursor))
 
     def _begin_sweep(self, position: _Position) -> None:
@@ -105,7 +105,7 @@ class Walk:
     def _position_to_store(self) -> _Position:
         if self._sorter.taken or len(self._page_ends) < 2:
             return self._position
-        return self._position._replace(end=self._page_ends[-2])  # GARBAGE-6
+        return self._position._replace(end=self._page_ends[-2])  # so that restarts still advance (GARBAGE-6)
 
     def part(self, partition_power: int) -> float:
         """How much of the pass is done. Collecting a reference takes about as long as checking it."""

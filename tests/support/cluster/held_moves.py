@@ -39,7 +39,7 @@ def world_with_held_moves(directory: Path, peers: int = 3, replicas: int = 0):
 
 
 def install() -> None:
-    carry = runner.Run._carry
+    carry = runner.Run._move_batch
 
     async def wait_and_carry(run, progress):
         file = Path(os.environ[VARIABLE], str(progress.moved))
@@ -47,7 +47,7 @@ def install() -> None:
             await asyncio.sleep(0.002)
         return await carry(run, progress)
 
-    runner.Run._carry, runner.FILES_A_BATCH = wait_and_carry, BATCH
+    runner.Run._move_batch, runner.FILES_PER_BATCH = wait_and_carry, BATCH
 
 
 if __name__ == "__main__":

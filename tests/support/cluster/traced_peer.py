@@ -27,7 +27,7 @@ from tools.cli import main
 
 
 def shrink_caches() -> None:
-    promises.ENTRIES_KEPT = attempt_state.DEAD_KEPT = purge.NOTED_MOST = 64
+    promises.ENTRIES_KEPT = attempt_state.MAX_KNOWN_DEAD = purge.MAX_NOTED = 64
     history.KEPT = upkeep.MAX_CHANGED_KEYS = 2
     run.COLLECT_EVERY_S = 5.0
     object.__setattr__(options.DEFAULT, "journal_bytes", 64 << 10)

@@ -77,7 +77,7 @@ class Drive(InsideDav):
 @pytest.fixture
 def drive(monkeypatch, request):
     monkeypatch.setattr(folders, "KEYS_A_PAGE", 3)
-    monkeypatch.setattr(runner, "FILES_A_BATCH", 2)
+    monkeypatch.setattr(runner, "FILES_PER_BATCH", 2)
     with closing(Drive(getattr(request, "param", 1))) as cluster:
         yield cluster
 
@@ -261,7 +261,7 @@ def test_an_editor_works_in_and_out_of_a_share_and_destroys_nothing(drive):
 def test_a_slow_move_is_no_success_and_its_repetition_joins_it(drive, monkeypatch, pause_s):
     drive.fill(*TREE)
     monkeypatch.setattr(folders, "DEADLINE_S", 10)
-    once(monkeypatch, runner.Run, "_carry", lambda: asyncio.sleep(15), call=3)
+    once(monkeypatch, runner.Run, "_move_batch", lambda: asyncio.sleep(15), call=3)
     assert (drive.do("MOVE a b"), drive.files()) == (503, TREE[2:] + MOVED[:2])
     for line in ("DELETE a", "DELETE b", "COPY a c", "MOVE b c"):
         assert drive.do(line) == 409, line
@@ -273,7 +273,7 @@ def test_a_slow_move_is_no_success_and_its_repetition_joins_it(drive, monkeypatc
 @pytest.mark.parametrize("pause_s", [5, 30], ids=["while it runs", "after its end"])
 def test_a_client_that_hung_up_gets_the_result_when_it_repeats_a_move(drive, monkeypatch, pause_s):
     drive.fill(*TREE)
-    once(monkeypatch, runner.Run, "_carry", lambda: asyncio.sleep(8), call=3)
+    once(monkeypatch, runner.Run, "_move_batch", lambda: asyncio.sleep(8), call=3)
 
     async def hang_up_and_repeat():
         sent = drive.encoded("MOVE", "box/a", destination="/dav/box/b")
@@ -293,7 +293,7 @@ def test_a_client_that_hung_up_gets_the_result_when_it_repeats_a_move(drive, mon
 def test_a_move_is_repeated_at_another_peer_after_the_first_has_died(drive, monkeypatch):
     drive.fill(*TREE)
     monkeypatch.setattr(folders, "DEADLINE_S", 20)
-    once(monkeypatch, runner.Run, "_carry", asyncio.Event().wait, call=3)
+    once(monkeypatch, runner.Run, "_move_batch", asyncio.Event().wait, call=3)
     assert drive.do("MOVE a b", at=1) == 503
     drive.world.peers[1].crash()
     assert (drive.do("MOVE a b"), drive.files()) == (201, MOVED)
@@ -302,7 +302,7 @@ def test_a_move_is_repeated_at_another_peer_after_the_first_has_died(drive, monk
 @pytest.mark.parametrize("rest", ["MOVE a b", "MOVE a/3 b/3"])
 def test_a_move_that_leaves_a_file_fails_and_protects_both_folders(drive, monkeypatch, rest):
     drive.fill(*TREE)
-    once(monkeypatch, runner.Run, "_carry", as_root(lambda: drive.store("a/3", b"new")))
+    once(monkeypatch, runner.Run, "_move_batch", as_root(lambda: drive.store("a/3", b"new")))
     assert [drive.do(line) for line in ("MOVE a b", "DELETE a", "DELETE b")] == [409] * 3
     assert drive.do(rest) in (201, 204)
     assert drive.files()[-4:] == MOVED
@@ -351,7 +351,7 @@ def test_a_joined_move_ends_the_locks_of_its_source_and_keeps_the_parent(drive, 
     drive.fill("top/a/1")
     held = {"If": f"({drive.run(drive.send('LOCK top/a/', body=WISH)).headers['lock-token']})"}
     monkeypatch.setattr(folders, "DEADLINE_S", 10)
-    once(monkeypatch, runner.Run, "_carry", lambda: asyncio.sleep(15))
+    once(monkeypatch, runner.Run, "_move_batch", lambda: asyncio.sleep(15))
     assert [drive.do("MOVE top/a b", **held) for _ in range(2)] == [503, 201]
     assert (drive.files(), drive.do("MKCOL top/a")) == (["b/1", "top/"], 201)
 

@@ -46,8 +46,8 @@ ADDRESS = "192.0.2.1"
 
 @pytest.fixture(autouse=True)
 def small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(runner, "FILES_A_BATCH", 2)
-    monkeypatch.setattr(sender, "KEYS_A_PAGE", 3)
+    monkeypatch.setattr(runner, "FILES_PER_BATCH", 2)
+    monkeypatch.setattr(sender, "KEYS_PER_PAGE", 3)
 
 
 class Home:

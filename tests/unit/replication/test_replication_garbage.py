@@ -210,7 +210,7 @@ def test_waiting_bytes_are_those_that_will_be_freed() -> None:
 def test_waiting_bytes_are_incomplete_until_the_walk_has_found_what_a_full_queue_dropped(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("peer.replication.garbage.orphans.ORPHANS_MOST", 1)
+    monkeypatch.setattr("peer.replication.garbage.orphans.MAX_ORPHANS", 1)
 
     async def scenario(world: SimPeers, a: Store) -> None:
         (peer,) = collected(a)
@@ -421,7 +421,7 @@ def test_a_non_owner_removes_a_chunk_with_more_references_than_one_message_compa
     monkeypatch: pytest.MonkeyPatch, count: int
 ) -> None:
     """Goal: a former owner frees a chunk with any number of references, but not while an owner lacks the last of them."""
-    monkeypatch.setattr("peer.replication.garbage.orphans.REFERENCES_MOST", 2)
+    monkeypatch.setattr("peer.replication.garbage.orphans.MAX_REFERENCES", 2)
 
     async def scenario(world: SimPeers, *stores: Store) -> None:
         name = name_of(SMALL)

@@ -258,7 +258,7 @@ def test_after_timeouts_only_the_unanswered_are_asked_for_again() -> None:
 def test_deletions_overtake_a_slow_walk_and_do_not_look_like_lost_reports(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(garbage_module, "KEYS_A_STEP", 1)
+    monkeypatch.setattr(garbage_module, "KEYS_PER_STEP", 1)
 
     async def scenario(peer: Collector, garbage: Garbage) -> None:
         peer.page_s, suspected = 20.0, []
@@ -277,8 +277,8 @@ def test_deletions_overtake_a_slow_walk_and_do_not_look_like_lost_reports(
 
 
 def test_one_pass_deletes_more_than_its_queue_holds(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(garbage_module, "DOUBTED_MOST", 10)
-    monkeypatch.setattr(garbage_module, "CHECKED_A_STEP", 1)
+    monkeypatch.setattr(garbage_module, "MAX_DOUBTED", 10)
+    monkeypatch.setattr(garbage_module, "CHECKS_PER_STEP", 1)
 
     async def scenario(peer: Collector, garbage: Garbage) -> None:
         peer.answer = lambda attempt: False
@@ -292,7 +292,7 @@ def test_one_pass_deletes_more_than_its_queue_holds(monkeypatch: pytest.MonkeyPa
 def test_other_deletions_do_not_hold_the_walk_while_a_queue_stays_full(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(garbage_module, "ORPHANS_MOST", 0)
+    monkeypatch.setattr(garbage_module, "MAX_ORPHANS", 0)
 
     async def scenario(peer: Collector, garbage: Garbage) -> None:
         for _ in range(100):

@@ -5,7 +5,7 @@ peers that hold the same chunks (CODED). Fragments are deterministic, so two cod
 
 FRAG-4  Misplaced bytes with references are deleted only when all places have confirmed their bytes and each of these
     references, under one epoch. In the turn that queues the deletion that epoch is still in force, and there is no other
-    reference. Beyond REFERENCES_MOST, confirmed references go page by page.
+    reference. Beyond MAX_REFERENCES, confirmed references go page by page.
 FRAG-5  Anti-entropy and hints fetch no copy for a reference that all holders confirm (`Coder.are_coded`).
 """
 
@@ -21,7 +21,7 @@ from peer.replication.chunks.coordinator import Chunks
 from peer.replication.env import Reply, RowStore
 from peer.replication.fragments.refer import Reference
 from peer.replication.garbage.attempt_state import ask_for_each
-from peer.replication.garbage.orphans import ASK_S, REFERENCES_MOST
+from peer.replication.garbage.orphans import ASK_S, MAX_REFERENCES
 from peer.replication.healing.coder.forms import Form, form_of
 from peer.replication.healing.coder.misplaced import Misplaced, run_of
 from peer.replication.healing.coder.supply import IsMissed, Parcel, Supply
@@ -193,7 +193,7 @@ class Coder(Worker):
         step_bytes = MIN_STEP_BYTES if is_cautious else self._step_bytes
 
         def enough() -> bool:
-            most = len(parcels) >= CHUNKS_A_STEP or references >= REFERENCES_MOST
+            most = len(parcels) >= CHUNKS_A_STEP or references >= MAX_REFERENCES
             return most or rows >= ROWS_A_STEP or size >= step_bytes
 
         while not enough() and (turn := self._turns.next(form)) is not None:
@@ -222,15 +222,15 @@ class Coder(Worker):
                 length = None if key in taken else self.misplaced.length_of(key)
                 if length is not None and (parcel := self._parcel(key, length)):
                     parcels.append(parcel)
-            if sum(len(parcel.backs) for parcel in parcels) >= REFERENCES_MOST:
+            if sum(len(parcel.backs) for parcel in parcels) >= MAX_REFERENCES:
                 break
         return parcels
 
     def _parcel(self, key: bytes, length: int) -> Parcel | None:
         """None without references: such bytes are garbage, which stays for its readers."""
         run = run_of(key)
-        found = self.misplaced.store_of(run).references_of(key, REFERENCES_MOST + 1)
-        backs = dict(found[:REFERENCES_MOST])
+        found = self.misplaced.store_of(run).references_of(key, MAX_REFERENCES + 1)
+        backs = dict(found[:MAX_REFERENCES])
         return Parcel(key, length, self._turns.of(run), backs, len(found) > len(backs)) if found else None
 
     # --- asking the places

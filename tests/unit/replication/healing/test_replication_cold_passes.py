@@ -37,7 +37,7 @@ def cold(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_one_scan_yields_digests_usage_and_tombstones(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(digests, "SLICE_ROWS", 4)
-    monkeypatch.setattr(purge, "ROWS_A_SLICE", 4)
+    monkeypatch.setattr(purge, "ROWS_PER_SLICE", 4)
     partition = partition_in(KEY)
     candidates = (SPACE.row_key(b"%d" % number) for number in count())
     some = list(islice((key for key in candidates if partition_in(key) == partition), 10))

@@ -27,7 +27,7 @@ from peer.replication.fragments.seating import Seating
 from peer.replication.garbage import purge
 from peer.replication.garbage.attempt_state import AttemptStates
 from peer.replication.garbage.garbage import Garbage
-from peer.replication.garbage.orphans import REFERENCES_MOST, FragmentOrphans, Orphans
+from peer.replication.garbage.orphans import MAX_REFERENCES, FragmentOrphans, Orphans
 from peer.replication.healing.coder.forms import Form
 from peer.replication.healing.coder.supply import Parcel, Supply
 from peer.replication.healing.coder.turns import Turns
@@ -307,7 +307,7 @@ def _confirm_bytes_only(confirm: Real, self: ChunkStore, asked: Any, done: Any) 
 def _clear_any_reference(clear: Real, self: Coder, form: Form, parcels: list[Parcel]) -> Any:
     for parcel in parcels:
         store = self.misplaced.store_of(parcel.turn.run)
-        parcel.backs = dict(store.references_of(parcel.key, REFERENCES_MOST))
+        parcel.backs = dict(store.references_of(parcel.key, MAX_REFERENCES))
     return clear(self, form, parcels)
 
 
