@@ -97,8 +97,8 @@ async def concerned(
     """Settle the links into a bucket. Return those whose files are all under one of `names`, with that name."""
     links = await ctx.accounts.links.into(source, user, fresh=True)
     followers = await all_settled(ctx, [link for link in links if _may_concern(names, link)])
-    here = [f for f in followers if f.link.bucket_id == source.id and not f.link.lost_files]
-    return {f: name for f in here if (name := covering_name(names, f.link)) is not None}
+    present = [f for f in followers if f.link.bucket_id == source.id and not f.link.lost_files]
+    return {f: name for f in present if (name := covering_name(names, f.link)) is not None}
 
 
 def _may_concern(names: Collection[bytes], link: Link) -> bool:

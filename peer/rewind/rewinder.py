@@ -293,19 +293,19 @@ class Rewinder:
         source = await call.need(Action.GetObject, *then.name, version)
         if is_public_object(source.rights, then.name.bucket, then.head):
             self._past.warn(_PRIVATE)
-        found = (
+        obj = (
             await source.objects.find(*then.name, version=version, customer=STORED) if self._writes else None
         )
-        head = then.head if found is None else found.head
+        head = then.head if obj is None else obj.head
         params = Params(source=then.name, tags=head.tags or {}, copied=head)
         target = await call.need(Action.PutObject, *line.name, params=params)
         self._check_replaceable(line, head)
-        if found is None:
+        if obj is None:
             return
         if head.attempt != then.head.attempt:  # another null version
             raise _changed()
         conditions = _IF_ABSENT if line.now is None else Conditions(judged=line.now)
-        await target.objects.rewinding.restore(found, *line.name, conditions, paired)
+        await target.objects.rewinding.restore(obj, *line.name, conditions, paired)
         ACCESS_LOG.item(call, (*line.name, None), 200)
 
 

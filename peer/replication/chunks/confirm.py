@@ -64,7 +64,7 @@ async def confirm_page(shared: Shared, writes: Sequence[Written]) -> dict[Writte
 
 
 async def _ask(shared: Shared, member: str, references: list[tuple[bytes, bytes]]) -> tuple[int, ConfirmOk]:
-    """Return the tag under which the member answered, and its answer. Raises AtollError."""
+    """Return the tag under which the member answered, and its answer. Retries while it is busy or the epoch changes."""
     ring = shared.ring
     for _ in range(MAX_ASKS):
         tag = ring.tag

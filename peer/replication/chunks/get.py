@@ -101,7 +101,6 @@ class Get:
         raise Unavailable(f"no owner could serve a chunk of this object ({reasons}); try again")
 
     async def _ask_next(self) -> None:
-        """Wait for a buffer, ask the next member, and set the timer for a hedge."""
         if not self._places or self._future.done():
             return
         self._outstanding += 1

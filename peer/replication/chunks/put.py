@@ -311,7 +311,7 @@ class Put:
     # --- fallbacks
 
     def _ask_fallback(self, slot: str, expected: Collection[str]) -> bool:
-        """Ask a fallback to fill `slot`, in a new zone if the `expected` members span too few. False if none can."""
+        """Try to ask a fallback for `slot`. It must be in a new zone if the `expected` members span too few."""
         candidates, quorum = self._fallbacks, self._quorum
         has_bytes = self._copy or (self._lease is not None and self._lease.held)
         if not quorum.is_spread(expected):

@@ -298,7 +298,7 @@ class Fragments:
         failures: Failures | None,
         unconfirmed: list[Written] | None,
     ) -> set[str]:
-        """Run `store` for all members at once, and return those that succeeded."""
+        """Return the members that succeeded."""
         ends = {write.member: self._shared.env.future() for write in writes}
         deferred = set() if unconfirmed is None else set(filter(self._shared.ring.can_confirm, ends))
         for member, end in ends.items():

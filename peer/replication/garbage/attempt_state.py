@@ -154,7 +154,7 @@ class AttemptStates:
         return [answers[pair] for pair in pairs]
 
     def _settled_owners(self, partition: int) -> Sequence[str]:
-        """The owners, if possible without new ones, which need quorum reads to answer until they have merged the rows."""
+        """Prefer owners that are not new. A new owner's answers cost quorum reads until it has merged the rows."""
         epoch = self._cluster.epoch
         owners = epoch.table.owners(partition)
         old = () if epoch.previous is None else epoch.previous.owners(partition)

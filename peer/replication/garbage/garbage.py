@@ -452,7 +452,7 @@ class Garbage(Worker):
         return True
 
     async def _drop(self, keys: Sequence[bytes]) -> None:
-        """Delete these references here and on all live owners and holders. Their walks find those that fail."""
+        """Delete these references here and on all live owners and holders. If one fails, its own walk finds them later."""
         epoch, by_member = self._cluster.epoch, dict[str, list[bytes]]()
         unreported = self.detail["untold"]
         self._dropping += 1
@@ -577,7 +577,7 @@ class Garbage(Worker):
         return _TABLES if self._store.fragments.in_use else _TABLES[:2]
 
     async def _can_skip_pass(self) -> bool:
-        """Whether nothing has happened that requires a full pass (GARBAGE-3). Also records the survey for the next call."""
+        """Whether the full pass can be skipped, as there was no lapse or new epoch (GARBAGE-3). Records the new survey."""
         requested, self._missed_at_begin = self._take_request(), self.detail["forgotten"]
         if await read_rows(
             self.env, self._rows, lambda: all(self._rows.last(name) is None for name in self._tables)
@@ -596,7 +596,6 @@ class Garbage(Worker):
     # --- finding candidates, which stay doubted until the next pass and are checked again before deletion
 
     async def _check_chunks(self, store: ChunkStore, keys: Sequence[bytes]) -> None:
-        """Queue the chunks that have no reference, or that this peer does not own."""
         table, queue = store.tables.chunks, self._orphans_in(store)
 
         def is_orphan(chunk: bytes) -> bool:

@@ -301,7 +301,6 @@ class Orphans:
                     self._hints.missed_chunk(owner, chunk + attempt, back)
 
     def _by_member(self, sets: dict[bytes, Sets]) -> dict[str, list[bytes]]:
-        """Group the chunks by owner, leaving out this peer."""
         asked: dict[str, list[bytes]] = {}
         for chunk, owners in sets.items():
             for member in sorted({member for group in owners for member in group} - {self._cluster.me}):

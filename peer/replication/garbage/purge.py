@@ -392,7 +392,6 @@ class Purge(Worker):
 
 
 def _tombstones_in(rows: Sequence[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-    """(key, ballot) of the intact tombstones among these rows."""
     tombstones: list[tuple[bytes, bytes]] = []
     for key, row in rows:
         if row[KIND_SLICE] >= TOMBSTONES:
