@@ -124,7 +124,7 @@ class Compaction(Worker):
         with await self._pool.take(TAKE_S) as lease:
             read = self.env.future()
             records = self._files.scan(segment, lease.buffer, offset)
-            self._disk.some(records, 1, lease.share().until(lambda _, found: read.set_result(found)))
+            self._disk.read_records(records, 1, lease.share().until(lambda _, page: read.set_result(page)))
             found = await read
             if isinstance(found, AtollError) or not found:
                 usage = self._files.usage().get(segment)  # an empty one is removed

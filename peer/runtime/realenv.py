@@ -262,7 +262,7 @@ class DiskThreads:
         if self._files.may_have_strays(segment):
             yield from self._files.scan(segment, buffer)
 
-    def some(
+    def read_records(
         self, records: Iterator[tuple[bytes, Extent]], most: int,
         done: Callable[[list[tuple[bytes, Extent]] | AtollError], None],
     ) -> None:  # fmt: skip

@@ -276,21 +276,21 @@ def test_a_copy_is_deleted_only_for_answers_of_this_epoch_about_all_its_referenc
         owner = c.owners(name)[0]
         coder, chunks = c.coder(owner), c.store(owner).chunks
         form = form_of(c.replica(owner), chunks)
-        parcel = coder._parcel(chunks.store.key_of(name), CHUNK_BYTES)
+        item = coder._item(chunks.store.key_of(name), CHUNK_BYTES)
 
         async def confirm(*indexes: set[int]) -> None:
             said = SimpleNamespace(tag=form.tag, indexes=indexes, lacking=[set(), set()], failures={})
             with patch.object(type(form), "confirm", AsyncMock(return_value=said)):
-                await coder._confirm(form, [parcel])
+                await coder._confirm(form, [item])
 
         await confirm({0, 1, 2}, {0, 1})
-        assert not await coder._clear(form, [parcel])
+        assert not await coder._clear(form, [item])
         await confirm({0, 1, 2}, {0, 1, 2})
         await rotate(c)
-        assert not await coder._clear(form, [parcel])
-        chunks.store.drop([parcel.key + attempt for attempt in parcel.backs], Mock())
-        await c.until(lambda: not chunks.store.referenced(parcel.key))
-        assert not await coder._clear(form_of(c.replica(owner), chunks), [parcel])
+        assert not await coder._clear(form, [item])
+        chunks.store.drop([item.key + attempt for attempt in item.backs], Mock())
+        await c.until(lambda: not chunks.store.referenced(item.key))
+        assert not await coder._clear(form_of(c.replica(owner), chunks), [item])
         assert c.forms(owner, name) == {COPY}
 
     coding(scenario)

@@ -26,19 +26,18 @@ from peer.replication.env import Awaited, Env, RowStore, durable, warm_rows
 from peer.replication.healing.storage import Records, Storage
 from peer.storage.records import Extent
 
-RECORDS_A_STEP = 64
+RECORDS_PER_STEP = 64
 TAKE_S = 10.0  # how long to wait for a buffer
 _KEY = b"adopting"
 
 
 def is_adopting(rows: RowStore) -> bool:
-    """Whether chunks have to be adopted: there are no rows of chunks or fragments (FRAG-8), or an earlier adoption has
-    not ended."""
+    """Whether chunks have to be adopted: there are no rows of chunks or fragments, or an adoption was interrupted."""
     return all(rows.last(kind.chunks) is None for kind in BOTH) or meta.load(rows, _KEY) is not None
 
 
 async def begin_adoption(env: Env, rows: RowStore) -> None:
-    """Store that an adoption is in progress (ADOPT-2)."""
+    """Store that an adoption is in progress, so that a restart continues it (ADOPT-2)."""
     await durable(env, partial(rows.commit, [meta.write(_KEY, b"1")]))
 
 
@@ -46,7 +45,7 @@ class Adoption(Worker):
     """Adopts the chunks of one peer. `ended()` is called once, when every intact chunk in the segments has a row."""
 
     name = "adoption"
-    every_s = 3600.0  # it rests only when it has ended
+    every_s = 3600.0  # it pauses only once it has ended
 
     def __init__(self, env: Env, storage: Storage, store: ChunkStore, ended: Callable[[], None]) -> None:
         super().__init__(env)
@@ -65,8 +64,7 @@ class Adoption(Worker):
         return len(self._segments or ())
 
     async def step(self) -> bool:
-        """Adopt the next records, and return True. The first step stores that an adoption has begun (ADOPT-2). After
-        the last segment, store that the adoption has ended, call `ended`, and return False."""
+        """Adopt the next records. After the last segment, store that the adoption has ended, and call `ended`."""
         if self._segments is None:
             await begin_adoption(self.env, self._rows)
             self._segments = self._disk.segments()
@@ -82,24 +80,24 @@ class Adoption(Worker):
         return True
 
     async def _adopt_next(self, segment: int) -> None:
-        """Adopt the next records of a segment. After the last one, report the segment as adopted and remove it from the
-        queue. After an AtollError, which is raised, the next call begins the segment anew."""
         if self._scan is None:
             with await self._pool.take(TAKE_S) as taken:
                 records = self._disk.scan(segment, taken.buffer)
                 self._scan = taken.hand_on(), records
         (lease, records), read = self._scan, self.env.future()
-        self._disk.some(records, RECORDS_A_STEP, lease.share().until(lambda _, some: read.set_result(some)))
-        found = await read
+        self._disk.read_records(
+            records, RECORDS_PER_STEP, lease.share().until(lambda _, got: read.set_result(got))
+        )
+        page = await read
         try:
-            if isinstance(found, AtollError):
-                raise found
-            await self._adopt(found)
+            if isinstance(page, AtollError):
+                raise page
+            await self._adopt(page)
         except AtollError:
             self._end_scan()  # the next step begins at the start of the segment
             raise
-        self.did(len(found), sum(extent.record_bytes for _, extent in found))
-        if len(found) < RECORDS_A_STEP:
+        self.did(len(page), sum(extent.record_bytes for _, extent in page))
+        if len(page) < RECORDS_PER_STEP:
             self._end_scan()
             self._disk.adopted(segment)
             assert self._segments is not None
@@ -113,7 +111,7 @@ class Adoption(Worker):
         )
         with self._rows.together():
             commits = [self._queue(name, extent) for name, extent in records]
-        # All must end before a retry, which would take a row that is being committed for a known one (ADOPT-1).
+        # Wait for all: a retry would count a row that is still being committed as known (ADOPT-1).
         for result in [await commit for commit in commits]:
             if isinstance(result, AtollError):
                 raise result

@@ -1,14 +1,14 @@
 """Anti-entropy: restores every missing copy. Each owner regularly compares its partitions with the other owners, and
 fetches what it lacks.
 
-This guarantees that all owners hold the same some time after a fault. Hints and read repair only make it happen sooner.
+This guarantees that the owners converge after a fault. Hints and read repair only make it happen sooner.
 
 A pass compares all partitions that this peer shares with the other owners. One begins when the peer starts, and then
 every PASS_EVERY_S. A member whose last pass has not ended is left out. A member that comes back, or with which this
 peer had lost contact, is compared first. When a member dies or returns, the others are compared at once (`recheck`).
 
-A regular pass first asks each member for one digest of each dataset, over all that the two share. Only datasets in which
-these differ are compared partition by partition.
+A regular pass first asks each member for one digest of each dataset, over all partitions that the two share. Only
+datasets in which these *marks* differ are compared partition by partition.
 
 After a change of the ring, the chunks of partitions that this peer gained come first. They are fetched from the other
 owners and from former ones. Registers of such partitions are left out while their owners change. `merging` takes them
@@ -44,15 +44,15 @@ GAINED_BATCH = 16
 """Partitions in one step after this peer has gained them. Everything in them may have to be fetched, and a step must be
 short (WORK-1)."""
 STEP_S = 3.0
-"""A step that has written chunks takes on further tasks for so long, so that small partitions share a flush."""
-SOON_MOST = 1000
+"""A step that has written chunks takes on further tasks for this long, so that small partitions share a flush."""
+MAX_SOON = 1000
 PASS_EVERY_S = 60.0
 BEAT_S = 1.0  # how often to check whether this process was suspended
-STOOD_STILL_S = 4.0
+SUSPENDED_S = 4.0
 """If this process was suspended for longer than this, it has missed writes: coordinators stop waiting for an owner
 after this time."""
 RECHECK_S = 10.0
-"""How long a `recheck` may take before status is told. It usually takes one message for each member."""
+"""How long a `recheck` may take before status reports it. It usually takes one message for each member."""
 RETRY = Backoff(0.5, 30.0)  # after a failed comparison
 REBUILD_AGAIN_S = 5.0  # until fragments of a gained seat, or chunks of an open upload, are tried again
 
@@ -78,9 +78,9 @@ _Shared = dict[tuple[str, int], list[int]]
 """(member, dataset) -> the partitions to compare."""
 
 
-def _mixed(*queues: Sequence[_Task]) -> list[_Task]:
+def _interleave(*queues: Sequence[_Task]) -> list[_Task]:
     """Merge the queues so that all advance at the same pace, as `Countdown` needs."""
-    tasks = [(at / len(queue), task) for queue in queues for at, task in enumerate(queue)]
+    tasks = [(index / len(queue), task) for queue in queues for index, task in enumerate(queue)]
     return [task for _, task in sorted(tasks, key=lambda pair: pair[0])]
 
 
@@ -112,20 +112,20 @@ class AntiEntropy(Worker):
         self._incoming: dict[tuple[int, int], Sequence[str]] = {}
         """Gained (dataset, partition) -> the members that had it before, until one was compared. Only for reports."""
         self._tasks: deque[_Task] = deque()
-        self._doing: list[_Task] = []  # begun, and not confirmed yet
-        self._owed: set[str] = set()  # members with which another pass follows the present one (WORK-6)
-        self._to_confirm: list[str] = []  # members of this pass that are yet to be asked whether they agree
+        self._running: list[_Task] = []  # begun, and not confirmed yet
+        self._repeat_with: set[str] = set()  # members that need another pass after the current one (WORK-6)
+        self._to_confirm: list[str] = []  # members of this pass whose marks are not compared yet
         self._to_recheck: dict[str, float] = {}
         """Members that were last compared before `_recheck_s` -> since when they are due."""
         self._recheck_s = float("-inf")
-        self._marks: dict[tuple[str, int], tuple[int, bytes]] = {}  # with `Digests.changes` at that time
+        self._marks: dict[tuple[str, int], tuple[int, bytes]] = {}  # (`Digests.changes`, mark)
         self.has_marks: Callable[[str], bool] = lambda member: False
         """Whether a member answers COPY_MARKS."""
         self._soon: dict[tuple[str, int, int], float] = {}  # (member, dataset, partition) -> since when
         self._began_s = self._beat_s = float("-inf")
-        self._doubted_s = float("inf")
+        self._valid_from_s = float("inf")
         """When the epoch last changed, or a chunk could not be fetched."""
-        self._asked_not_before_s: dict[str, float] = {}
+        self._retry_at_s: dict[str, float] = {}
         self._failures: dict[str, int] = {}  # in a row
         self._compared: dict[str, float] = {}  # member -> when the last complete comparison with it began
         self._unsure: dict[str, float] = {}
@@ -139,14 +139,14 @@ class AntiEntropy(Worker):
         """How many tasks it has finished after an absence or a change of the ring. Regular passes do not count."""
         self.detail = {"compared": 0, "differed": 0, "settled": 0, "passes": 0, "fetching": 0}
 
-    # --- what happened
+    # --- events
 
     def returned(self, member: str) -> None:
-        """End a member's back-off and queue a full comparison with it first, because it is reachable again or was
-        restarted. Only gained partitions and those of `compare_soon` come before. Does nothing for this peer itself."""
+        """A member is reachable again or has restarted: end its back-off, and queue a full comparison with it. Only gained
+        partitions and those of `compare_soon` come first."""
         if member == self._me:
             return
-        self._asked_not_before_s.pop(member, None)
+        self._retry_at_s.pop(member, None)
         self._failures.pop(member, None)
         self._tasks = deque(t for t in self._tasks if t.member != member or t.former or t.gained)
         tasks = self._tasks_with(member)
@@ -170,28 +170,27 @@ class AntiEntropy(Worker):
         return self._recheck_s if is_late else None
 
     def _beat(self) -> None:
-        """Check now, and every BEAT_S from now on, whether this process was suspended for more than STOOD_STILL_S. If
-        so, compare with all members (`returned`): it has missed writes, although it saw no member go away."""
+        """Check every BEAT_S whether this process was suspended. If so, compare with all members: it has missed writes,
+        although it saw no member go away."""
         self.env.call_later(self.env.until_tick_s(BEAT_S), self._beat)
         now, epoch = self.env.now(), self._epoch()
-        if now - self._beat_s > BEAT_S + STOOD_STILL_S and epoch is not None:
+        if now - self._beat_s > BEAT_S + SUSPENDED_S and epoch is not None:
             self.is_new = False
             for member in epoch.members:
                 self.returned(member.id)
         self._beat_s = now
 
     def compare_soon(self, member: str, dataset: int, partition: int) -> None:
-        """Have this partition compared with `member` before all queued tasks, because a read found that this peer lacks
-        something in it. If SOON_MOST partitions are waiting, the call is ignored, and the next pass finds the
-        difference."""
-        if len(self._soon) < SOON_MOST and member != self._me:
+        """Compare this partition with `member` before all queued tasks, because a read found something missing in it. If
+        too many are waiting, the next pass finds the difference instead."""
+        if len(self._soon) < MAX_SOON and member != self._me:
             self._soon.setdefault((member, dataset, partition), self.env.now())
             self.wake()
 
     def pulled(self, dataset: int, member: str, partition: int) -> None:
-        """For `Copies.on_pulled`."""
+        """The callback for `Copies.on_pulled`."""
         self._countdown.pulled(dataset, partition)
-        # Not any member: two new owners agree while both are empty.
+        # Only a previous owner counts: two new owners agree while both are empty.
         if member in self._incoming.get((dataset, partition), ()):
             del self._incoming[dataset, partition]
         self.note_progress()
@@ -199,7 +198,7 @@ class AntiEntropy(Worker):
     def try_again(self) -> None:
         """End all back-offs, because comparisons that failed may succeed now. Does not wake the worker."""
         self._failures.clear()
-        self._asked_not_before_s.clear()
+        self._retry_at_s.clear()
 
     @property
     def behind(self) -> bool:
@@ -209,17 +208,17 @@ class AntiEntropy(Worker):
         epoch = self._epoch()
         others = {member.id for member in epoch.members} - {self._me} if epoch is not None else set()
         if not self.detail["passes"]:
-            return bool(others) and epoch is not None and self._has_a_share(epoch)
+            return bool(others) and epoch is not None and self._stores_data(epoch)
         unsure = others & self._unsure.keys()
         return 2 * len(unsure) > len(others) or (
             epoch is not None and self._may_lack_fragments(epoch, unsure)
         )
 
-    def _has_a_share(self, epoch: Epoch) -> bool:
+    def _stores_data(self, epoch: Epoch) -> bool:
         return bool(epoch.table.partitions_of(self._me) or (epoch.seats and epoch.seats.seats_of(self._me)))
 
     def _may_lack_fragments(self, epoch: Epoch, unsure: set[str]) -> bool:
-        """Whether k holders beside one of this peer's seats are `unsure`: they may hold a chunk that no other one knows."""
+        """Whether k other holders of one of this peer's partitions are `unsure`. Only they may know of some chunk."""
         seats = epoch.seats
         if seats is None or len(unsure) < seats.code.k:
             return False
@@ -240,7 +239,7 @@ class AntiEntropy(Worker):
 
     def has_all_of(self, member: str) -> bool:
         """Whether a complete comparison with the member, in the present epoch, has left nothing to fetch."""
-        return self._epoch() is self._seen and self._compared.get(member, float("-inf")) >= self._doubted_s
+        return self._epoch() is self._seen and self._compared.get(member, float("-inf")) >= self._valid_from_s
 
     # --- Worker
 
@@ -249,10 +248,10 @@ class AntiEntropy(Worker):
         return sum(len(task.partitions) for task in self._tasks) + len(self._soon)
 
     def queue_s(self) -> float | None:
-        """While this peer lacks chunks: until it has them. 0 if it only waits for dead former owners to leave the ring."""
+        """Seconds until this peer has the chunks that it lacks. 0 if it only waits for dead former owners to be removed."""
         epoch = self._epoch()
         if epoch is None or (epoch.kind == "joint" and epoch.seats is not None):
-            return None  # the fragments are yet to come (SEAT-3)
+            return None  # the seats have not moved yet, so the work is unknown (SEAT-3)
         if self._countdown.partitions:
             left_s = self._countdown.left_s(self.env.now(), paused=self.paused)
             limited_s = self._comparisons_left() / self.per_second if self.per_second else 0.0
@@ -262,7 +261,7 @@ class AntiEntropy(Worker):
         return super().queue_s()
 
     def queue_part(self) -> float:
-        """While this peer catches up, by the partitions that it has fetched (see `Countdown`)."""
+        """While this peer catches up, progress is measured in fetched partitions (see `Countdown`)."""
         by_queue, countdown = super().queue_part(), self._countdown
         if countdown.total and (countdown.partitions or self._comparisons_left()):
             return 1 - len(countdown.partitions) / countdown.total
@@ -272,9 +271,9 @@ class AntiEntropy(Worker):
         super().forget_pace()
         self._countdown.forget_pace()
 
-    def _count_down(self, epoch: Epoch) -> None:
-        """Set the countdown in a new epoch, or when this peer has fallen behind. It counts the first kind of task of
-        which there are any; fragments before copies, as they have most of the bytes."""
+    def _update_countdown(self, epoch: Epoch) -> None:
+        """Reset the countdown in a new epoch, or when this peer has fallen behind. It counts the first kind of task that
+        exists, and prefers fragments to copies, as they have most of the bytes."""
         behind = self.behind
         self.is_new = self._me in epoch.joining or (self.is_new and behind)
         if epoch is not self._counted_in or (behind and not self._was_behind):
@@ -289,7 +288,6 @@ class AntiEntropy(Worker):
         self._counted_in, self._was_behind = epoch, behind
 
     def oldest_s(self) -> float | None:
-        """The age of the oldest comparison that is waiting, in seconds; None if there is none."""
         since = [*(task.since_s for task in self._tasks), *self._soon.values()]
         return self.env.now() - min(since) if since else None
 
@@ -298,8 +296,7 @@ class AntiEntropy(Worker):
         return self.env.now() if self._tasks or self._to_confirm else self._began_s + PASS_EVERY_S
 
     async def step(self) -> bool:
-        """Compare some partitions with one member, and fetch what this peer lacks. Plans the fetches of a new epoch
-        first, and begins a pass if one is due. Returns False if there is no task whose member can be asked now."""
+        """Compare some partitions with one member, and fetch what this peer lacks. False if no member can be asked now."""
         epoch = self._epoch()
         if epoch is None:
             return False
@@ -313,35 +310,35 @@ class AntiEntropy(Worker):
             await self._pull_soon()
             return True
         if self._requested or now - self._began_s >= PASS_EVERY_S:
-            self._begin(epoch)
+            self._begin_pass(epoch)
         if self._to_recheck and not self._to_confirm:
             self._to_recheck = {m: since_s for m, since_s in self._to_recheck.items() if epoch.member(m)}
-            # `_confirm` cannot count a member as compared while it has tasks as a present owner.
+            # `_compare_marks` cannot count a member as compared while it has tasks as a present owner.
             unfinished = {task.member for task in self._tasks if not task.former}
             self._to_confirm = sorted(self._to_recheck.keys() - unfinished)
         if self._to_confirm:
-            await self._confirm(self._to_confirm.pop(), epoch)
+            await self._compare_marks(self._to_confirm.pop(), epoch)
             return True
-        self._count_down(epoch)
+        self._update_countdown(epoch)
         task = self._next(now)
         if task is None:
             return False
         try:
             await self._compare(task, epoch)
         finally:
-            self._doing.clear()
+            self._running.clear()
             self.detail["fetching"] = self.fetching
         return True
 
-    async def _confirm(self, member: str, epoch: Epoch) -> None:
-        """Queue the tasks for the datasets in which a member may differ; after a failure, all."""
+    async def _compare_marks(self, member: str, epoch: Epoch) -> None:
+        """Compare marks with a member, and queue tasks for the datasets that may differ; for all if the request fails."""
         began_s, theirs = self.env.now(), []
-        with suppress(AtollError):  # the tasks will show it
+        with suppress(AtollError):  # the tasks will report the error
             theirs = await self._copies.marks(member, self._me) if self.has_marks(member) else []
-        if self._epoch() is not epoch or member in self._waited_for():
+        if self._epoch() is not epoch or member in self._still_in_pass():
             return  # a whole comparison is due anyway
         marks = zip(self._copies.numbers, self.marks(member), theirs, strict=False)
-        agreed = {dataset for dataset, mine, its in marks if mine is not None and mine == its}
+        agreed = {dataset for dataset, mine, other in marks if mine is not None and mine == other}
         self._count(Pulled(sum(len(self._shared_with(member, dataset)) for dataset in agreed)))
         if tasks := [task for task in self._tasks_with(member) if task.dataset not in agreed]:
             self._tasks.extend(replace(task, since_s=began_s) for task in tasks)
@@ -363,8 +360,7 @@ class AntiEntropy(Worker):
         return new
 
     async def _compare(self, first: _Task, epoch: Epoch) -> None:
-        """Fetch what this peer lacks in the partitions of a task, and of those that share its flush. An AtollError goes
-        to `last_error`, and postpones the tasks that are not finished."""
+        """Run a task, and those that share its flush. After an error, the unfinished ones are postponed."""
         pulls: list[Pulled] = []
         failure: AtollError | None = None
         try:
@@ -373,27 +369,27 @@ class AntiEntropy(Worker):
             failure = error
         try:
             for pulled in pulls:
-                await pulled.unconfirmed.confirm()  # COPY-5
-                self._finish(self._doing.pop(0), pulled, epoch)
+                await pulled.unconfirmed.confirm()  # a task is done only once it is durable (COPY-5)
+                self._finish(self._running.pop(0), pulled, epoch)
         except AtollError as error:
             failure = error
         if failure is not None:
             self.last_error = str(failure)
             failed = self._failures.get(first.member, 0)
             self._failures[first.member] = failed + 1
-            for task in self._doing:
+            for task in self._running:
                 self._postpone(task, epoch, RETRY.pause_s(failed))
 
     async def _pull_tasks(self, first: _Task, epoch: Epoch, pulls: list[Pulled]) -> None:
-        """Add tasks to `_doing` and their results to `pulls`, for as long as a flush is worth putting off."""
+        """Run tasks until it is time to flush. They are added to `_running`, and their results to `pulls`."""
         end_s = self.env.now() + (0.0 if self.per_second else STEP_S)
         task: _Task | None = first
         while task is not None:
-            self._doing.append(task)
+            self._running.append(task)
             pull = partial(self._copies.pull_unconfirmed, task.dataset, task.member, task.partitions)
             pulls.append(await pull(lambda: self.paused, self._occasion(task)))
-            may_go_on = self.env.now() < end_s and self._epoch() is epoch and not self.paused
-            task = self._next_like(first) if may_go_on and any(one.unconfirmed for one in pulls) else None
+            has_time = self.env.now() < end_s and self._epoch() is epoch and not self.paused
+            task = self._next_like(first) if has_time and any(p.unconfirmed for p in pulls) else None
 
     def _occasion(self, task: _Task) -> Occasion:
         if task.former or task.gained:
@@ -401,22 +397,20 @@ class AntiEntropy(Worker):
         return "absence" if task.member in self._unsure else "regular"
 
     def _next_like(self, first: _Task) -> _Task | None:
-        """Remove and return the next task with the same member and purpose. One with another member would find the
-        unconfirmed chunks lacking again."""
-        for at, task in enumerate(self._tasks):
+        """Pop the next task with the same member and purpose. Another member's would fetch unconfirmed chunks again."""
+        for index, task in enumerate(self._tasks):
             if task.purpose == first.purpose and self.env.now() >= task.not_before_s:
-                del self._tasks[at]
+                del self._tasks[index]
                 return task
         return None
 
     def _finish(self, task: _Task, pulled: Pulled, epoch: Epoch) -> None:
-        """Postpone a task if chunks that this peer needs after a change of the ring could not be fetched. Note the member
-        as compared if no task with it as a present owner is left."""
+        """Record a task's result. Postpone it if chunks that are needed after a change of the ring are still missing."""
         self.last_error = ""
         self._failures.pop(task.member, None)
         self._count(pulled)
         self.caught_up += not pulled.missing and self._occasion(task) != "regular"
-        # former owners must stay in the ring until everything is fetched
+        # Former owners must stay in the ring until everything is fetched.
         if pulled.awaited or (task.dataset == FRAGMENTS and task.gained and pulled.missing):
             # The member is not to blame, and its other tasks must not starve.
             self._postpone(replace(task, not_before_s=self.env.now() + REBUILD_AGAIN_S), epoch, 0.0)
@@ -424,88 +418,83 @@ class AntiEntropy(Worker):
             self._postpone(task, epoch, RETRY.first_s)
         if not task.former and not any(t.member == task.member and not t.former for t in self._left()):
             self._note_compared(task.member, task.since_s)
-            if task.member in self._owed:
-                self._owed.remove(task.member)
+            if task.member in self._repeat_with:
+                self._repeat_with.remove(task.member)
                 self._tasks.extend(self._tasks_with(task.member))
 
     def _postpone(self, task: _Task, epoch: Epoch, after_s: float) -> None:
-        """Queue a task again, unless the ring has changed. Queued tasks of its member wait for `after_s` seconds,
-        or until `returned` or `try_again` is called."""
+        """Queue a task again, unless the ring has changed, and back off from its member for `after_s` seconds."""
         if self._epoch() is epoch:
             self._tasks.append(task)
-        self._asked_not_before_s[task.member] = self.env.now() + after_s
+        self._retry_at_s[task.member] = self.env.now() + after_s
 
     def _note_compared(self, member: str, began_s: float) -> None:
-        """Note that everything shared with a member was compared, in a comparison that began at `began_s`."""
         self._unsure.pop(member, None)
         self._compared[member] = began_s
         if began_s >= self._recheck_s:
             self._to_recheck.pop(member, None)
 
     def _plan_fetches(self, epoch: Epoch) -> None:
-        """Replace all tasks by those for the chunks that this peer needs in a new epoch. Also end all back-offs, and
-        make a pass due."""
+        """Replace all tasks by those for the chunks that this peer needs in a new epoch, and make a pass due."""
         before = self._seen
         self._seen = epoch
         self.try_again()  # calls fail while two peers are in different epochs
-        still = {(t.member, p) for t in self._tasks if t.gained and t.dataset == CHUNKS for p in t.partitions}
+        todo = {(t.member, p) for t in self._tasks if t.gained and t.dataset == CHUNKS for p in t.partitions}
         unfilled = {p for t in self._left() if t.gained and t.dataset == FRAGMENTS for p in t.partitions}
         self._tasks.clear()
         members = {member.id for member in epoch.everybody}
         self._unsure = {member: since_s for member, since_s in self._unsure.items() if member in members}
         self._began_s = float("-inf")
-        now = self._doubted_s = self.env.now()
+        now = self._valid_from_s = self.env.now()
         gained: dict[str, list[int]] = {}
-        wanted: dict[str, list[int]] = {}
+        former: dict[str, list[int]] = {}
         for partition in range(1 << epoch.partition_power):
             owners = epoch.table.owners(partition)
             if self._me not in owners:
                 continue
             for member in self._former(partition):
-                wanted.setdefault(member, []).append(partition)
+                former.setdefault(member, []).append(partition)
             old = self._owners_before(epoch, before, partition)
             for member in owners:
-                if member != self._me and (self._me not in old or (member, partition) in still):
+                if member != self._me and (self._me not in old or (member, partition) in todo):
                     gained.setdefault(member, []).append(partition)
         seated = fellow_holders(epoch, self._me, sorted(unfilled.union(self._gained_seats(epoch, before))))
         copies = self._chunk_tasks(gained, _Task("", CHUNKS, [], now, gained=True))
         fragments = self._chunk_tasks(seated, _Task("", FRAGMENTS, [], now, gained=True))
-        self._tasks.extend(_mixed(copies, fragments))
-        self._tasks.extend(self._chunk_tasks(wanted, _Task("", CHUNKS, [], now, former=True)))
+        self._tasks.extend(_interleave(copies, fragments))
+        self._tasks.extend(self._chunk_tasks(former, _Task("", CHUNKS, [], now, former=True)))
         self._note_incoming(epoch, before)
         self.detail["fetching"] = self.fetching
 
     def _note_incoming(self, epoch: Epoch, before: Epoch | None) -> None:
-        """Of the planned tasks, note what is gained now or left from earlier changes. The rest is only compared."""
+        """Record which planned partitions were gained, now or in earlier changes. The others are only compared."""
         earlier, self._incoming = self._incoming, {}
         for dataset, p in {(task.dataset, p) for task in self._tasks for p in task.partitions}:
-            if before is None and epoch.previous is None:  # it has restarted, and any may be new
-                had = self._former(p)
+            if before is None and epoch.previous is None:  # after a restart, any partition may be new
+                sources = self._former(p)
             elif dataset == FRAGMENTS and before is not None:
-                had = [m for m in epoch.holders(p) if seat_in(before, m, p) == seat_in(epoch, m, p)]
+                sources = [m for m in epoch.holders(p) if seat_in(before, m, p) == seat_in(epoch, m, p)]
             else:
-                had = self._owners_before(epoch, before, p)
-            if self._me not in (had := earlier.get((dataset, p), had)):
-                self._incoming[dataset, p] = had
+                sources = self._owners_before(epoch, before, p)
+            if self._me not in (sources := earlier.get((dataset, p), sources)):
+                self._incoming[dataset, p] = sources
 
     def _unfetched(self) -> set[int]:
         """The incoming partitions. If only comparisons are left, one compared partition keeps the count above 0."""
         left = {p for task in self._left() if task.former or task.gained for p in task.partitions}
         return left & {p for _, p in self._incoming} or ({max(left)} if left else set())
 
-    def _chunk_tasks(self, wanted: dict[str, list[int]], like: _Task) -> list[_Task]:
-        """Tasks to fetch the chunks of these partitions (member -> partitions). They alternate between the members,
-        which spreads the load. `like` provides the other fields of each task."""
+    def _chunk_tasks(self, wanted: dict[str, list[int]], template: _Task) -> list[_Task]:
+        """Copies of `template` for these partitions by member. They alternate between the members, to spread the load."""
         tasks: list[tuple[int, _Task]] = []
-        for member in sorted(wanted) if like.dataset in self._copies.numbers else ():
-            some = wanted[member]
-            for at in range(0, len(some), GAINED_BATCH):
-                tasks.append((at, replace(like, member=member, partitions=some[at : at + GAINED_BATCH])))
-        return [task for _, task in sorted(tasks, key=lambda one: one[0])]
+        for member in sorted(wanted) if template.dataset in self._copies.numbers else ():
+            todo = wanted[member]
+            for i in range(0, len(todo), GAINED_BATCH):
+                tasks.append((i, replace(template, member=member, partitions=todo[i : i + GAINED_BATCH])))
+        return [task for _, task in sorted(tasks, key=lambda pair: pair[0])]
 
     def _gained_seats(self, epoch: Epoch, before: Epoch | None) -> list[int]:
-        """The partitions in which this peer has a seat that it lacked in the epoch `before`; none if that is unknown,
-        or if this is a first code, under which there is nothing to fetch."""
+        """The partitions in which this peer has a new seat since `before`. Under a first code there is nothing to fetch."""
         if epoch.seats is None or before is None or not (before.has_fragments or epoch.unsettled):
             return []
         seats = ((p, seat_in(epoch, self._me, p)) for p in range(1 << epoch.partition_power))
@@ -513,11 +502,10 @@ class AntiEntropy(Worker):
 
     @staticmethod
     def _old_owners(epoch: Epoch, partition: int) -> Sequence[str]:
-        """The owners of a partition before the change that a joint epoch makes; empty in a final epoch."""
         return () if epoch.previous is None else epoch.previous.owners(partition)
 
     def _owners_before(self, epoch: Epoch, before: Epoch | None, partition: int) -> Sequence[str]:
-        """The owners of a partition before `epoch`; the present ones if neither it nor the epoch `before` tells."""
+        """The owners of a partition before `epoch`; the current ones if those are unknown."""
         return self._old_owners(epoch, partition) or (before or epoch).table.owners(partition)
 
     def to_fetch(self, gone: Collection[str]) -> int:
@@ -543,10 +531,10 @@ class AntiEntropy(Worker):
     def fetching(self) -> int:
         """An estimate of how many partitions' chunks this peer still has to fetch after a change of the ring. It is 0
         only when all comparisons for that change are done."""
-        about = len(self._unfetched())
+        estimate = len(self._unfetched())
         epoch = self._epoch()
-        if about or epoch is None or epoch is self._seen:
-            return about
+        if estimate or epoch is None or epoch is self._seen:
+            return estimate
         if self._gains[0] is not epoch:  # every report asks, until the first step
             self._gains = epoch, self._may_gain(epoch)
         return int(self._gains[1])
@@ -563,25 +551,22 @@ class AntiEntropy(Worker):
     @property
     def pending(self) -> set[int]:
         """For reports: the partitions that this peer has yet to fetch or compare after a change of the ring."""
-        found = self._unfetched()
+        left = self._unfetched()
         epoch, seen = self._epoch(), self._seen
         if epoch is not None and seen is not None and epoch is not seen:  # it has no tasks yet
-            found.update(p for p in differing(seen.table, epoch.table) if self._me in epoch.table.owners(p))
-            found.update(self._gained_seats(epoch, seen))
-        return found
+            left.update(p for p in differing(seen.table, epoch.table) if self._me in epoch.table.owners(p))
+            left.update(self._gained_seats(epoch, seen))
+        return left
 
     def _comparisons_left(self) -> int:
-        """How many comparisons are left, each of one partition with one member, to fetch chunks after a change of the
-        ring. Those of regular passes do not count."""
+        """How many (partition, member) comparisons are left from a change of the ring."""
         return sum(len(task.partitions) for task in self._left() if task.former or task.gained)
 
     def _left(self) -> Iterator[_Task]:
-        """All tasks that are not done, including those in progress."""
         yield from self._tasks
-        yield from self._doing
+        yield from self._running
 
     async def _pull_soon(self) -> None:
-        """Compare one partition that was noted with `compare_soon`. If that fails, the next pass compares it."""
         member, dataset, partition = next(iter(self._soon))
         del self._soon[member, dataset, partition]
         try:
@@ -589,15 +574,15 @@ class AntiEntropy(Worker):
         except AtollError as error:
             self.last_error = str(error)
 
-    def _begin(self, epoch: Epoch) -> None:
+    def _begin_pass(self, epoch: Epoch) -> None:
         """Begin a pass with all members whose last pass has ended. So a dead member does not delay the others."""
         is_regular = self._began_s > float("-inf")  # not the first in this epoch
         self._began_s = self.env.now()
         first = self.detail["passes"] == 0
         self.detail["passes"] += 1
-        waiting = self._waited_for()
+        waiting = self._still_in_pass()
         is_requested = self._take_request()
-        self._owed = waiting if is_requested else self._owed & waiting
+        self._repeat_with = waiting if is_requested else self._repeat_with & waiting
         is_regular = is_regular and not is_requested
         self._to_confirm = []
         for member in epoch.members:
@@ -612,21 +597,20 @@ class AntiEntropy(Worker):
                 if first:
                     self._unsure.setdefault(member.id, self._began_s)
 
-    def _waited_for(self) -> set[str]:
+    def _still_in_pass(self) -> set[str]:
         """The members with which a pass has not ended."""
         return {task.member for task in self._tasks if not (task.former or task.gained)}
 
     def _tasks_with(self, member: str) -> list[_Task]:
-        """Tasks to compare everything that this peer shares with a member."""
         now = self.env.now()
         tasks = {}
         for dataset in self._copies.numbers:
-            some = self._shared_with(member, dataset)
+            shared = self._shared_with(member, dataset)
             tasks[dataset] = [
-                _Task(member, dataset, some[at : at + BATCH], now) for at in range(0, len(some), BATCH)
+                _Task(member, dataset, shared[i : i + BATCH], now) for i in range(0, len(shared), BATCH)
             ]
         registers = tasks.pop(REGISTERS, [])
-        return registers + _mixed(*tasks.values())
+        return registers + _interleave(*tasks.values())
 
     def _shared_with(self, member: str, dataset: int) -> list[int]:
         """The partitions to compare with a member. Registers of partitions whose owners are changing are left out."""
@@ -639,44 +623,37 @@ class AntiEntropy(Worker):
 
     def _shared_in(self, epoch: Epoch) -> _Shared:
         seated = fellow_holders(epoch, self._me, range(1 << epoch.partition_power))
-        found: _Shared = {(member, FRAGMENTS): partitions for member, partitions in seated.items()}
+        shared: _Shared = {(member, FRAGMENTS): partitions for member, partitions in seated.items()}
         for partition, owners in enumerate(epoch.table.all_owners):
             if self._me in owners:
                 stays = set(self._old_owners(epoch, partition) or owners) == set(owners)
                 for member in owners:
-                    found.setdefault((member, CHUNKS), []).append(partition)
+                    shared.setdefault((member, CHUNKS), []).append(partition)
                     if stays:
-                        found.setdefault((member, REGISTERS), []).append(partition)
-        return found
+                        shared.setdefault((member, REGISTERS), []).append(partition)
+        return shared
 
     def _next(self, now: float) -> _Task | None:
-        """Remove and return the first task whose member can be asked; None if there is none. Partitions that this peer
-        has gained come first."""
-        found: int | None = None
-        for at, task in enumerate(self._tasks):
-            if (
-                (found is None or task.gained)
-                and now >= task.not_before_s
-                and self._may_ask(task.member, now)
-            ):
-                found = at
+        """Pop the first task whose member can be asked now. Gained partitions come first."""
+        best: int | None = None
+        for index, task in enumerate(self._tasks):
+            if (best is None or task.gained) and now >= task.not_before_s and self._may_ask(task.member, now):
+                best = index
                 if task.gained:
                     break
-        if found is None:
+        if best is None:
             return None
-        task = self._tasks[found]
-        del self._tasks[found]
+        task = self._tasks[best]
+        del self._tasks[best]
         return task
 
     def _may_ask(self, member: str, now: float) -> bool:
-        """Whether a member may be alive and has no back-off now."""
-        return self._alive(member) and now >= self._asked_not_before_s.get(member, 0.0)
+        return self._alive(member) and now >= self._retry_at_s.get(member, 0.0)
 
     def _count(self, pulled: Pulled) -> None:
-        """Add what a comparison did to the worker's counters."""
         self.did(pulled.partitions, pulled.bytes)
         if pulled.missing:
-            self._doubted_s = self.env.now()
+            self._valid_from_s = self.env.now()
         self.detail["compared"] += pulled.partitions
         self.detail["differed"] += pulled.rows + pulled.settled
         self.detail["settled"] += pulled.settled

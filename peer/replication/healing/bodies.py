@@ -1,4 +1,4 @@
-"""The order in which scrub reads inline bodies: that of their ids, in which they were written to the database.
+"""Sorts inline bodies by id, which is the order in which they were written, so that scrub reads the database sequentially.
 
 SCRUB-3  While bodies wait in a batch, the stored position stays at the batch's first row.
 """
@@ -10,7 +10,7 @@ from peer.jobs.sorting import Scratch, Sorter
 COLLECT_S = 900.0
 """How long rows are added to one batch. A restart repeats the batch, and each batch sweeps the database file once."""
 RESUMED_COLLECT_S = 2.0
-"""The same after such a restart. It doubles with each batch, so a peer that never runs for long still ends its pass."""
+"""Replaces COLLECT_S after a restart. It doubles with each batch, so a peer that never runs for long still ends its pass."""
 _ID_BYTES = 8
 
 
@@ -26,7 +26,7 @@ class BodyBatch:
 
     @property
     def part(self) -> float:
-        """How much of it was taken."""
+        """The fraction that was taken."""
         return self._sorter.taken / max(1, self._sorter.added)
 
     def add(self, side_id: int, key: bytes) -> None:

@@ -1,14 +1,14 @@
 """Fetches missing chunks. Owners copy references to chunks from each other, and fetch the bytes of each reference.
 
-Owners compare their reference rows (`copying.sync`). A reference counts only if this peer has good bytes of its chunk.
+Owners compare their reference rows (`copying.reconcile`). A reference counts only if this peer has good bytes of its chunk.
 If the chunk is quarantined or lost, the reference counts as absent, so the next comparison fetches the bytes again.
 
 As a rule, a reference is fetched only if a head names its attempt. So an owner that was away while the others dropped a
 reference does not bring it back, and puts in progress are not disturbed.
 
-COPY-6  While rows are not cached, each head costs a seek. So of many lacking references, as in a rebuild, only a sample
-    is looked up. If all of it is named, the others are fetched, too, and left to the garbage collector (GARBAGE-4). One
-    whose fetch fails is looked up before it counts as missing.
+COPY-6  While rows are not cached, each head costs a seek. So if many references are lacking, as in a rebuild, only a sample
+    is looked up. If heads name the whole sample, the rest are fetched unchecked and left to the garbage collector
+    (GARBAGE-4). A reference whose fetch fails is looked up before it counts as missing.
 COPY-7  A peer that catches up also needs the references of attempts that may be open. Otherwise former owners could leave
     before the head is committed, and the upload would be acknowledged with too few copies. If such a fetch fails, the
     comparison is repeated. A coordinator that is believed dead cannot say which of its references are garbage, so those are
@@ -40,14 +40,14 @@ from peer.storage.records import NAME_BYTES
 AT_ONCE = 4
 """Chunks that one peer fetches at once. This is as many as a peer has buffers for sending, and a third of its buffers
 for receiving."""
-MISSING_MOST = 10_000
+MAX_MISSING = 10_000
 MANY, SAMPLE = 64, 16
-"""For COPY-6. However much garbage a source offers, on average at most 2.3 % of its offer is fetched in vain."""
+"""From MANY chunks on, only SAMPLE heads are read (COPY-6). On average at most 2.3 % of an offer is fetched in vain."""
 _PRESENT = b""
 
 
 class ChunkDataset:
-    """The references that one peer holds, as a dataset for `copying.sync.Copies`.
+    """The references that one peer holds, as a dataset for `copying.reconcile.Copies`.
 
     `check_reference(reference, back pointer)` is called for a reference that may be garbage: no head seems to name it,
     or no member holds its chunk. The garbage collector then checks it.
@@ -66,14 +66,14 @@ class ChunkDataset:
         self._check_reference = check_reference
         self._throttle = throttle
         self._digests = Digests(self._scan, self.ranges, chunk_partition)
-        self._coming: dict[bytes, asyncio.Future[None]] = {}  # chunks being fetched
-        self._turns = asyncio.Semaphore(AT_ONCE)
+        self._in_flight: dict[bytes, asyncio.Future[None]] = {}  # chunks being fetched
+        self._slots = asyncio.Semaphore(AT_ONCE)
         self._missing: dict[bytes, float] = {}  # chunks that no member could send -> when they were requested
         self.are_coded: Callable[[Sequence[tuple[bytes, bytes, bytes]]], Awaitable[list[bool]]] | None = None
         """For each (name, attempt, back pointer): whether all holders have their fragment with this reference."""
         self.rows_are_cold: Callable[[], bool] = lambda: False
         self.on_many: Callable[[], None] = lambda: None
-        """Called for each reference that is written under COPY-6."""
+        """Called for each reference that is written because of a sample, without a check of its own head (COPY-6)."""
         self.fetched = 0
         """How many chunks it has fetched or rebuilt."""
         self.restoring = 0
@@ -87,7 +87,7 @@ class ChunkDataset:
     # --- the rows of the store
 
     def seat(self, partition: int) -> bytes | None:
-        """What follows the partition in the keys of the rows that belong to this dataset; None if no row does."""
+        """The bytes that follow the partition in the row keys of this dataset; None if it has no rows there."""
         return b""
 
     def covers(self, row_key: bytes) -> bool:
@@ -109,15 +109,15 @@ class ChunkDataset:
     def _dropping(self, row_key: bytes) -> Callable[[], None]:
         if self.covers(row_key):
             return self._digests.deleting(copy_key(row_key, self._store.tables), _PRESENT)
-        return partial(self._changed, row_key)  # its seat may be this peer's by then
+        return partial(self._changed, row_key)  # this peer may have gained its seat by the time of the commit
 
     def _references(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bool]]:
-        """As `ChunkStore.references`, from `start` to the end of its partition, which is `end`."""
+        """`ChunkStore.references` for this peer's seat. `end` must be the end of the partition of `start`."""
         seat = self.seat(chunk_partition(start))
         if not seat:
             return [] if seat is None else self._store.references(start, end, limit)
-        found = self._store.references(start[:2] + seat + start[2:], start[:2] + seat + KEYS_END, limit)
-        return [(copy_key(key, self._store.tables), counts) for key, counts in found]
+        rows = self._store.references(start[:2] + seat + start[2:], start[:2] + seat + KEYS_END, limit)
+        return [(copy_key(key, self._store.tables), counts) for key, counts in rows]
 
     def _back_of(self, key: bytes) -> bytes | None:
         row_key = self._row_key(key)
@@ -126,21 +126,18 @@ class ChunkDataset:
     # --- Dataset
 
     def _scan(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes | None]]:
-        """Up to `limit` reference rows in this range, for the digests. A row counts as absent if it is damaged, is
-        still being committed, or has no good bytes here."""
-        found = self._references(start, end, limit)
-        return [(key, _PRESENT if counts else None) for key, counts in found]
+        """The rows for the digests. A row counts as absent if it is damaged, uncommitted, or has no good bytes here."""
+        rows = self._references(start, end, limit)
+        return [(key, _PRESENT if counts else None) for key, counts in rows]
 
     def ranges(self, partition: int) -> list[tuple[bytes, bytes]]:
-        """The range of reference keys of a partition."""
         after = (partition + 1).to_bytes(3, "big")
         return [(partition.to_bytes(2, "big"), after[1:] if after[0] == 0 else b"\xff" * 80)]
 
     def listed(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes | None]]:
-        """Up to `limit` reference rows in the range, each as (key, version). A row that is damaged, is still being
-        committed, or has no good bytes here gets the version _ABSENT, which no owner fetches."""
-        found = self._references(start, end, limit)
-        return [(key, _PRESENT if counts else _ABSENT) for key, counts in found]
+        """Like `_scan`, for other owners. A row that does not count gets the version _ABSENT, which no owner fetches."""
+        rows = self._references(start, end, limit)
+        return [(key, _PRESENT if counts else _ABSENT) for key, counts in rows]
 
     def lacks(self, key: bytes, version: bytes) -> bool:
         """Whether this peer lacks an intact row of this reference, or good bytes of its chunk. False if the other owner
@@ -155,27 +152,28 @@ class ChunkDataset:
         return [(key, self._back_of(key) if len(key) > NAME_END else None) for key in keys]
 
     async def apply(self, found: Sequence[Any], pulled: Pulled) -> list[bytes]:
-        """Store the references that a head names (but see COPY-7), and fetch their chunks where they are missing here.
-        Chunks that cannot be fetched now are counted in `pulled.missing`. The other references go to `check_reference`.
-        Always returns [], as nothing has to be settled. Raises Full or ReadOnly if this peer's disk refuses a write,
-        and Unavailable if the head of a reference cannot be read now."""
-        there = [(key, back) for key, back in found if back is not None]
-        pairs = [(back, key[NAME_END:]) for key, back in there]
-        many = self.rows_are_cold() and len({key[:NAME_END] for key, _ in there}) >= MANY
+        """Store the references that a head or an open upload needs (COPY-7), and fetch their missing chunks.
+
+        The other references go to `check_reference`. Failed fetches are counted in `pulled.missing`. Returns no keys to
+        settle. Raises Full or ReadOnly if this peer's disk refuses a write, and Unavailable if a head cannot be read now.
+        """
+        intact = [(key, back) for key, back in found if back is not None]
+        pairs = [(back, key[NAME_END:]) for key, back in intact]
+        many = self.rows_are_cold() and len({key[:NAME_END] for key, _ in intact}) >= MANY
         # References are in the order of hashes, so evenly spaced ones are a fair sample (COPY-6).
         assumed = many and all(await self._attempts.named(pairs[:: len(pairs) // SAMPLE]))
         wanted: Sequence[bool | None] = [True] * len(pairs) if assumed else await self._attempts.wanted(pairs)
         unnamed = [pair for pair, answer in zip(pairs, wanted, strict=True) if answer is False]
         in_progress = await self._of_open_uploads(unnamed, pulled)
         to_fetch = []
-        for one, pair, answer in zip(there, pairs, wanted, strict=True):
+        for row, pair, answer in zip(intact, pairs, wanted, strict=True):
             if answer or pair in in_progress:
-                to_fetch.append(one)
+                to_fetch.append(row)
             elif answer is not None:
-                self._check_reference(*one)
+                self._check_reference(*row)
 
-        async def fetch(one: tuple[bytes, bytes]) -> None:
-            key, back = one
+        async def fetch(row: tuple[bytes, bytes]) -> None:
+            key, back = row
             await self._try_reference(key, back, pulled, assumed, (back, key[NAME_END:]) not in in_progress)
 
         to_fetch = await self.needed(to_fetch)
@@ -195,17 +193,17 @@ class ChunkDataset:
         return await self._attempts.may_be_named_later(unnamed, of_dead=pulled.occasion == "ring change")
 
     async def needed(self, references: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-        """Those of these references, each (key, back pointer), that the fragments do not make needless (FRAG-5)."""
+        """Filter out the references (key, back pointer) whose chunks are fully coded, and so need no copy (FRAG-5)."""
         if self.are_coded is None or not references:
             return references
         coded = await self.are_coded([(key[2:NAME_END], key[NAME_END:], back) for key, back in references])
-        return [one for one, needless in zip(references, coded, strict=True) if not needless]
+        return [row for row, needless in zip(references, coded, strict=True) if not needless]
 
     async def _try_reference(
         self, key: bytes, back: bytes, pulled: Pulled, assumed: bool, is_named: bool
     ) -> None:
-        """As `write_reference`, but raises only Full and ReadOnly. After any other AtollError the chunk is counted as
-        missing: in `pulled`, and in `missing` if a head names it. `assumed`: its head was not looked up."""
+        """Call `write_reference`, and count the chunk as missing after any error but Full and ReadOnly. `assumed` means
+        that its head was not looked up."""
         pulled.bytes += len(key) + len(back)
         name, pair = key[2:NAME_END], (back, key[NAME_END:])
         was_missing = name in self._missing
@@ -221,7 +219,7 @@ class ChunkDataset:
                     self._missing.pop(name, None)
             if is_named:
                 self._note_missing(name)
-                pulled.missing += self._may_come(error)
+                pulled.missing += self._is_worth_waiting(error)
             elif self._is_awaited(error, pair[1]) and await self._of_open_uploads([pair], pulled):
                 pulled.missing += 1
                 pulled.awaited += 1
@@ -230,19 +228,19 @@ class ChunkDataset:
                 self.on_many()
 
     def _is_awaited(self, error: Exception, attempt: bytes) -> bool:
-        """As `_may_come`, for a chunk that no head names yet."""
-        return self._may_come(error)
+        """Like `_is_worth_waiting`, for a chunk that no head names yet."""
+        return self._is_worth_waiting(error)
 
-    def _may_come(self, error: Exception) -> bool:
+    def _is_worth_waiting(self, error: Exception) -> bool:
         """Whether a change of the ring should wait for a chunk whose fetch failed with this error."""
         return True
 
     def _note_missing(self, name: bytes) -> None:
-        if len(self._missing) < MISSING_MOST or name[-NAME_BYTES:] in self._missing:
+        if len(self._missing) < MAX_MISSING or name[-NAME_BYTES:] in self._missing:
             self._missing[name[-NAME_BYTES:]] = self._env.now()
 
     def missing(self, within_s: float | None) -> int:
-        """How many chunks a comparison failed to fetch when they were last requested; at most MISSING_MOST.
+        """How many chunks a comparison failed to fetch when they were last requested; at most MAX_MISSING.
 
         Failures more than `within_s` ago are forgotten first; with None, none is. The caller passes the age of the last
         comparison with all living members, which has requested every chunk again that is still needed.
@@ -264,8 +262,8 @@ class ChunkDataset:
         return None
 
     async def rebuild(self, name: bytes, attempt: bytes, back: bytes, *, bad_row: bool = False) -> bool:
-        """Fetch the bytes of a chunk that is quarantined or lost here, for one of its references. Return whether that
-        succeeded. With a `bad_row` FRAG-5 does not apply: the coder cannot tell the length, and would never delete it.
+        """Fetch a chunk that is quarantined or lost here, and return whether that succeeded. A fully coded chunk is not
+        fetched (FRAG-5), unless it has a `bad_row`: the coder cannot read its length, and would never delete it.
 
         If no member holds the chunk, the garbage collector checks the reference: the others may have dropped it while
         this peer was away. Raises Unavailable, Full or ReadOnly.
@@ -294,7 +292,7 @@ class ChunkDataset:
     async def write_reference(
         self, key: bytes, back: bytes, pulled: Pulled, also: Sequence[str] = (), *, is_named: bool = True
     ) -> Outcome:
-        """As `fetch_reference`, but return once the bytes are written, and leave the rest to `pulled.unconfirmed`.
+        """Like `fetch_reference`, but return once the bytes are written, and leave the rest to `pulled.unconfirmed`.
         Unless `is_named`, the chunk's put may still be under way."""
         await pulled.unconfirmed.make_room()
         row_key = self._row_key(key)
@@ -302,8 +300,8 @@ class ChunkDataset:
             raise Unavailable("the ring changed while a fragment was to be rebuilt; trying again")
         name, attempt = row_key[2 : self._store.name_end], key[NAME_END:]
         await self._store.warm([name], attempt, Lane.BACKGROUND)
-        while name in self._coming:  # another worker is fetching it
-            await asyncio.wait([self._coming[name]])
+        while name in self._in_flight:  # another worker is fetching it
+            await asyncio.wait([self._in_flight[name]])
         outcome, store = self._env.future(), self._store
         kept_bytes = 0
 
@@ -316,14 +314,14 @@ class ChunkDataset:
             self.fetched += 1
 
         if not store.holds_or_awaits(name):
-            coming = self._coming[name] = self._env.future()
+            in_flight = self._in_flight[name] = self._env.future()
             try:
-                async with self._turns, self._throttle.bandwidth.turn():
+                async with self._slots, self._throttle.bandwidth.turn():
                     sources: list[str] = []
                     began_s = self._env.now()
                     read_bytes = await self._fetch_bytes(name, attempt, back, also, keep, sources)
                     pulled.bytes += read_bytes
-                    # Only clients need protection from the k fragments that are read for one.
+                    # A rebuild reads k fragments for one. Charge them all only while clients are busy.
                     await self._throttle.spend(read_bytes if self._throttle.busy() else kept_bytes)
                     await self._throttle.bandwidth.pay(read_bytes, sources, took_s=self._env.now() - began_s)
             except Corrupt:
@@ -331,8 +329,8 @@ class ChunkDataset:
                     await self._note_lost(name, attempt, back)
                 raise
             finally:
-                del self._coming[name]
-                coming.set_result(None)
+                del self._in_flight[name]
+                in_flight.set_result(None)
         if not kept_bytes:
             store.settled(name, partial(store.refer, name, attempt, back, outcome.set_result))
         self._track(name, outcome, pulled)
@@ -358,7 +356,7 @@ class ChunkDataset:
 
     def is_fetching(self, chunk: bytes) -> bool:
         """Whether the chunk with this name is being read for this dataset."""
-        return any(name.endswith(chunk) for name in self._coming)
+        return any(name.endswith(chunk) for name in self._in_flight)
 
     async def _fetch_bytes(
         self, name: bytes, attempt: bytes, back: bytes, also: Sequence[str], keep: Keep, sources: list[str]
@@ -371,8 +369,7 @@ class ChunkDataset:
         return size
 
     async def settle(self, key: bytes, pulled: Pulled) -> None:
-        """Always raises Unavailable: a damaged reference cannot be settled. Scrub repairs it on the peer that holds
-        it."""
+        """Always raises Unavailable: a damaged reference cannot be settled. Scrub repairs it where it is stored."""
         raise Unavailable("a damaged reference to a chunk cannot be copied; scrub will repair it")
 
 

@@ -36,7 +36,6 @@ class Departure:
     """
 
     def __init__(self, replica: Replica, on_removed: Callable[[Removed], None]) -> None:
-        """Note this peer's part in the epoch in force, if there is one. Only `ring_changed` detects a removal."""
         self._replica = replica
         self._on_removed = on_removed
         self._generation = 0  # of the last ring that included this peer
@@ -46,15 +45,13 @@ class Departure:
             self._note(current)
 
     def ring_changed(self, epoch: Epoch) -> None:
-        """Handle a new epoch: if it is final and this peer is not in it, begin to leave."""
         if epoch.kind == "final" and epoch.member(self._replica.me) is None:
             self._replica.env.spawn_loop(self._leave, "leave")
         else:
             self._note(epoch)
 
     def _note(self, epoch: Epoch) -> None:
-        """If the epoch includes this peer, remember for `_reason` its generation and whether the peer is meant to stay.
-        A peer that is leaving is not. Nor is one that is still joining, as that change may be aborted."""
+        """Record what `_reason` needs. A joining peer is not yet meant to stay, because that change may be aborted."""
         me = epoch.member(self._replica.me)
         if any(member.id == self._replica.me for member in epoch.everybody):
             self._generation = epoch.generation
@@ -63,8 +60,6 @@ class Departure:
             self._stays = me.state != LEAVING and not joining
 
     async def _leave(self) -> None:
-        """Send the newest epoch to its voters until a majority has it, wait LEAVE_S, and report the removal, unless
-        this peer is a member again or the epoch is joint by then."""
         await self._replica.proposals.hand_on()
         await self._replica.env.sleep(LEAVE_S)
         epoch = self._replica.epoch
@@ -72,8 +67,6 @@ class Departure:
             self._on_removed(self._reason(epoch))
 
     def _reason(self, epoch: Epoch) -> Removed:
-        """Why this peer is not in `epoch`: Overruled after an override, Removed if it was leaving or still joining. In
-        all other cases Evicted, even if an operator removed it."""
         if epoch.generation > self._generation:
             return Overruled("an operator's override made a new ring without this peer")
         if self._stays:

@@ -1,11 +1,11 @@
-"""The order in which scrub reads chunks and fragments: that of their places on the disk.
+"""Sorts chunks and fragments by their position on the disk, so that scrub reads sequentially.
 
-Rows are in the order of hashes. A sweep collects what a range of them names, and sorts it by an external merge sort. The
+Rows are ordered by hash. A *sweep* collects the extents of a range of rows, and orders them by an external merge sort. The
 range is all rows, unless the sorter runs out of room or its scratch file fails; then further sweeps follow.
 
-SCRUB-1  Only rows say what is read, never the headers in a segment. So no damage to a segment hides a record.
-SCRUB-2  A stored position is never ahead of the work: all rows before its `start` are checked, and of those before its `end`
-    all whose records lie before its `place`. Earlier software sees only `start`.
+SCRUB-1  The rows determine what is read, never the headers in a segment. So damage to a segment cannot hide a record.
+SCRUB-2  A stored position is never ahead of the work: all rows before `start` are checked, and so are the rows before
+    `end` whose records lie before `place` on the disk. Earlier software reads only `start`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _CURSOR = struct.Struct(">80s?80s12sf")
 
 
 class Position(NamedTuple):
-    """See SCRUB-2. `part` of the sweep's bytes are read."""
+    """How far a sweep over the rows [start, end) has come (SCRUB-2). `part` is the fraction of its bytes that was read."""
 
     start: RowKey
     end: RowKey = END
@@ -36,7 +36,7 @@ class Position(NamedTuple):
 
     @staticmethod
     def decode(in_fragments: bool, cursor: bytes) -> Position:
-        """Also takes a plain row key."""
+        """Decode a cursor, or a plain row key."""
         if len(cursor) != _CURSOR.size:
             return Position(RowKey(in_fragments, cursor))
         start, ends_in_fragments, end, place, part = _CURSOR.unpack(cursor)
@@ -45,7 +45,7 @@ class Position(NamedTuple):
 
 class Sweep:
     """While it is `collecting`, `add` the rows from `next_row` on, and call `collected` after each page. Then `peek` and
-    `advance` yield the records. After an error of `peek`, go on with a new sweep from `position`."""
+    `advance` yield the records. After an error of `peek`, continue with a new sweep from `position`."""
 
     def __init__(self, position: Position, scratch: Scratch | None) -> None:
         self.position = position
@@ -66,7 +66,7 @@ class Sweep:
             self._sorter.add(entry)
 
     async def collected(self, next_row: RowKey) -> None:
-        """All rows before `next_row` were added."""
+        """Record that all rows before `next_row` were added."""
         self.next_row = next_row
         if self.collecting and not await self._sorter.make_room():
             self.position = self.position._replace(end=next_row)
@@ -81,6 +81,6 @@ class Sweep:
         return name, Extent(segment, offset, length, summed)
 
     def advance(self) -> None:
-        """The record that `peek` returned is checked."""
+        """Move past the record that `peek` returned."""
         _, _, length, _, _ = _ENTRY.unpack(self._sorter.advance())
         self._done_bytes += length

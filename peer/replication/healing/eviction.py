@@ -1,12 +1,12 @@
 """Removes members from the ring that have been dead for too long. `ring.eviction` decides which ones, and gives the
 reason if a dead member stays.
 
-REMOVE-1  Before a member is removed, this peer calls it once more. If it answers, it stays, whatever gossip says. Nor
-    is it removed while another member of its zone is silent that gossip has not given up yet: the machine may be dead.
-REMOVE-2  A removal is decided on for one epoch, and changes only that epoch. So of two removals proposed at once, one
+REMOVE-1  Before a member is removed, this peer calls it once more. If it answers, it stays, whatever gossip says. It also
+    stays while another member of its zone is silent but not yet declared dead, because the whole machine may be dead.
+REMOVE-2  A removal is decided for one epoch, and changes only that epoch. So of two removals proposed at once, one
     takes effect.
-REMOVE-3  A member's report of missing chunks (EVICT-8) counts for as long as a death must last. It reports none while it
-    tries again, restarts or is slow to answer.
+REMOVE-3  A member's report of missing chunks (EVICT-8) counts for as long as the wait before a removal, because the member
+    reports none while it retries, restarts or is slow to answer.
 REMOVE-4  A change of the ring waits only STALLED_S for a single dead member whose machine says that its disk has failed
     or is gone. The long wait is meant for machines that restart.
 """
@@ -53,8 +53,8 @@ MEASURE_S = 60.0  # how often the size of the data is asked for while a member i
 
 class Eviction(Worker):
     """One peer's part in automatic removal. `seen(member)` says whether gossip has heard of the member and believes it
-    alive or suspect. `after_s` is how long a member must have been dead; with 0 none is removed. With None it
-    depends on the distance (EVICT-9)."""
+    alive or suspect. `after_s` is how long a member must have been dead; with 0 none is removed. With None, a
+    far machine gets longer (EVICT-9)."""
 
     name = "eviction"
     every_s = LOOK_S
@@ -67,31 +67,28 @@ class Eviction(Worker):
         self._after_s = EVICT_AFTER_S if after_s is None else after_s
         self._waits_longer_if_far = after_s is None
         self.host_of: Callable[[str], str] = lambda member: ""
-        self._far: set[str] = set()  # the dead members that are given a day
+        self._far: set[str] = set()  # dead members that are far away, and so get a day
         self._others_see_far = False
         self._sightings = Sightings(replica.me)
-        self._prospects: list[PendingRemoval] = []
+        self._pending: list[PendingRemoval] = []
         self._sizes = Sizes()
         self._lacked_s: dict[str, float] = {}  # member -> when it last reported missing chunks
-        self._failed: set[str] = set()  # REMOVE-4
+        self._failed: set[str] = set()  # members whose disk is known to have failed (REMOVE-4)
         self._measure_s = 0.0  # when to ask for `_sizes` next
-        self._judged: tuple[int, frozenset[str], Sizes] = (-1, frozenset(), Sizes())
+        self._obstacles_for: tuple[int, frozenset[str], Sizes] = (-1, frozenset(), Sizes())
         """The epoch's tag, the dead members and the size of the data for which `_obstacles` was computed."""
         self._obstacles: dict[str, str] = {}
         """Dead member -> why it cannot be removed."""
         self._removing: asyncio.Task[Any] | None = None
-        self._looked_s: float | None = None
+        self._last_step_s: float | None = None
         self._not_before_s = 0.0
         self.detail = {"dead": 0, "held_back": 0, "removed": 0, "answered": 0, "restarts": 0}
 
     def outlook(self) -> dict[str, str]:
-        """Dead member's id -> whether and when it will be removed, as the end of a sentence that begins with "NAME is
-        dead". If this worker has not run for PAUSE_S, it counts as paused, and each text names the command that resumes
-        it. Empty without a majority, because no time is counted then (EVICT-1)."""
-        if self._looked_s is None or self.env.now() - self._looked_s <= PAUSE_S:
-            return (
-                {} if self._sightings.cut_off else {one.member: self._words(one) for one in self._prospects}
-            )
+        """By dead member, whether and when it will be removed, as text that follows "NAME is dead". If this worker has not
+        run for PAUSE_S, it counts as paused. Empty without a majority, because no time is counted then (EVICT-1)."""
+        if self._last_step_s is None or self.env.now() - self._last_step_s <= PAUSE_S:
+            return {} if self._sightings.cut_off else {p.member: self._describe(p) for p in self._pending}
         epoch = self._replica.epochs.current
         others = [member.id for member in epoch.everybody] if epoch is not None else []
         dead = [member for member in others if member != self._replica.me and not self._seen(member)]
@@ -99,65 +96,65 @@ class Eviction(Worker):
             dead, "and not removed automatically: `atoll repair resume eviction` allows it again"
         )
 
-    def _words(self, one: PendingRemoval) -> str:
-        """How long a dead member has been dead, and whether and when it will be removed. Follows "NAME is dead"."""
-        for_s = duration_text(one.dead_s)
-        if one.left_s is None:
-            return f"({for_s}), and not removed automatically: {one.why_not}"
-        if one.due:
+    def _describe(self, removal: PendingRemoval) -> str:
+        """The text that follows "NAME is dead"."""
+        for_s = duration_text(removal.dead_s)
+        if removal.left_s is None:
+            return f"({for_s}), and not removed automatically: {removal.why_not}"
+        if removal.due:
             return f"({for_s}), and about to be removed"
-        after_s = one.dead_s + one.left_s
+        after_s = removal.dead_s + removal.left_s
         why = (
-            ", since machines are far apart" if one.member in self._far and after_s > FAR_AFTER_S / 2 else ""
+            ", since machines are far apart"
+            if removal.member in self._far and after_s > FAR_AFTER_S / 2
+            else ""
         )
-        fate = "its joining is given up" if one.member in self._replica.epoch.joining else "it is removed"
+        fate = "its joining is given up" if removal.member in self._replica.epoch.joining else "it is removed"
         return f"({for_s}); {fate} after {duration_text(after_s)}{why}"
 
     # --- Worker
 
     def queue(self) -> int:
         """How many members were dead at the last step."""
-        return len(self._prospects)
+        return len(self._pending)
 
     def oldest_s(self) -> float | None:
-        """The longest time, in seconds, for which this peer has seen a member dead without a break (EVICT-1); None if
-        no member is dead."""
-        return max((one.dead_s for one in self._prospects), default=None)
+        """The longest time for which this peer has continuously seen a member dead."""
+        return max((removal.dead_s for removal in self._pending), default=None)
 
     async def step(self) -> bool:
-        """Update which members are dead, and start a removal that is due, if it is this peer's turn and none is running
-        or put off. The removal runs in a task of its own, because this step must be repeated regularly (EVICT-1). Does
-        nothing unless this peer is a member. Always returns False."""
+        """Update which members are dead, and start a removal that is due. It runs in a task of its own, because time
+        counts only while this step is repeated regularly (EVICT-1)."""
         epoch = self._replica.epochs.current
         if epoch is None or not self._replica.is_member:
             return False
         now = self.env.now()
-        self._looked_s = now
+        self._last_step_s = now
         self._sightings.update(epoch, self._seen, now)
         self._note_far(epoch)
         dead_s = self._sightings.dead_s()
         if dead_s and self._after_s and now >= self._measure_s:
             self._measure_s = now + MEASURE_S
             self.env.spawn(self._measure(), "eviction")
-        if (judged := (self._replica.tag, frozenset(dead_s), self._sizes)) != self._judged:
-            self._judged, self._obstacles = judged, obstacles(epoch, dead_s.keys(), *self._sizes)
+        if (judged := (self._replica.tag, frozenset(dead_s), self._sizes)) != self._obstacles_for:
+            self._obstacles_for, self._obstacles = judged, obstacles(epoch, dead_s.keys(), *self._sizes)
         stalls = len(dead_s) == 1 and self._failed.issuperset(dead_s) and is_changing(epoch)
         after_s = min(self._after_s, STALLED_S) if stalls else self._after_s
-        self._prospects = pending_removals(epoch, dead_s, after_s, self._obstacles, self._far)
-        held_back = [one for one in self._prospects if one.why_not]
+        self._pending = pending_removals(epoch, dead_s, after_s, self._obstacles, self._far)
+        held_back = [removal for removal in self._pending if removal.why_not]
         self.detail |= {
             "dead": len(dead_s),
             "held_back": len(held_back),
             "restarts": self._sightings.restarts,
         }
         if not self._busy and now >= self._not_before_s:
-            self.last_error = self._sentence(epoch, held_back)
-            if going := self._mine(epoch):
-                self._removing = self.env.spawn(self._remove(epoch, going, set(dead_s)), "eviction")
+            self.last_error = self._blocker_text(epoch, held_back)
+            if due := self._due_here(epoch):
+                self._removing = self.env.spawn(self._remove(epoch, due, set(dead_s)), "eviction")
         return False
 
     def _note_far(self, epoch: Epoch) -> None:
-        """Set which dead members are given a day (EVICT-9)."""
+        """Determine the dead members on far machines, which get a day to return (EVICT-9)."""
         dead, before = self._sightings.dead_s(), self._far
         self._far = set()
         if not dead:
@@ -175,103 +172,97 @@ class Eviction(Worker):
         dead = self._sightings.dead_s()
         if not self._waits_longer_if_far or all(map(self._replica.preference.round_trip_s, dead)):
             return
-        living = [one.id for one in epoch.members if one.id not in dead]
+        living = [member.id for member in epoch.members if member.id not in dead]
         for report in (await reports_of(self.env, self._send, living)).values():
             self._others_see_far |= max(report.get("round_trips_s", {}).values(), default=0.0) > FAR_S
 
     async def _measure(self) -> None:
         replica = self._replica
         await self._ask_distances(replica.epoch)
-        found = await sizes(self.env, self._send, replica.epoch, replica.may_be_alive)
+        measured = await sizes(self.env, self._send, replica.epoch, replica.may_be_alive)
         now = self.env.now()
-        lately = {member: at_s for member, at_s in self._lacked_s.items() if now - at_s < self._after_s}
-        self._lacked_s = lately | dict.fromkeys(found.lacking, now)
-        self._sizes = found._replace(lacking=frozenset(self._lacked_s))  # REMOVE-3
+        recent = {member: at_s for member, at_s in self._lacked_s.items() if now - at_s < self._after_s}
+        self._lacked_s = recent | dict.fromkeys(measured.lacking, now)
+        self._sizes = measured._replace(lacking=frozenset(self._lacked_s))  # older reports count (REMOVE-3)
         self._failed = await self._failed_disks(replica.epoch) if is_changing(replica.epoch) else set()
 
     async def _failed_disks(self, epoch: Epoch) -> set[str]:
         dead = self._sightings.dead_s()
-        zones = {one.zone for one in epoch.members if one.id in dead}
-        siblings = {one.zone: one.id for one in epoch.members if one.zone in zones and one.id not in dead}
+        zones = {m.zone for m in epoch.members if m.id in dead}
+        siblings = {m.zone: m.id for m in epoch.members if m.zone in zones and m.id not in dead}
         reports = await reports_of(self.env, self._send, list(siblings.values()))
         disks = (disk for report in reports.values() for disk in report.get("disks", ()))
         return {disk["member"] for disk in disks if disk["state"] in ("failed", "not_mounted")}
 
     @property
     def _busy(self) -> bool:
-        """Whether a removal is in progress."""
         return self._removing is not None and not self._removing.done()
 
-    def _sentence(self, epoch: Epoch, held_back: list[PendingRemoval]) -> str:
-        """A sentence for `atoll repair status` on what prevents a removal: that this peer sees no majority alive, or
-        else why the first member of `held_back` stays. "" if there is neither."""
+    def _blocker_text(self, epoch: Epoch, held_back: list[PendingRemoval]) -> str:
+        """What prevents a removal, for `atoll repair status`; "" if nothing does."""
         if self._sightings.cut_off:
             return "this peer does not see a majority of the members alive"
         if not held_back:
             return ""
-        return f"{_name(epoch, held_back[0].member)} is dead {self._words(held_back[0])}"
+        return f"{_name(epoch, held_back[0].member)} is dead {self._describe(held_back[0])}"
 
-    def _mine(self, epoch: Epoch) -> list[PendingRemoval]:
-        """The members to remove now (EVICT-5), if it is this peer's turn to propose that (EVICT-6)."""
-        going = due_removals(epoch, self._prospects)
-        if not going:
+    def _due_here(self, epoch: Epoch) -> list[PendingRemoval]:
+        """The members that are due for removal (EVICT-5), if it is this peer's turn to propose that (EVICT-6)."""
+        due = due_removals(epoch, self._pending)
+        if not due:
             return []
-        wait_s = turn_s(epoch, self._replica.me, [one.member for one in self._prospects])
-        return going if wait_s is not None and going[0].overdue_s >= wait_s else []
+        wait_s = turn_s(epoch, self._replica.me, [removal.member for removal in self._pending])
+        return due if wait_s is not None and due[0].overdue_s >= wait_s else []
 
-    async def _remove(self, epoch: Epoch, going: list[PendingRemoval], dead: set[str]) -> None:
-        """Remove members from the ring, unless a last check speaks against it or `epoch` is no longer in force
-        (REMOVE-2). A change of the ring that waits for them is aborted first (EVICT-4). If they stay, set `last_error`,
-        and let `step` start no removal for AGAIN_S."""
-        members = [one.member for one in going]
+    async def _remove(self, epoch: Epoch, due: list[PendingRemoval], dead: set[str]) -> None:
+        """Remove members after a last check, but only from `epoch` (REMOVE-2). A change of the ring that waits for them
+        is aborted first (EVICT-4)."""
+        members = [removal.member for removal in due]
         names = ", ".join(_name(epoch, member) for member in members)
         if doubt := await self._doubt(epoch, members, dead):
-            self._put_off(doubt)
+            self._postpone(doubt)
             return
         await self._measure()
         if why_not := obstacles(epoch, dead, *self._sizes)[members[0]]:
-            self._put_off(f"{names} could not be removed: {why_not}")
+            self._postpone(f"{names} could not be removed: {why_not}")
             return
-        for one in going:
+        for removal in due:
             log.info(
                 "removing %s (id %s) from the ring: it has been dead for %s",
-                _name(epoch, one.member), one.member, duration_text(one.dead_s),
+                _name(epoch, removal.member), removal.member, duration_text(removal.dead_s),
             )  # fmt: skip
         try:
             decided = await remove_dead(
                 self._replica.change_ring, epoch, *members, copy_bytes=self._sizes.copy_bytes
             )
         except AtollError as error:
-            self._put_off(f"{names} could not be removed: {error}")
+            self._postpone(f"{names} could not be removed: {error}")
             return
         if gone := sum(decided.member(member) is None for member in members):
             self.detail["removed"] += gone
             self.did(gone)
 
-    async def _doubt(self, epoch: Epoch, going: list[str], dead: set[str]) -> str:
-        """Call these members, and those of their zone that are believed alive. Return why none may be removed now, or ""
-        (REMOVE-1)."""
-        zones = {one.zone for one in epoch.members if one.id in going}
-        mates = [one.id for one in epoch.members if one.zone in zones and one.id not in dead]
-        poll = Poll(self.env, self._send, messages.EpochGet(0), [*going, *mates], CALL_S)
+    async def _doubt(self, epoch: Epoch, due: list[str], dead: set[str]) -> str:
+        """Ping these members and the living ones of their zone (REMOVE-1). Return why none may be removed now, or ""."""
+        zones = {m.zone for m in epoch.members if m.id in due}
+        neighbors = [m.id for m in epoch.members if m.zone in zones and m.id not in dead]
+        poll = Poll(self.env, self._send, messages.EpochGet(0), [*due, *neighbors], CALL_S)
         await poll.run()
         answered = {member for member, _ in poll.oks}
-        if alive := [member for member in going if member in answered]:
+        if alive := [member for member in due if member in answered]:
             for member in alive:
                 self._sightings.answered(member)
             self.detail["answered"] += len(alive)
             return f"{_name(epoch, alive[0])} seemed dead, but answers calls; it stays in the ring"
-        if silent := [member for member in mates if member not in answered]:
-            return f"{_name(epoch, going[0])} stays until it is known whether {_name(epoch, silent[0])} is dead, too"
+        if silent := [member for member in neighbors if member not in answered]:
+            return f"{_name(epoch, due[0])} stays until it is known whether {_name(epoch, silent[0])} is dead, too"
         return ""
 
-    def _put_off(self, why: str) -> None:
-        """Report why no member was removed, and start no removal for AGAIN_S."""
+    def _postpone(self, why: str) -> None:
         log.info("%s", why)
         self.last_error = why
         self._not_before_s = self.env.now() + AGAIN_S
 
 
 def _name(epoch: Epoch, member_id: str) -> str:
-    """The name of a member; the beginning of its id if it is not in this epoch."""
     return next((member.name for member in epoch.everybody if member.id == member_id), member_id[:8])

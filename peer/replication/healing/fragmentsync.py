@@ -1,6 +1,6 @@
 """Rebuilds missing fragments. The holders of a partition compare the references of their own seats, as owners do for copies.
 
-FRAG-9  A holder's digest of a partition covers the references of its present seat and no others, with k and index cut from
+FRAG-9  A holder's digest of a partition covers only the references of its current seat, with k and index removed from
     their keys. So equal digests mean that no holder lacks a fragment that another one has, and a difference names the chunk.
 """
 
@@ -15,7 +15,7 @@ from peer.replication.copying.digests import Digests
 from peer.replication.fragments.coordinator import Keep
 from peer.replication.garbage.attempt_state import AttemptStates
 from peer.replication.garbage.attempts import coordinator_of
-from peer.replication.healing.chunksync import MISSING_MOST, ChunkDataset
+from peer.replication.healing.chunksync import MAX_MISSING, ChunkDataset
 from peer.replication.keys import key_in
 from peer.replication.replica import Replica
 from peer.storage.records import NAME_BYTES
@@ -33,14 +33,14 @@ def seat_in(epoch: Epoch | None, member: str, partition: int) -> bytes | None:
 
 
 def fellow_holders(epoch: Epoch, member: str, partitions: Iterable[int]) -> dict[str, list[int]]:
-    """Each other member -> those of these partitions in which both it and `member` have a seat."""
-    found: dict[str, list[int]] = {}
+    """By other member, those of these partitions in which both it and `member` have a seat."""
+    shared: dict[str, list[int]] = {}
     for partition in partitions if epoch.seats is not None else ():
         holders = epoch.holders(partition)
         for holder in holders if member in holders else ():
             if holder != member:
-                found.setdefault(holder, []).append(partition)
-    return found
+                shared.setdefault(holder, []).append(partition)
+    return shared
 
 
 class FragmentDataset(ChunkDataset):
@@ -54,25 +54,25 @@ class FragmentDataset(ChunkDataset):
         self._epoch = replica.epochs.current
         self._logged: set[bytes] = set()
         self.on_missed: Callable[[bytes, bytes, bytes], None] = lambda back, attempt, name: None
-        """Called each time that `is_missed` says yes."""
+        """Called whenever `is_missed` returns True."""
         super().__init__(
             replica.env, chunks, attempts, check_reference, replica.throttle, chunks.store.fragments
         )
 
     @property
     def digests(self) -> Digests:
-        self._follow()
+        self._follow_epoch()
         return self._digests
 
     def seat(self, partition: int) -> bytes | None:
         return seat_in(self._replica.epochs.current, self._replica.me, partition)
 
     def covers(self, row_key: bytes) -> bool:
-        self._follow()
+        self._follow_epoch()
         return super().covers(row_key)
 
-    def _follow(self) -> None:
-        """Drop the digests of the partitions in which the epoch in force has changed this peer's seat (FRAG-9)."""
+    def _follow_epoch(self) -> None:
+        """Drop the digests of partitions in which this peer's seat has changed: they cover only that seat (FRAG-9)."""
         before, epoch, me = self._epoch, self._replica.epochs.current, self._replica.me
         if epoch is not before and epoch is not None:
             self._epoch = epoch
@@ -94,7 +94,7 @@ class FragmentDataset(ChunkDataset):
         if not await self.is_wanted(self._chunks.store.key_of(name) + attempt, back):
             return False
         self.on_missed(back, attempt, name)
-        if back not in self._logged and len(self._logged) < MISSING_MOST:
+        if back not in self._logged and len(self._logged) < MAX_MISSING:
             self._logged.add(back)
             log.error(
                 "chunk %s has too few fragments: the object with the key %r is lost unless a peer returns",
@@ -103,9 +103,9 @@ class FragmentDataset(ChunkDataset):
         return True
 
     def _is_awaited(self, error: Exception, attempt: bytes) -> bool:
-        """A dead coordinator may have left too few fragments, and its own removal would wait for them."""
-        return self._may_come(error) and self._replica.may_be_alive(coordinator_of(attempt))
+        """Do not wait for a dead coordinator: it may have left too few fragments, and its removal would wait for them."""
+        return self._is_worth_waiting(error) and self._replica.may_be_alive(coordinator_of(attempt))
 
-    def _may_come(self, error: Exception) -> bool:
-        """The last fragments of a lost chunk are listed for ever, unlike copies. Nothing must wait for it."""
+    def _is_worth_waiting(self, error: Exception) -> bool:
+        """Unlike copies, the last fragments of a lost chunk stay listed forever, so nothing may wait for that chunk."""
         return not isinstance(error, Corrupt)

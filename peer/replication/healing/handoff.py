@@ -1,10 +1,10 @@
 """Hinted handoff: an owner asks other peers for the hints that they keep for it, and fetches the writes that it missed.
 
-`hints` keeps them; this worker works at both ends:
+`hints` stores them. The peer that stores a hint is its *keeper*. This worker handles both sides:
 
 - The owner asks every other member for hints about itself: when the owner starts, when the other member comes back, when
-  the ring changes, and every few seconds. It fetches what it lacks, and tells the keeper, which then deletes those hints.
-- Once a keeper has had none for a while, the owner asks it only seldom, until the keeper tells it of new ones.
+  the ring changes, and every few seconds. It fetches what it lacks, and then has the keeper delete those hints.
+- Once a keeper has had none for a while, the owner rarely asks it, until the keeper announces new ones.
 - The keeper redirects hints. If the target no longer owns the item, the present owners become the targets; for a
   fragment, the present holder of its seat. If the keeper itself is leaving the ring and the target is dead, another member
   becomes the keeper.
@@ -34,23 +34,22 @@ from peer.replication.replica import Replica
 from ring.epoch import Epoch
 
 WITH_HINTS, WITHOUT_HINTS = Backoff(0.25, 5.0), Backoff(0.25, 20.0)
-"""The pauses between requests to one member. They begin anew when either peer has started or returned, or the ring has
+"""The pauses between requests to one member. They are reset when either peer has started or returned, or the ring has
 changed, because hints for the writes of that moment are still to come."""
 QUIET_S = 900.0
-"""The pause for a keeper that tells of new hints, in case its messages are lost."""
-TELL_S = 5.0
+"""The pause for a keeper that announces new hints itself. It is still polled, in case its messages are lost."""
+ANNOUNCE_S = 5.0
 ASK_S = 5.0  # deadline of one request
 RETRY = Backoff(1.0, 30.0)  # after failed requests
 FULL_BACKOFF_S = 10.0  # back-off while this peer's disk is full
 CHUNKS_AT_ONCE = 4
 CHECK_AGAIN_S = 15.0  # after an outdated hint was written. In a joint epoch most writes leave one.
 STEP_BYTES = 64 << 20
-"""A step fetches no further chunk once it has moved more than this (WORK-1)."""
+"""A step fetches no further chunk once it has moved more than this, so that it stays short (WORK-1)."""
 
 
 class Handoff(Worker):
-    """One peer's part in hinted handoff: fetches the writes that it missed, and redirects the hints that it keeps for
-    others."""
+    """Fetches the writes that this peer missed, and redirects the hints that it keeps for others."""
 
     name = "hints"
     uses_bandwidth = True
@@ -76,15 +75,15 @@ class Handoff(Worker):
         self._check_again_s = inf
         self._cursor: bytes | None = None  # None between two checks
         self.detail = self._hints.counts
-        self._put_off_s: dict[str, float] = {}  # member with the pause QUIET_S -> its usual time
-        self._is_telling = False
+        self._quiet_due_s: dict[str, float] = {}  # member on the QUIET_S pause -> its normal due time
+        self._is_announcing = False
         self._hints.on_kept, self._hints.on_written = self._on_kept, self._on_written
-        replica.serve(messages.HintsKept, self._on_told, votes=False)
+        replica.serve(messages.HintsKept, self._on_announced, votes=False)
 
     def _on_kept(self) -> None:
         self.wake()
-        if not self._is_telling:
-            self._tell_targets()
+        if not self._is_announcing:
+            self._announce()
 
     def _on_written(self, key: bytes) -> None:
         """A write that began in an earlier epoch can leave a hint for a former owner at any time."""
@@ -92,25 +91,24 @@ class Handoff(Worker):
         if epoch is not None and key[:TARGET_BYTES].hex() not in _targets(epoch, key[TARGET_BYTES:]):
             self._check_again_s = min(self._check_again_s, self.env.now() + CHECK_AGAIN_S)
 
-    def _tell_targets(self) -> None:
-        """Repeats itself while hints are kept. It is no step, as those may be paused or wait for a slow line."""
+    def _announce(self) -> None:
+        """Repeats while hints are kept. It runs on a timer, because steps may be paused or wait for a slow link."""
         replica = self._replica
-        self._is_telling = bool(self._hints.kept)
-        if self._is_telling:
-            self.env.call_later(TELL_S, self._tell_targets)
+        self._is_announcing = bool(self._hints.kept)
+        if self._is_announcing:
+            self.env.call_later(ANNOUNCE_S, self._announce)
         for member in list(self._hints.kept):
             if member != replica.me and replica.may_be_alive(member) and replica.knows_idle_messages(member):
                 replica.send(member, messages.HintsKept(0, replica.me), ASK_S, lambda _: None)
 
-    def _on_told(self, message: messages.HintsKept, reply: Reply[Ack]) -> None:
-        if (due_s := self._put_off_s.pop(message.keeper, None)) is not None:
+    def _on_announced(self, message: messages.HintsKept, reply: Reply[Ack]) -> None:
+        if (due_s := self._quiet_due_s.pop(message.keeper, None)) is not None:
             self._due_s[message.keeper] = min(due_s, self._due_s.get(message.keeper, 0.0))
             self.wake()
         reply(messages.ACK)
 
     def returned(self, member: str) -> None:
-        """End a member's back-off and have it asked for hints at once, because it is reachable again or was restarted.
-        Does nothing for this peer itself."""
+        """A member is reachable again or has restarted: end its back-off, and ask it for hints at once."""
         if member != self._replica.me:
             self._due_s[member] = 0.0
             self._failures.pop(member, None)
@@ -118,21 +116,19 @@ class Handoff(Worker):
             self.wake()
 
     def ring_changed(self) -> None:
-        """Have all members asked for hints at once. A peer misses the writes of an epoch that it learns of late."""
+        """Ask all members for hints at once, because a peer misses the writes of an epoch that it learns of late."""
         self._pause_s.clear()
         self.try_again()
         self.wake()
 
     def try_again(self) -> None:
-        """End all back-offs and make all members due, because requests that failed may succeed. Does not wake the
-        worker."""
+        """End all back-offs and make all members due. Does not wake the worker."""
         self._failures.clear()
         self._due_s.clear()
 
     # --- Worker
 
     def start(self) -> None:
-        """Make all members due to be asked for hints, and wake the worker."""
         self._due_s.clear()
         self.wake()
 
@@ -141,8 +137,7 @@ class Handoff(Worker):
         return self._hints.total + sum(self._left.values())
 
     def oldest_s(self) -> float | None:
-        """The longest time, in seconds, for which this process has kept hints for one target without a break; None if
-        it keeps none."""
+        """The longest time for which this process has continuously kept hints for one target."""
         return self._hints.oldest_s()
 
     @property
@@ -151,14 +146,12 @@ class Handoff(Worker):
         return self._hints.owing()
 
     def due_s(self) -> float:
-        """When the next member is due to be asked for hints, even a dead one, on the clock of `env.now()`; 0 if none is
-        scheduled."""
+        """When the next member, even a dead one, is due to be asked for hints; 0 if none is scheduled."""
         return min(self._due_s.values(), default=0.0)
 
     async def step(self) -> bool:
-        """Count or redirect a page of the hints kept here. If no further page follows, ask one member that is due for
-        hints about this peer, and fetch what they name. A failure of that request or fetch goes to `last_error`, and
-        begins a back-off for that member."""
+        """Count or redirect a page of the hints kept here. If no further page follows, ask one due member for its hints
+        about this peer, and fetch what they name. A failure begins a back-off for that member."""
         epoch = self._replica.epochs.current
         if epoch is None:
             return False
@@ -180,54 +173,46 @@ class Handoff(Worker):
         return True
 
     def _next(self, epoch: Epoch) -> str | None:
-        """The member to ask now, or None if none is due. Members believed dead are passed over. The result may be this
-        peer itself. Also adds new members to the schedule, and forgets those that have left, with the hints that they
-        had reported."""
+        """Update the schedule to the epoch's members, and return a living one that is due. It may be this peer itself."""
         now = self.env.now()
         me = self._replica.me
         # There are hints here about this peer itself if its disk refused writes that a majority took.
-        mine = me in self._hints.kept
-        self._due_s = {m.id: self._due_s.get(m.id, 0.0) for m in epoch.members if m.id != me or mine}
-        for known in (self._after, self._left, self._failures, self._pause_s, self._put_off_s):
-            for member in known.keys() - self._due_s.keys():
-                del known[member]
-        due = [
-            one
-            for one, at_s in self._due_s.items()
-            if at_s <= now and (one == me or self._replica.may_be_alive(one))
-        ]
+        has_own = me in self._hints.kept
+        self._due_s = {m.id: self._due_s.get(m.id, 0.0) for m in epoch.members if m.id != me or has_own}
+        for by_member in (self._after, self._left, self._failures, self._pause_s, self._quiet_due_s):
+            for member in by_member.keys() - self._due_s.keys():
+                del by_member[member]
+        due = [m for m, t in self._due_s.items() if t <= now and (m == me or self._replica.may_be_alive(m))]
         return min(due, key=lambda member: (self._due_s[member], member), default=None)
 
     # --- the owner fetches what it missed
 
     async def _pull(self, member: str) -> None:
-        """Request one page of the hints that `member` keeps for this peer, fetch what they name, and have `member`
-        delete those that are done. Chunks beyond STEP_BYTES are left to the next step. After the last page, set when to
-        ask `member` again. Raises an AtollError if a request fails, a row cannot be stored or settled, or the disk is
-        full."""
+        """Request a page of the hints that `member` keeps for this peer, fetch what they name, and have it delete those
+        that are done. After the last page, schedule the next request."""
         me, tag = self._replica.me, self._replica.tag
         after = self._after.get(member, b"")
-        self._put_off_s.pop(member, None)
+        self._quiet_due_s.pop(member, None)
         reply = await self._ask(member, messages.Hints(tag, me, after, PAGE))
-        found, left = reply.hints, reply.kept
-        items: list[Item] = [(item, value) for item, value in found]
+        hints, left = reply.hints, reply.kept
+        items: list[Item] = [(item, value) for item, value in hints]
         pulled = Pulled()
-        done = await self._registers([one for one in items if one[0][0] == REGISTER], tag, pulled)
-        chunks = [one for one in items if one[0][0] in (CHUNK, FRAGMENT)]
-        done += await self._references(member, chunks, pulled)
+        done = await self._fetch_registers([hint for hint in items if hint[0][0] == REGISTER], tag, pulled)
+        chunks = [hint for hint in items if hint[0][0] in (CHUNK, FRAGMENT)]
+        done += await self._fetch_references(member, chunks, pulled)
         if self._must_stop(pulled):  # the next step requests the rest of this page again
             items = items[:0]
         if done:
             await self._ask(member, messages.Hinted(tag, me, done))
             self.did(len(done), pulled.bytes)
         self._failures.pop(member, None)
-        self.last_error = "" if len(done) == len(found) else self.last_error
-        if not items and found:
+        self.last_error = "" if len(done) == len(hints) else self.last_error
+        if not items and hints:
             self._left[member] = max(0, left - len(done))
         elif len(items) < PAGE:  # the last page; hints that remain wait for the next round
             self._after.pop(member, None)
             self._left[member] = len(items) - len(done)
-            backoff = WITH_HINTS if found else WITHOUT_HINTS
+            backoff = WITH_HINTS if hints else WITHOUT_HINTS
             self._pause_s[member] = backoff.after(self._pause_s.get(member, 0.0))
             self._due_s[member] = self.env.now() + self._pause_s[member]
             if (
@@ -235,7 +220,7 @@ class Handoff(Worker):
                 and not left
                 and self._replica.knows_idle_messages(member)
             ):
-                self._put_off_s[member] = self._due_s[member]
+                self._quiet_due_s[member] = self._due_s[member]
                 self._due_s[member] += QUIET_S
         else:
             self._after[member] = items[-1][0] + b"\0"
@@ -244,9 +229,8 @@ class Handoff(Worker):
     def _must_stop(self, pulled: Pulled) -> bool:
         return self.paused or pulled.bytes > STEP_BYTES
 
-    async def _registers(self, items: Sequence[Item], tag: int, pulled: Pulled) -> list[Item]:
-        """Fetch the rows that this peer lacks, or holds at a lower ballot than the hint names. Settle those that are
-        still lacking then. Return the hints that are done: all whose rows this peer owns."""
+    async def _fetch_registers(self, items: Sequence[Item], tag: int, pulled: Pulled) -> list[Item]:
+        """Fetch or settle the rows that are older here than their hints. Return the hints whose rows this peer owns."""
         replica, dataset = self._replica, self._replica.register_dataset
         await read_rows(
             self.env, replica.rows, lambda: [dataset.lacks(item[1:], ballot) for item, ballot in items]
@@ -260,7 +244,7 @@ class Handoff(Worker):
                 if others:
                     sources.setdefault(others[0], {})[key] = ballot
         for source, missed in sources.items():
-            await self._fetch(source, missed, tag, pulled)
+            await self._fetch_rows(source, missed, tag, pulled)
         done: list[Item] = []
         for item, ballot in items:
             key = item[1:]
@@ -270,13 +254,12 @@ class Handoff(Worker):
                 done.append((item, ballot))
         return done
 
-    async def _fetch(self, source: str, missed: dict[bytes, bytes], tag: int, pulled: Pulled) -> None:
-        """Fetch rows from `source` and store them. `missed`: the ballot that the hint names for each key. Raises as
-        `Copies.fetch`.
+    async def _fetch_rows(self, source: str, missed: dict[bytes, bytes], tag: int, pulled: Pulled) -> None:
+        """Fetch and store the rows in `missed`, which maps each key to the ballot that its hint names.
 
-        A hint names a ballot that a majority took. If the row still has it, its value is chosen, and is stored even if
-        this peer has promised a higher ballot, as it does for all keys when it starts. A row that was changed since is
-        applied like a delayed accept. One that is not `Replica.plain` is settled.
+        A majority took that ballot. If the row still has it, its value is chosen, and is stored even if this peer has
+        promised a higher ballot, as it does for all keys when it starts. A row that has changed since is applied like a
+        delayed accept. One that is not `Replica.plain` is settled.
         """
         copies, dataset = self._replica.copies, self._replica.register_dataset
         keys = [key for key in missed if self._replica.plain(key)]
@@ -290,31 +273,29 @@ class Handoff(Worker):
             changed += await dataset.learn(lacking, missed, pulled)
         await copies.fetch(REGISTERS, source, tag, changed, pulled)
 
-    async def _references(self, keeper: str, items: Sequence[Item], pulled: Pulled) -> list[Item]:
-        """Fetch the references that this peer lacks, and their chunks. No further one is begun once `pulled` exceeds
-        STEP_BYTES, or the worker is paused. Return the hints that are done. Raises Full or ReadOnly."""
+    async def _fetch_references(self, keeper: str, items: Sequence[Item], pulled: Pulled) -> list[Item]:
+        """Fetch the missing references and their chunks until `_must_stop`. Return the hints that are done."""
         done: list[Item] = []
         written: dict[bytes, Outcome] = {}
 
-        async def fetch(one: Item) -> None:
-            if not self._must_stop(pulled) and await self._reference(keeper, *one, pulled, written):
-                done.append(one)
+        async def fetch(hint: Item) -> None:
+            if not self._must_stop(pulled) and await self._fetch_reference(keeper, *hint, pulled, written):
+                done.append(hint)
 
         throttle = self._replica.throttle
         await throttle.each(items, fetch, 1 if throttle.bandwidth.is_low else CHUNKS_AT_ONCE)
-        await pulled.unconfirmed.confirm()  # COPY-5
+        await pulled.unconfirmed.confirm()  # a hint is done only once its chunk is durable (COPY-5)
         failures = {item: error for item, outcome in written.items() if (error := outcome.result())}
         self.last_error = next(map(str, failures.values()), self.last_error)
-        return [one for one in done if one[0] not in failures]
+        return [hint for hint in done if hint[0] not in failures]
 
-    async def _reference(
+    async def _fetch_reference(
         self, keeper: str, item: bytes, value: bytes, pulled: Pulled, written: dict[bytes, Outcome]
     ) -> bool:
-        """Fetch the reference and the chunk that one hint names, if a head names the attempt. `keeper`, which has the
-        hint, may be asked for the bytes, too. An item that is added to `written` is done only if that write succeeds.
+        """Fetch the reference and the chunk of one hint, if a head names the attempt. The keeper may supply the bytes.
 
-        Return whether the hint is done: this peer lacks neither, the attempt is dead, or no peer holds the chunk. False if
-        this peer does not own the chunk, or lacks the seat. Raises Full; any other AtollError goes to `last_error`.
+        Return whether the hint is done: this peer has both, the attempt is dead, or no peer holds the chunk. An item
+        that is added to `written` is done only if that write succeeds.
         """
         dataset = self._chunk_dataset if item[0] == CHUNK else self._fragment_dataset
         if dataset is None or self._replica.me not in _targets(self._replica.epoch, item):
@@ -342,11 +323,9 @@ class Handoff(Worker):
     async def _redirect(self) -> bool:
         """Redirect one page of the hints kept here, if a check is due. Return whether another page follows.
 
-        If a target no longer owns the item, its hint is replaced by hints for the present owners other than this peer.
-        That of a fragment goes to the holder of its seat, or is deleted if there is none: the coders see to misplaced ones.
-        If this peer owns no partition, as when it drains or leaves, hints for dead targets go to another keeper. A
-        check is due in each new epoch, soon after an outdated hint was written, and all the time while this peer owns no
-        partition. Raises the error of a failed commit or hand-over.
+        A hint whose target no longer owns the item goes to the current owners other than this peer. A fragment's hint goes
+        to the holder of its seat, or is deleted if there is none, as the coders handle misplaced fragments. While this peer
+        owns no partition, it checks continuously, and passes hints for dead targets to another keeper.
         """
         epoch, tag = self._replica.epoch, self._replica.tag
         leaving = epoch.table.partitions_of(self._replica.me) == 0
@@ -356,19 +335,19 @@ class Handoff(Worker):
             self._cursor, self._checked_tag, self._check_again_s = b"", tag, inf
         page = await read_rows(self.env, self._replica.rows, partial(self._hints.page, self._cursor))
         outdated: list[Item] = []
-        instead: dict[bytes, bytes] = {}
+        redirected: dict[bytes, bytes] = {}
         stranded: list[Item] = []
         for key, value in page:
             target, item = key[:TARGET_BYTES].hex(), key[TARGET_BYTES:]
             owners = _targets(epoch, item)
             if target not in owners:
                 new = [owner for owner in owners if owner != self._replica.me or item[0] == FRAGMENT]
-                instead |= {bytes.fromhex(owner) + item: value for owner in new}
+                redirected |= {bytes.fromhex(owner) + item: value for owner in new}
                 outdated.append((key, value))
             elif leaving and not self._replica.may_be_alive(target):
                 stranded.append((key, value))
         if outdated:
-            writes = [("hints", key, value) for key, value in instead.items()]
+            writes = [("hints", key, value) for key, value in redirected.items()]
             await durable(self.env, partial(self._hints.forget, outdated, writes))
         for key, value in stranded:
             await self._hand_over(key[:TARGET_BYTES].hex(), key[TARGET_BYTES:], value)
@@ -377,9 +356,8 @@ class Handoff(Worker):
         return self._cursor is not None
 
     async def _hand_over(self, target: str, item: bytes, value: bytes) -> None:
-        """Give a hint for `target` to another member. If the chunk's bytes are kept here and a fallback may be alive,
-        put the chunk again instead, which makes a new hint. The caller deletes the hint here. Raises Unavailable, Full,
-        or Corrupt if the chunk is lost."""
+        """Give a hint for `target` to another member; the caller deletes it here. If the chunk's bytes are kept here and
+        a fallback may be alive, put the chunk again instead, which makes a new hint."""
         if item[0] == CHUNK:
             reference, back = item[1:], value[4:]
             name, attempt = reference[2:NAME_END], reference[NAME_END:]
@@ -405,10 +383,10 @@ class Handoff(Worker):
 
 
 def _targets(epoch: Epoch, item: bytes) -> Sequence[str]:
-    """The members that are to hold what a hint names."""
+    """The members that should hold what a hint names."""
     partition = partition_in(item[1:]) if item[0] == REGISTER else chunk_partition(item[1:])
     if partition >= epoch.table.partitions:  # from a faulty peer
         return ()
     if item[0] != FRAGMENT:
         return epoch.table.owners(partition)
-    return [one for one in epoch.holders(partition) if epoch.is_seat(one, partition, item[3], item[4])]
+    return [m for m in epoch.holders(partition) if epoch.is_seat(m, partition, item[3], item[4])]

@@ -10,7 +10,7 @@ MERGE-1  If a majority of the old owners has accepted a value under one ballot, 
     proposal is based on this value.
 MERGE-2  The register is settled if the owners differ, if one of them cannot read its row, or if the row has changed by
     the time it is fetched. To settle it means that a majority of the old owners and a majority of the new ones accept
-    its value anew, this peer included (but see MERGE-6).
+    its value again, this peer included (but see MERGE-6).
 MERGE-3  If this peer was an old owner, too, it is part of the majority from which it merges. Otherwise it could keep a
     value that only it has accepted.
 MERGE-4  If this peer has accepted a value with a higher ballot in this epoch, it keeps that value, as its ballot was
@@ -58,23 +58,23 @@ class Merging:
         self._acceptor = replica.acceptor
 
     async def differing(self, tag: int, sources: Sequence[str], partitions: Sequence[int]) -> list[int]:
-        """The partitions in which the digest of at least one source differs from this peer's. In the others nothing has
-        to be merged (MERGE-1). `partitions`: at most `sync.PARTITIONS_MOST`. Raises CopyFailed."""
+        """The partitions in which a source's digest differs from this peer's; the others need no merge. Pass at most
+        `reconcile.PARTITIONS_MOST` partitions. Raises CopyFailed."""
         await self._copies.build(self._dataset, partitions)
         others = [source for source in sources if source != self._me]
         asked = [self._copies.roots(REGISTERS, source, tag, partitions) for source in others]
         roots = await asyncio.gather(*asked)
         differ = []
-        for at, partition in enumerate(partitions):
+        for index, partition in enumerate(partitions):
             await self._copies.build(self._dataset, [partition])  # the digest may have been dropped meanwhile
             mine = self._dataset.digests.root(partition)
-            if any(theirs[at] != mine for theirs in roots):
+            if any(theirs[index] != mine for theirs in roots):
                 differ.append(partition)
         return differ
 
     async def floors(self, tag: int, sources: Sequence[str], partitions: Sequence[int]) -> list[Write]:
-        """Take over the sources' highest purge promise and floor of each partition (MERGE-5). Return the writes that
-        store them, which the caller commits. Raises CopyFailed, or Unavailable if the epoch has ended."""
+        """Take over the sources' highest purge promise and floor of each partition (MERGE-5), and return the writes for
+        the caller to commit. Raises CopyFailed, or Unavailable if the epoch has ended."""
         others = [source for source in sources if source != self._me]
         if not others:
             return []
@@ -82,24 +82,22 @@ class Merging:
         if not await poll.run():
             failed = next(source for source in others if source not in {member for member, _ in poll.oks})
             raise CopyFailed(failed, poll.summary())
-        self._need_epoch(tag)
-        mine = self._acceptor.floors
+        self._require_epoch(tag)
+        floors = self._acceptor.floors
         writes: list[Write] = []
-        for at, partition in enumerate(partitions):
-            known = [reply.items[at] for _, reply in poll.oks]
+        for index, partition in enumerate(partitions):
+            known = [reply.items[index] for _, reply in poll.oks]
             promised, floor = (max(pair[which] for pair in known) for which in (0, 1))
-            writes += mine.take_over(partition, promised, floor)
+            writes += floors.take_over(partition, promised, floor)
         return writes
 
     async def merge(
-        self, tag: int, sources: Sequence[str], partition: int, held: list[Row] | None = None
+        self, tag: int, sources: Sequence[str], partition: int, later: list[Row] | None = None
     ) -> Pulled:
-        """Merge the registers of one partition from `sources`, a majority of its old owners. This peer must be among
-        them if it was an owner. The last rows may be added to `held` instead, so that small partitions share a commit. The
-        partition is merged only once the caller has passed them to `store`.
+        """Merge one partition from `sources`, a majority of its old owners that includes this peer if it was one.
 
-        Raises Unavailable, or what `RegisterDataset.settle` raises, if that has to be tried again. Rows merged by then
-        stay merged.
+        The last rows may be appended to `later` instead of stored, so that small partitions share a commit; the caller
+        must pass them to `store`. After an error the merge can be repeated, and rows merged so far stay merged.
         """
         pulled = Pulled(1)
         leaves = await self._leaves(tag, sources, partition)
@@ -111,15 +109,15 @@ class Merging:
             doubtful: list[bytes] = []
             mine = await read_rows(self._env, self._replica.rows, partial(self._ballots, list(versions)))
             for key in sorted(versions):
-                first = self._agreed(versions[key], len(sources))
-                if first is None:
-                    doubtful.append(key)  # MERGE-2
-                elif mine[key] < first and self._lacks_room(key):
-                    doubtful.append(key)  # MERGE-6
-                elif mine[key] < first:  # else MERGE-4
-                    agreed[key] = first
+                ballot = self._agreed(versions[key], len(sources))
+                if ballot is None:
+                    doubtful.append(key)  # the sources differ (MERGE-2)
+                elif mine[key] < ballot and self._lacks_room(key):
+                    doubtful.append(key)  # no room here, so let the others accept it (MERGE-6)
+                elif mine[key] < ballot:  # a higher ballot accepted here stays (MERGE-4)
+                    agreed[key] = ballot
             is_last = after is None and not doubtful  # to settle a row, its gate must be here
-            doubtful += await self._take(tag, partition, sources, agreed, pulled, held if is_last else None)
+            doubtful += await self._copy(tag, partition, sources, agreed, pulled, later if is_last else None)
             await self._settle(sorted(doubtful), pulled)
             await self._replica.throttle.spend(pulled.bytes - before_bytes)
         return pulled
@@ -127,15 +125,13 @@ class Merging:
     def _ballots(self, keys: list[bytes]) -> dict[bytes, bytes]:
         return {key: self._acceptor.ballot_of(key) for key in keys}
 
-    def _agreed(self, found: list[bytes | None], sources: int) -> bytes | None:
-        """The ballot under which all sources hold a row (MERGE-1). `found` has the ballots that they listed, and
-        `sources` is their number. None if they differ, or if one lacks the row or cannot read it."""
-        first = found[0]
-        return first if len(found) == sources and all(other == first for other in found) else None
+    def _agreed(self, ballots: list[bytes | None], sources: int) -> bytes | None:
+        """The ballot under which all `sources` hold a row, which is then chosen (MERGE-1); else None."""
+        first = ballots[0]
+        return first if len(ballots) == sources and all(other == first for other in ballots) else None
 
     async def _leaves(self, tag: int, sources: Sequence[str], partition: int) -> list[int]:
-        """The numbers of the partition's digest leaves in which at least one source differs from this peer. Raises
-        CopyFailed."""
+        """The digest leaves of the partition in which at least one source differs from this peer."""
         others = [source for source in sources if source != self._me]
         theirs = await asyncio.gather(
             *(self._copies.leaves(REGISTERS, other, tag, partition) for other in others)
@@ -147,43 +143,39 @@ class Merging:
     async def _page(
         self, tag: int, sources: Sequence[str], partition: int, leaves: Sequence[int], after: bytes, pulled: Pulled
     ) -> tuple[Versions, bytes | None]:  # fmt: skip
-        """Return a page of the rows in these digest leaves, from the key `after` on: key -> the versions that the
-        sources hold. Also return the key at which the next page begins, or None."""
+        """A page of the sources' row versions in these leaves, from the key `after` on, and the next page's first key."""
         pages = await asyncio.gather(
-            *(self._listed(source, tag, partition, leaves, after) for source in sources)
+            *(self._source_page(source, tag, partition, leaves, after) for source in sources)
         )
         ends = [more for _, more in pages if more is not None]
         end = min(ends) if ends else None
         versions: Versions = {}
-        for found, _ in pages:
-            for key, version in found:
+        for page, _ in pages:
+            for key, version in page:
                 if end is None or key < end:
                     versions.setdefault(key, []).append(version)
                     pulled.bytes += len(key) + len(version or b"")
         return versions, end
 
-    async def _listed(
+    async def _source_page(
         self, source: str, tag: int, partition: int, leaves: Sequence[int], after: bytes
     ) -> tuple[list[tuple[bytes, bytes | None]], bytes | None]:
-        """A page of one source's rows in these leaves, with versions, and the key at which the next page begins
-        (`Copies.page`)."""
         if source == self._me:
             page = partial(self._copies.page, REGISTERS, partition, leaves, after)
             return await read_rows(self._env, self._replica.rows, page)
         return await self._copies.listed(REGISTERS, source, tag, partition, leaves, after)
 
-    async def _take(
+    async def _copy(
         self,
         tag: int,
         partition: int,
         sources: Sequence[str],
         agreed: dict[bytes, bytes],
         pulled: Pulled,
-        held: list[Row] | None,
+        later: list[Row] | None,
     ) -> list[bytes]:
-        """Fetch chosen rows from one of the other sources, and store them; `agreed` maps their keys to their ballots.
-        Return the keys whose rows have changed since they were listed (MERGE-2). Raises Unavailable if the source
-        fails, the disk cannot store the rows, or the ring changes meanwhile."""
+        """Fetch and store the chosen rows, whose ballots are in `agreed`. Return the keys of those that have changed
+        since they were listed, and so must be settled (MERGE-2)."""
         others = [source for source in sources if source != self._me]
         source = others[partition % len(others)]
         changed: list[bytes] = []
@@ -194,28 +186,27 @@ class Merging:
             changed += [row[0] for row in rows if row[1] != agreed[row[0]]]
             pulled.bytes += sum(len(field or b"") for row in chosen for field in row)
             keys = keys[len(rows) :]
-            if held is None or keys or changed:
+            if later is None or keys or changed:
                 await self.store(tag, chosen)
             else:
-                held += chosen
+                later += chosen
         return changed
 
     async def store(self, tag: int, rows: Sequence[Row]) -> None:
         """Store chosen rows durably. Raises Unavailable, also if the epoch `tag` has ended."""
-        self._need_epoch(tag)
+        self._require_epoch(tag)
         await self._dataset.learn(rows, {row[0]: row[1] for row in rows}, Pulled())
 
-    def _need_epoch(self, tag: int) -> None:
+    def _require_epoch(self, tag: int) -> None:
         if self._replica.tag != tag or self._replica.epochs.fenced:
             raise Unavailable("the ring changed while rows were merged; trying again")
 
     async def _settle(self, keys: list[bytes], pulled: Pulled) -> None:
-        """Have the values of these registers accepted anew (MERGE-2). The first error is raised when its batch has
-        ended. Gates come first, because the rows behind a gate cannot be settled without it."""
-        for first in (True, False):
-            some = [key for key in keys if (key[0] < OBJECT) == first]
-            for at in range(0, len(some), SETTLES_AT_ONCE):
-                batch = some[at : at + SETTLES_AT_ONCE]
+        """Settle these registers in batches. Gates come first, because the rows behind a gate need it to be settled."""
+        for are_gates in (True, False):
+            group = [key for key in keys if (key[0] < OBJECT) == are_gates]
+            for start in range(0, len(group), SETTLES_AT_ONCE):
+                batch = group[start : start + SETTLES_AT_ONCE]
                 tasks = [self._env.spawn(self._settle_one(key, pulled), "merge a row") for key in batch]
                 results = await asyncio.gather(*tasks, return_exceptions=True)
                 pulled.settled += len(batch)

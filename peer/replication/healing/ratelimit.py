@@ -1,7 +1,7 @@
-"""Keeps the cluster's limit between machines (`peer.jobs.bandwidth`) equal on all peers.
+"""Distributes the cluster's bandwidth limit between machines (`peer.jobs.bandwidth`) to all peers.
 
-Each peer stores the limit with a version, and tells it to every member that starts, joins or returns. The highest version
-wins. It is no register, because it must be known without a majority. Until a limit is first set, nothing is sent.
+Each peer stores the limit with a version, and sends it to every member that starts, joins or returns. The highest version
+wins. It is not a register, because it must be known without a majority. Until a limit is first set, nothing is sent.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class RateLimit:
         self._bandwidth.is_remote = self._is_remote
         self._version, self._bandwidth.bytes_per_s = replica.notes.load(_KEY, (0, 0))
         self._storing = asyncio.Lock()
-        self._telling: set[str] = set()
+        self._announcing: set[str] = set()
         replica.serve(messages.Rate, self._on_rate, votes=False)
 
     def _is_remote(self, member: str) -> bool:
@@ -47,43 +47,42 @@ class RateLimit:
         return messages.Rate(0, self._version, self._bandwidth.bytes_per_s)
 
     async def set(self, bytes_per_s: int, members: Sequence[str]) -> Poll[RateOk]:
-        """Send a new limit to these members, and return their answers. Those that store it tell the others later."""
+        """Send a new limit to these members, and return their answers. Those that store it pass it on later."""
         env, send = self._replica.env, self._replica.send
         version = max(self._version + 1, env.wall_us())
         poll = Poll(env, send, messages.Rate(0, version, bytes_per_s), members, ASK_S)
         await poll.run()
-        if (
-            newest := max((reply.version for _, reply in poll.oks), default=0)
-        ) > version:  # a clock was ahead
+        # A higher version comes from a clock that was ahead.
+        if (newest := max((reply.version for _, reply in poll.oks), default=0)) > version:
             poll = Poll(env, send, messages.Rate(0, newest + 1, bytes_per_s), members, ASK_S)
             await poll.run()
         return poll
 
-    def tell(self, member: str) -> None:
-        """Have a member learn the limit, if one was ever set."""
-        if self._version and member != self._replica.me and member not in self._telling:
-            self._telling.add(member)
-            self._replica.env.spawn_loop(partial(self._tell, member), "tell the limit")
+    def announce(self, member: str) -> None:
+        """Send the limit to a member in the background, if one was ever set."""
+        if self._version and member != self._replica.me and member not in self._announcing:
+            self._announcing.add(member)
+            self._replica.env.spawn_loop(partial(self._announce, member), "tell the limit")
 
-    async def _tell(self, member: str) -> None:
+    async def _announce(self, member: str) -> None:
         replica = self._replica
         try:
-            while self._may_listen(member):
+            while self._is_live_member(member):
                 answer = await answer_of(replica.env, replica.send, member, self._message(), ASK_S)
                 if is_too_old(answer) or (isinstance(answer, RateOk) and answer.version >= self._version):
                     return
                 await replica.env.sleep(RETRY_S)
         finally:
-            self._telling.discard(member)
+            self._announcing.discard(member)
 
-    def _may_listen(self, member: str) -> bool:
+    def _is_live_member(self, member: str) -> bool:
         epoch = self._replica.epochs.current
         return epoch is not None and epoch.member(member) is not None and self._replica.may_be_alive(member)
 
-    def tell_all(self) -> None:
+    def announce_to_all(self) -> None:
         epoch = self._replica.epochs.current
         for member in epoch.members if epoch else ():
-            self.tell(member.id)
+            self.announce(member.id)
 
     def _on_rate(self, message: messages.Rate, reply: Reply[RateOk]) -> None:
         answer_later(self._replica.env, partial(self._adopt, message), reply, "a new limit")
@@ -99,5 +98,5 @@ class RateLimit:
                 if message.bytes_per_s != self._bandwidth.bytes_per_s:
                     self._bandwidth.change(message.bytes_per_s)
                     self._on_change()
-                self.tell_all()  # the sender may fail before it has reached all
+                self.announce_to_all()  # the sender may fail before it has reached all
         return reply(RateOk(self._version))

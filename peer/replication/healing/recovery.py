@@ -24,9 +24,8 @@ BATCH = 128  # partitions pulled in one step
 
 
 class Recovery(Worker):
-    """One peer's part in the recovery. It merges the registers, then lets the replica vote, then fetches chunks from
-    all other members, also from those that do not own them now. Last it rebuilds the fragments of its seats that other
-    holders know of; misplaced ones are left to the coders."""
+    """Merges the registers, lets the replica vote, and then fetches chunks from all other members, owners or not. Last it
+    rebuilds the fragments of its seats that other holders know of; misplaced ones are left to the coders."""
 
     name = "recovery"
     uses_bandwidth = True
@@ -50,18 +49,16 @@ class Recovery(Worker):
         return self._replica.recovering or bool(self._left)
 
     def oldest_s(self) -> float | None:
-        """Seconds since the recovery was planned for the present epoch; None if no comparisons are left."""
         return self.env.now() - self._since_s if self._left else None
 
     async def step(self) -> bool:
-        """Pull some partitions from one member. When all registers are merged, let the replica vote. In a new epoch all
-        pulls begin anew. Return False if there is nothing to recover. The error of a failed pull is raised, and that
-        pull moves to the end of the queue."""
+        """Pull a batch of partitions from one member. Once all registers are merged, let the replica vote. A new epoch
+        restarts all pulls."""
         replica = self._replica
         if replica.epochs.current is None or not self.unfinished:
             return False
         if self._tag != replica.tag:
-            self._begin()
+            self._plan()
         if replica.recovering and not any(dataset == REGISTERS for dataset, _, _ in self._left):
             await replica.recovered(replica.epoch.generation)
             replica.register_dataset.void_promises = False
@@ -81,18 +78,17 @@ class Recovery(Worker):
         self.detail["unreadable"] += pulled.settled
         return True
 
-    def _begin(self) -> None:
-        """Plan the comparisons of all own partitions with all other members, registers first."""
+    def _plan(self) -> None:
         replica = self._replica
         epoch = replica.epoch
         table = epoch.table
-        mine = [p for p in range(1 << epoch.partition_power) if replica.me in table.owners(p)]
+        owned = [p for p in range(1 << epoch.partition_power) if replica.me in table.owners(p)]
         others = [member.id for member in epoch.members if member.id != replica.me]
         seated = fellow_holders(epoch, replica.me, range(1 << epoch.partition_power))
         self._tag, self._since_s = replica.tag, self.env.now()
         self._left = [
-            (dataset, member, some[at : at + BATCH])
+            (dataset, member, todo[i : i + BATCH])
             for dataset in replica.copies.numbers  # registers first
-            for member, some in (seated if dataset == FRAGMENTS else dict.fromkeys(others, mine)).items()
-            for at in range(0, len(some), BATCH)
+            for member, todo in (seated if dataset == FRAGMENTS else dict.fromkeys(others, owned)).items()
+            for i in range(0, len(todo), BATCH)
         ]

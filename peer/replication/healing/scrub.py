@@ -2,24 +2,21 @@
 
 A pass has these phases, in this order. Its position is durable, so a restarted peer continues it:
 
-chunks      The bytes of each chunk and fragment are read from the disk itself, in the order of their places (`elevator`),
+chunks      The bytes of each chunk and fragment are read from the disk itself, in the order of their offsets (`elevator`),
             and hashed. Damaged ones are quarantined and no longer count as a copy. Chunks that are quarantined, lost, or
             have a damaged row are fetched from another owner. Such a fragment is rebuilt if it is in its seat; a misplaced
             one is left to the coder.
 rows        Each register's row, and the inline bytes beside it, are checked against their checksums. A damaged register
-            abstains from votes (ACC-4). Scrub has its value accepted anew, so this owner has it again. A register that a
+            abstains from votes (ACC-4). Scrub has its value accepted again, which rewrites the row. A register that a
             request finds damaged is repaired at once.
 references  Each is checked against its checksum. A damaged one is taken from another owner, or dropped if all owners
-            answered and none has it. Those to fragments follow, for which all members are asked.
+            answered and none has it. References to fragments follow; for those, all members are asked.
 segments    Records that no row names are deleted. A crash between the removal of a row and the punching of its bytes leaves
             such records, and so does a lost database.
 
-The digests are built anew, because a row that has vanished from the disk shows in no other way. That of a partition follows
-the check of its rows, while these are cached.
-
-A pass is one stretch of work, so that the disk can rest until the next.
-
-Damaged bytes are deleted only when a good copy has taken their place (CHUNK-5).
+The digests are rebuilt, because nothing else reveals a row that has vanished from the disk. A partition's digest is rebuilt
+right after its rows were checked, while they are cached. A pass runs without long breaks, so that the disk can idle until
+the next. Damaged bytes are deleted only when a good copy has replaced them (CHUNK-5).
 """
 
 from __future__ import annotations
@@ -67,23 +64,23 @@ log = logging.getLogger(__name__)
 
 EVERY_S = 30 * 86_400.0  # default time from the start of one pass to the next
 BYTES_PER_S, BUSY_PART = 20 << 20, 0.1
-"""Without a given rate a pass reads so many bytes a second, or more if it would take more than this part of its period."""
+"""The default read rate. It is raised if a pass would otherwise take more than BUSY_PART of its period."""
 KEEP_EVERY_S = 10.0  # how often the position is made durable
 NEWEST = 3  # segments that are searched for records without a row after a start
-CHUNKS_A_STEP = 16
-ROWS_A_STEP = 256
-ROW_COST_BYTES = 8192  # a row that is not cached takes about as long as so many bytes of chunks
-SETTLED_A_STEP = 16
-AGAIN = Backoff(5.0, 3600.0)
-REST_LEAST_S = 0.001  # a shorter timer may fire before the clock has advanced
-MAX_BAD_ROWS = 10_000  # damaged rows that are noted
-LOOKED_AT_ONCE = 100  # noted rows checked again when they are counted
+CHUNKS_PER_STEP = 16
+ROWS_PER_STEP = 256
+ROW_COST_BYTES = 8192  # reading an uncached row takes about as long as this many bytes of chunks
+SETTLES_PER_STEP = 16
+RETRY = Backoff(5.0, 3600.0)
+MIN_REST_S = 0.001  # a shorter timer may fire before the clock has advanced
+MAX_BAD_ROWS = 10_000  # damaged rows that are remembered
+RECHECKS_AT_ONCE = 100  # remembered rows that are checked again when they are counted
 SLACK_BYTES = 64 * 1024
 ASK_S = 5.0  # deadline of one request
 TAKE_S = 10.0  # how long to wait for a buffer
 _KEY, _ENDED = b"scrub", b"scrub/ended"
 _PHASES = ("chunks", "rows", "refs", "segments", FRAGMENTS.chunks, FRAGMENTS.refs)
-"""By their numbers in the stored position."""
+"""The stored position names a phase by its index here."""
 _ORDER = ("rows", "refs", FRAGMENTS.refs, "segments")
 """The phases after the chunks."""
 _RECORDS, _REFERENCES = (COPIES.chunks, FRAGMENTS.chunks), (COPIES.refs, FRAGMENTS.refs)
@@ -113,7 +110,7 @@ class Scrub(Worker):
         self._scratch_failed = False  # in this pass
         self._sweep: Sweep | None = None
         self._bodies: BodyBatch | None = None
-        self._row_count = 0  # the highest that the digests had in this pass
+        self._row_count = 0  # the highest row count of the digests in this pass
         self._store = store
         self._datasets = {COPIES: dataset} if fragments is None else {COPIES: dataset, FRAGMENTS: fragments}
         self._unreferenced = unreferenced
@@ -130,23 +127,23 @@ class Scrub(Worker):
         """When the last pass ended; 0 if none has."""
         self._held_bytes, self._counted = storage.held_bytes, storage.counted
         self._digested: dict[str, Dataset] = {"rows": replica.register_dataset}
-        self._digested |= {tables.refs: one for tables, one in self._datasets.items()}
-        self._rebuilt = dict.fromkeys(self._digested, 0)  # partitions whose digests this pass has built anew
-        self._kept_s = float("-inf")
+        self._digested |= {tables.refs: source for tables, source in self._datasets.items()}
+        self._rebuilt = dict.fromkeys(self._digested, 0)  # how many digests this pass has rebuilt
+        self._saved_s = float("-inf")
         self._started = False
         self._bad_registers = replica.acceptor.bad
         self._settle_not_before_s = 0.0
         self._retries: dict[bytes, tuple[float, float]] = {}
-        """By register that stayed damaged: when it is tried again, and after how long."""
-        self._bad_others: dict[tuple[str, bytes], None] = {}
+        """Register that is still damaged -> (time of the next try, the pause before it)."""
+        self._bad_rows: dict[tuple[str, bytes], None] = {}
         """(table, key) of damaged chunk rows and references."""
         stored = self._notes.load(_KEY, None)
         try:
             fresh = not (rows.last("rows") or store.holds_any or store.fragments.holds_any)
         except Corrupt:
             fresh = False
-        nothing = (0, b"", env.wall_us() if fresh else 0)
-        position: tuple[int, bytes, int] = stored or nothing
+        initial = (0, b"", env.wall_us() if fresh else 0)
+        position: tuple[int, bytes, int] = stored or initial
         self._phase, self._cursor, self._began_us = position
         self._collect_s = RESUMED_COLLECT_S if _PHASES[self._phase] == "rows" else COLLECT_S
         self._new = fresh and not stored
@@ -158,26 +155,24 @@ class Scrub(Worker):
 
     @property
     def _between_passes(self) -> bool:
-        """Whether no pass is in progress."""
         return self._phase == 0 and not self._cursor
 
     @property
     def _limit(self) -> float:
-        """Bytes a second."""
+        """The read rate, in bytes per second."""
         return self.bytes_per_s or max(BYTES_PER_S, self._held_bytes() / (BUSY_PART * self.pass_every_s))
 
     def rest_s(self) -> float:
-        """How long to rest: between passes `self.every_s`, which is a few seconds; during a pass, as long as the limit
-        of bytes a second demands, at most `self.every_s`."""
+        """During a pass, pause as long as the read rate demands, but at most `self.every_s`."""
         if self._between_passes:
             return self.every_s
-        return min(max(self._not_before_s - self.env.now(), REST_LEAST_S), self.every_s)
+        return min(max(self._not_before_s - self.env.now(), MIN_REST_S), self.every_s)
 
     def passing(self) -> tuple[float, float] | None:
-        """(Part done, from 0 to 0.99; seconds taken) of the present pass; None between passes."""
+        """(Fraction done, at most 0.99; seconds taken) of the current pass; None between passes."""
         if self._replica.epochs.current is None or self._between_passes:
             return None
-        self._row_count = max(self._row_count, sum(one.digests.rows for one in self._digested.values()))
+        self._row_count = max(self._row_count, sum(data.digests.rows for data in self._digested.values()))
         rows_cost = self._row_count * ROW_COST_BYTES
         chunks = 1.0 - rows_cost / max(
             1, rows_cost + self._store.held_bytes + self._store.fragments.held_bytes
@@ -191,7 +186,7 @@ class Scrub(Worker):
         return min(0.99, part), max(0.0, (self.env.wall_us() - self._began_us) / 1e6)
 
     def _part_of_rows(self) -> float:
-        """How far the phases after the chunks are. Each table counts the same, and so do the inline bodies."""
+        """The fraction done of the phases after the chunks. Each table has the same weight, and so do the inline bodies."""
         tables = _ORDER[: 3 if self._store.fragments.in_use else 2]
         passed = [self._passed(table, self._cursor) for table in tables]
         bodies: float = passed[0]
@@ -200,7 +195,7 @@ class Scrub(Worker):
         return (sum(passed) + bodies) / (len(tables) + 1) / (1 << self._replica.epoch.partition_power)
 
     def _passed(self, table: str, cursor: bytes) -> int:
-        """How many partitions of a table lie before this cursor of the present phase; for registers, by their heads."""
+        """How many partitions of a table lie before this cursor of the current phase. For registers, only heads count."""
         phase, partitions = _PHASES[self._phase], 1 << self._replica.epoch.partition_power
         if phase in _RECORDS:
             return 0
@@ -220,8 +215,6 @@ class Scrub(Worker):
         return Position.decode(_PHASES[self._phase] == FRAGMENTS.chunks, self._cursor)
 
     def slowed_by(self) -> str:
-        """The limit that slows this worker now, in words: that of bytes a second, else that of items; "" if neither
-        does."""
         if self.env.now() < self._not_before_s:
             return f"its limit of {self._limit / 1e6:,.0f} MB a second"
         return super().slowed_by()
@@ -232,9 +225,8 @@ class Scrub(Worker):
         super().start()
 
     async def step(self) -> bool:
-        """Try to repair some registers known to be damaged. Then go on with the pass, or begin one if it is due, as far
-        as the limit of bytes a second allows: check the next records, a page of rows, or all segments, and store the
-        position. Return whether the next step may follow at once."""
+        """Repair some registers that are known to be damaged. Then continue the pass, or begin one if it is due, as far as
+        the read rate allows."""
         if self._bad_registers and self.env.now() >= self._settle_not_before_s:
             await self._repair_registers()
         if not self._counted():
@@ -249,10 +241,10 @@ class Scrub(Worker):
                 return False
             self._began_us = self.env.wall_us()
             self._cursor = b"\0"  # below all keys; the pass has begun, even if its first page fails
-            self._scratch_failed, self._kept_s = False, float("-inf")
+            self._scratch_failed, self._saved_s = False, float("-inf")
         phase, began_s, bytes_before = _PHASES[self._phase], self.env.now(), self.bytes
         if phase in _RECORDS:
-            await self._sweep_on()
+            await self._sweep_step()
         elif await self._rebuild_digests():
             return True
         elif self._bodies is not None and not self._bodies.collecting:
@@ -262,11 +254,11 @@ class Scrub(Worker):
         else:
             await self._end_pass()
         self._not_before_s = began_s + (self.bytes - bytes_before) / self._limit
-        if await self._rebuild_digests():  # first, as the stored position also stands for them
+        if await self._rebuild_digests():  # first, because the stored position covers the digests, too
             return True
-        if self._between_passes or self.env.now() >= self._kept_s + KEEP_EVERY_S:
-            self._kept_s = self.env.now()
-            await self._keep()
+        if self._between_passes or self.env.now() >= self._saved_s + KEEP_EVERY_S:
+            self._saved_s = self.env.now()
+            await self._save_position()
         return self.env.now() >= self._not_before_s
 
     async def _end_pass(self) -> None:
@@ -282,30 +274,31 @@ class Scrub(Worker):
     def _enter(self, phase: str, cursor: bytes = b"") -> None:
         self._phase, self._cursor = _PHASES.index(phase), cursor
 
-    def _after(self, phase: str) -> str:
+    def _phase_after(self, phase: str) -> str:
         following = _ORDER[_ORDER.index(phase) + 1]
         needless = following == FRAGMENTS.refs and not self._store.fragments.in_use
-        return self._after(following) if needless else following
+        return self._phase_after(following) if needless else following
 
-    def _store_with(self, table: str) -> ChunkStore:
+    def _store_of(self, table: str) -> ChunkStore:
         return self._store.fragments if table in (FRAGMENTS.chunks, FRAGMENTS.refs) else self._store
 
-    async def _keep(self) -> None:
-        cursor = self._cursor if self._bodies is None else self._bodies.start  # SCRUB-3
+    async def _save_position(self) -> None:
+        # The stored position must not pass bodies that still wait in the batch (SCRUB-3).
+        cursor = self._cursor if self._bodies is None else self._bodies.start
         await self._notes.keep_position(_KEY, [self._phase, cursor, self._began_us])
 
     async def _begin(self) -> None:
-        """On a new disk, store from when the first pass is timed. Otherwise erase what the last process had deleted in its
-        open segments: that must not wait for the next pass."""
+        """On a new disk, store the time from which the first pass counts. Otherwise erase what the last process had
+        deleted in its open segments, which must not wait for the next pass."""
         if self._new:
-            await self._keep()
+            await self._save_position()
         else:
             await self._delete_strays(NEWEST)
         self._rebuilt = {table: self._passed(table, self._cursor) for table in self._digested}
         self._started = True
 
     async def _rebuild_digests(self) -> bool:
-        """Build anew the digests of the next partitions that the pass has left behind. Return whether more are due."""
+        """Rebuild the digests of the next partitions that the pass has finished. Return whether more are due."""
         until_s = self.env.now() + 0.05
         for table, dataset in self._digested.items():
             while self._rebuilt[table] < self._passed(table, self._cursor):
@@ -325,20 +318,19 @@ class Scrub(Worker):
                 self._replica.acceptor.sums.drop(partition)
 
     async def _check_page(self, phase: str) -> None:
-        """Check the next page of rows, and try to repair those that are damaged."""
-        read = partial(self._rows.scan, phase, self._cursor, KEYS_END, ROWS_A_STEP)
+        read = partial(self._rows.scan, phase, self._cursor, KEYS_END, ROWS_PER_STEP)
         page: list[tuple[bytes, bytes]] = await read_rows(self.env, self._rows, read)
         await (self._check_registers(page) if phase == "rows" else self._check_references(phase, page))
         self.did(len(page), sum(len(key) + len(row) for key, row in page))
-        is_last = len(page) < ROWS_A_STEP
+        is_last = len(page) < ROWS_PER_STEP
         self._cursor = KEYS_END if is_last else page[-1][0] + b"\0"
         if self._bodies is not None:
             await self._bodies.collected(self.env.now(), is_last=is_last)
         elif is_last:
-            self._enter(self._after(phase))
+            self._enter(self._phase_after(phase))
 
     async def _check_references(self, phase: str, page: Sequence[tuple[bytes, bytes]]) -> None:
-        store = self._store_with(phase)
+        store = self._store_of(phase)
         damaged = [key for key, row in page if not _is_intact(decode_reference, key, row)]
         self.detail["references"] += len(page)
         for key in damaged:
@@ -348,8 +340,7 @@ class Scrub(Worker):
 
     # --- chunks
 
-    async def _sweep_on(self) -> None:
-        """Take one step of the present sweep. After its last record, enter the next sweep or phase."""
+    async def _sweep_step(self) -> None:
         if self._sweep is None:
             self._sweep = Sweep(self._position, None if self._scratch_failed else self._scratch)
         sweep = self._sweep
@@ -357,7 +348,7 @@ class Scrub(Worker):
             await self._collect(sweep)
         if sweep.collecting:
             return
-        for _ in range(CHUNKS_A_STEP):
+        for _ in range(CHUNKS_PER_STEP):
             if record := await self._peek(sweep):
                 await self._check_record(*record)
                 sweep.advance()
@@ -384,10 +375,10 @@ class Scrub(Worker):
             await self._scratch.clear()
 
     async def _collect(self, sweep: Sweep) -> None:
-        """Add the live rows of the next page to the sweep, and try to repair the others, up to CHUNKS_A_STEP."""
+        """Add the live rows of the next page to the sweep, and try to repair up to CHUNKS_PER_STEP of the others."""
         (in_fragments, start), end = sweep.next_row, sweep.position.end
         table, end_key = _RECORDS[in_fragments], end.key if end.in_fragments == in_fragments else KEYS_END
-        read = partial(self._rows.scan, table, start, end_key, ROWS_A_STEP)
+        read = partial(self._rows.scan, table, start, end_key, ROWS_PER_STEP)
         page: list[tuple[bytes, bytes]] = await read_rows(self.env, self._rows, read)
         live: list[tuple[bytes, Extent]] = []
         repairs = 0
@@ -395,12 +386,12 @@ class Scrub(Worker):
             if extent := _live_extent(key, row):
                 live.append((key[2:], extent))
             else:
-                self._count_chunk(await self._repair_chunk(self._store_with(table), key, row))
+                self._count_chunk(await self._repair_chunk(self._store_of(table), key, row))
                 repairs += 1
             next_row = RowKey(in_fragments, key + b"\0")
-            if repairs == CHUNKS_A_STEP:
+            if repairs == CHUNKS_PER_STEP:
                 break
-        if len(page) < ROWS_A_STEP and repairs < CHUNKS_A_STEP:
+        if len(page) < ROWS_PER_STEP and repairs < CHUNKS_PER_STEP:
             next_row = RowKey(True, b"") if not in_fragments and self._store.fragments.in_use else END
         for name, extent in live:  # only now, because a page that fails is read again
             sweep.add(name, extent)
@@ -412,8 +403,7 @@ class Scrub(Worker):
         self.did(1, size)
 
     async def _repair_chunk(self, store: ChunkStore, key: bytes, row: bytes) -> int:
-        """Try to fetch a chunk whose row is damaged, or says that its bytes are. Return the bytes to charge to the rate
-        limit."""
+        """Try to fetch a chunk whose row or bytes are damaged. Return the bytes to charge to the rate limit."""
         try:
             state, extent = decode_chunk_row(key, row)
         except Corrupt:
@@ -429,20 +419,19 @@ class Scrub(Worker):
         return extent.record_bytes
 
     async def _check_record(self, name: bytes, extent: Extent) -> None:
-        """Verify a record. Quarantine damaged bytes, and try to fetch good ones from another owner.
-
-        Its row may have changed in the days since it was collected. It is read again only if the record fails."""
+        """Verify a record. Quarantine damaged bytes, and try to fetch good ones from another owner. The row may have
+        changed in the days since it was collected, so it is read again if the record fails."""
         store = self._store.of(name)
         while error := await self._verify(store, name, extent):
             key = store.key_of(name)
             row = await read_rows(self.env, self._rows, partial(self._rows.get, store.tables.chunks, key))
             if row is None:
                 break
-            named = _live_extent(key, row)
-            if named is not None and named != extent:
-                extent = named
+            current = _live_extent(key, row)
+            if current is not None and current != extent:
+                extent = current
                 continue
-            if named is not None and isinstance(error, Corrupt):
+            if current is not None and isinstance(error, Corrupt):
                 self.detail["bad_chunks"] += 1
                 quarantined = self.env.future()
                 store.damage.quarantine(name, extent, partial(quarantined.set_result, None))
@@ -452,8 +441,7 @@ class Scrub(Worker):
         self._count_chunk(extent.record_bytes)
 
     async def _verify(self, store: ChunkStore, name: bytes, extent: Extent) -> Corrupt | NotFound | None:
-        """None if the bytes on the disk match their name. Waits for the throttle first. Other errors of the read are
-        raised. If only the sums of its blocks are damaged, the record is written anew."""
+        """Return None if the bytes on disk match their name. If only its block checksums are damaged, rewrite the record."""
         await self._replica.throttle.spend(extent.record_bytes)
         ended, length = self.env.future(), extent.length
 
@@ -477,18 +465,15 @@ class Scrub(Worker):
         return None
 
     async def _with_buffer(self, read: Callable[[Buffer, Done], None]) -> Any:
-        """Call `read(buffer, done)` with a buffer of the pool, and return what `done` gets. Raises Unavailable if no
-        buffer is free within TAKE_S."""
         ended = self.env.future()
         with await self._pool.take(TAKE_S) as lease:
             read(lease.buffer, lease.until(lambda _, result: ended.set_result(result)))
         return await ended
 
     async def _rebuild(self, store: ChunkStore, key: bytes, *, bad_row: bool = False) -> None:
-        """Fetch a chunk that has no good bytes here, if it has an intact reference; else report it to `unreferenced`.
-        If the fetch fails, no error is raised, and anti-entropy tries again."""
-        found = await read_rows(self.env, self._rows, partial(store.references_of, key, 1_000))
-        references = [(a, back) for a, back in found if back is not None]
+        """Fetch a chunk that has no good bytes here, if it has an intact reference. Anti-entropy retries failures."""
+        rows = await read_rows(self.env, self._rows, partial(store.references_of, key, 1_000))
+        references = [(a, back) for a, back in rows if back is not None]
         if not references:
             self._unreferenced(key)
         dataset = self._datasets.get(store.tables)
@@ -525,10 +510,9 @@ class Scrub(Worker):
         return BodyBatch(self._cursor, None if self._scratch_failed else self._scratch, until_s)
 
     async def _check_bodies(self, batch: BodyBatch) -> None:
-        """Check the next inline bodies. After a failure their rows are collected again."""
         try:
-            bodies = await batch.take(ROWS_A_STEP)
-            size, damaged = await read_rows(self.env, self._rows, partial(self._checked, bodies))
+            bodies = await batch.take(ROWS_PER_STEP)
+            size, damaged = await read_rows(self.env, self._rows, partial(self._verify_bodies, bodies))
         except AtollError:
             self._cursor, self._scratch_failed = batch.start, True
             await self._drop_sorted()
@@ -536,13 +520,13 @@ class Scrub(Worker):
         self.did(0, size)
         for key in damaged:
             self._replica.acceptor.found_bad(key)
-        if len(bodies) < ROWS_A_STEP:
+        if len(bodies) < ROWS_PER_STEP:
             await self._drop_sorted()
         await self._repair_registers()
 
-    def _checked(self, bodies: Sequence[tuple[int, bytes]]) -> tuple[int, list[bytes]]:
-        """The bytes of these bodies, and the keys of the damaged ones. A row is read again only if its body fails, as it
-        may have been replaced."""
+    def _verify_bodies(self, bodies: Sequence[tuple[int, bytes]]) -> tuple[int, list[bytes]]:
+        """The total size of these bodies, and the keys of the damaged ones. A body that fails may only have been replaced,
+        so its row is read again."""
         size = 0
         damaged: list[bytes] = []
         for side_id, key in bodies:
@@ -554,12 +538,11 @@ class Scrub(Worker):
         return size, damaged
 
     async def _repair_registers(self) -> None:
-        """Have up to SETTLED_A_STEP of the damaged registers accepted anew, unless they are intact by now. Those that
-        stay damaged are noted again, and retried soon; ever later while all owners are alive, as they then
-        have no good copy either, and each try writes."""
+        """Settle the next damaged registers. Retries back off while all owners are alive, because they then have no good
+        copy either, and each try writes."""
         self._retries = {key: retry for key, retry in self._retries.items() if key in self._bad_registers}
         due = (key for key in self._bad_registers if self._retries.get(key, (0.0,))[0] <= self.env.now())
-        for key in list(islice(due, SETTLED_A_STEP)):
+        for key in list(islice(due, SETTLES_PER_STEP)):
             self._bad_registers.pop(key, None)
             _, paused_s = self._retries.pop(key, (0.0, 0.0))
             if self._is_good(key):
@@ -574,13 +557,13 @@ class Scrub(Worker):
             if not good:
                 self._replica.acceptor.found_bad(key)
                 self.on_unrepaired(key)
-                self._settle_not_before_s = self.env.now() + AGAIN.first_s
+                self._settle_not_before_s = self.env.now() + RETRY.first_s
                 all_live = all(map(self._replica.may_be_alive, self._replica.owners_of_row(key).everyone))
-                pause_s = AGAIN.after(paused_s) if all_live else AGAIN.first_s
+                pause_s = RETRY.after(paused_s) if all_live else RETRY.first_s
                 self._retries[key] = self.env.now() + pause_s, pause_s
 
     def _is_good(self, key: bytes) -> bool:
-        """Whether a register's row and its inline bytes match their checksums, or the register is gone."""
+        """Whether a register's row and inline bytes are intact, or the register is gone."""
         try:
             self._check_register(key, self._rows.get("rows", key))
         except Corrupt:
@@ -599,37 +582,34 @@ class Scrub(Worker):
     # --- known damage
 
     def _note_damaged(self, table: str, key: bytes) -> None:
-        """Note and log a damaged row of a chunk or a reference, unless it is noted already or MAX_BAD_ROWS are."""
-        if (table, key) not in self._bad_others and len(self._bad_others) < MAX_BAD_ROWS:
-            self._bad_others[table, key] = None
+        if (table, key) not in self._bad_rows and len(self._bad_rows) < MAX_BAD_ROWS:
+            self._bad_rows[table, key] = None
             log.warning("row %s of %s is damaged on this disk; it will be repaired", key.hex(), table)
 
     @property
     def knows_damage(self) -> bool:
-        """Whether a damaged row is noted. Reads nothing."""
-        return bool(self._bad_registers or self._bad_others)
+        """Whether a damaged row is known. Unlike `damaged_rows`, it reads nothing."""
+        return bool(self._bad_registers or self._bad_rows)
 
     @property
     def damaged_rows(self) -> int:
-        """How many rows are known to be damaged and not yet repaired; at most MAX_BAD_ROWS registers and as many other
-        rows. Reads up to LOOKED_AT_ONCE of the noted rows of chunks and references again, and forgets those that are
-        intact or gone."""
-        for table, key in list(islice(self._bad_others, LOOKED_AT_ONCE)):
+        """How many known damaged rows are not repaired yet. Reads some of them again, and forgets those that are intact
+        or gone."""
+        for table, key in list(islice(self._bad_rows, RECHECKS_AT_ONCE)):
             row = self._rows.get(table, key)
             if row is None or _is_intact(
                 decode_reference if table in _REFERENCES else decode_chunk_row, key, row
             ):
-                del self._bad_others[table, key]
-        return len(self._bad_registers) + len(self._bad_others)
+                del self._bad_rows[table, key]
+        return len(self._bad_registers) + len(self._bad_rows)
 
     # --- references
 
     async def _repair_reference(self, store: ChunkStore, key: bytes) -> None:
         """Replace a damaged reference by another owner's intact copy; for a fragment, by any member's, the holders first.
 
-        Drop it if its key names the wrong partition, or if there are other owners and none lists an intact copy
-        (`Orphans.on_references`, which limits the list). If a failed request or commit prevents the repair, set
-        `last_error` and leave it to anti-entropy.
+        Drop it if there are other owners and none lists an intact copy (`Orphans.on_references`, which limits the list).
+        If a request or commit fails, leave it to anti-entropy.
         """
         chunk, attempt = key[: store.name_end], key[store.name_end :]
         epoch = self._replica.epoch
@@ -639,7 +619,7 @@ class Scrub(Worker):
             owners = sorted({owner for owners in live_sets(epoch, chunk) for owner in owners})
         else:
             holders = holders_of(epoch, chunk)
-            owners = sorted((one.id for one in epoch.everybody), key=lambda one: one not in holders)
+            owners = sorted((m.id for m in epoch.everybody), key=lambda member: member not in holders)
         owners = [owner for owner in owners if owner != self._replica.me]
         failed: AtollError | None = None
         for owner in owners:
@@ -660,16 +640,14 @@ class Scrub(Worker):
 
     @staticmethod
     def _drop(store: ChunkStore, key: bytes) -> None:
-        """Begin to delete a reference on this peer. Does not wait for the commit, and ignores its failure."""
+        """Delete a reference on this peer, without waiting for the commit."""
         store.drop([key], lambda _: None)
 
     # --- segments
 
     async def _delete_strays(self, newest: int = 0) -> None:
-        """Have records that no row names punched (`_reclaim`), in each adopted segment of an earlier start in which
-        they take more than SLACK_BYTES. A segment that cannot be read is skipped, and sets `last_error`. With
-        `newest`, only so many segments and those in `unerased` count, and there is no slack: it would hide a small
-        deleted chunk."""
+        """Punch the records that no row names, in each adopted segment of an earlier start where they exceed SLACK_BYTES.
+        With `newest`, search only that many segments and `unerased`, without slack, which would hide a small chunk."""
         wasting = self.env.future()
         self._disk.waste(wasting.set_result)
         waste = await wasting
@@ -685,8 +663,6 @@ class Scrub(Worker):
                 self.detail["strays"] += result
 
     def _reclaim(self, segment: int, buffer: Buffer, done: Done) -> None:
-        """Queue the records of a segment that no row names to be punched, as far as SEG-10 allows. `done` gets the
-        number of queued records, or the error."""
         self._disk.reclaim(segment, buffer, self._store.names, done)
 
 
@@ -699,7 +675,6 @@ def _live_extent(key: bytes, row: bytes) -> Extent | None:
 
 
 def _is_intact(decode: Callable[[bytes, bytes], object], key: bytes, row: bytes) -> bool:
-    """Whether a row matches its checksum, which `decode` compares."""
     try:
         decode(key, row)
     except Corrupt:

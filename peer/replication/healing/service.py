@@ -1,4 +1,4 @@
-"""Builds and starts all background workers of one peer, and informs them of what happens in the cluster."""
+"""Builds and starts all background workers of one peer, and passes cluster events on to them."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ from peer.replication.healing.recovery import Recovery
 from peer.replication.healing.release import Release
 from peer.replication.healing.scrub import EVERY_S, Scrub
 from peer.replication.healing.storage import Storage
-from peer.replication.healing.transition import Holding, Transition
-from peer.replication.healing.witness import Witness
+from peer.replication.healing.transition import FragmentState, Transition
+from peer.replication.healing.witness import RingHistory
 from peer.replication.messages import CHUNKS, FRAGMENTS
 from peer.replication.replica import Replica
 from peer.reports.report import HealingReport
@@ -55,12 +55,12 @@ class HealingOptions:
     tombstone_age_s: float = AGE_S  # how long tombstones are kept at least
     scrub_every_s: float = EVERY_S
     scrub_bytes_per_s: float | None = None
-    evict_after_s: float | None = None  # as `after_s` of `Eviction`
+    evict_after_s: float | None = None  # see `after_s` of `Eviction`
     walk_limits: WalkLimits | None = None
 
 
 class Healing:
-    """One peer's background workers, and the damage and missing copies of which they know.
+    """One peer's background workers, and the report on its damaged and missing copies.
 
     `seen(member)` says whether gossip has heard of the member and does not believe it dead. `on_removed(reason)` is
     called when the ring has removed this peer.
@@ -78,12 +78,12 @@ class Healing:
         self._replica = replica
         self._chunks = chunks
         self._storage = storage
-        self._is_spreading = False  # whether what it fetches may be on too few machines until then
-        self._is_rebuilding = False  # whether what it fetches may lack a copy until then
-        self._fetched_table: Table | None = None  # the present table, once nothing is left to fetch
-        self._witness = Witness(replica.epochs.current, replica.env.now())
+        self._is_spreading = False  # whether data being fetched may be on too few machines
+        self._is_rebuilding = False  # whether data being fetched may have lost a copy
+        self._fetched_table: Table | None = None  # the current table, once nothing is left to fetch
+        self._history = RingHistory(replica.epochs.current, replica.env.now())
         self._reached: dict[str, int] = {}  # living members -> their boot when they were last reached
-        self._boots: dict[str, int | None] = {}  # also of suspected members; None for dead ones
+        self._boots: dict[str, int | None] = {}  # the same, with suspected members; None for dead ones
         self.workers = Workers(env, replica.notes, replica.throttle)
         self.rate_limit = RateLimit(replica, self.workers.bandwidth_changed)
         self.departure = Departure(replica, on_removed)
@@ -129,7 +129,7 @@ class Healing:
         self.coder.on_many = self.garbage.expect_many
         self.chunk_dataset.are_coded = self.coder.are_coded
 
-        self.transition = Transition(replica, rows, self.to_fetch, self._holding)
+        self.transition = Transition(replica, rows, self.to_fetch, self._fragment_state)
         self.recovery = Recovery(replica)
         self.indexing = Indexing(replica, rows)
         self.eviction = Eviction(replica, seen, options.evict_after_s)
@@ -146,7 +146,7 @@ class Healing:
         replica.copies.is_far = replica.preference.is_far
         self.anti_entropy.has_marks = replica.knows_idle_messages
         replica.copies.on_pulled = self.anti_entropy.pulled
-        self.scrub.on_pass = self._scrubbed
+        self.scrub.on_pass = self._on_scrub_pass
         self._serve()
 
     def _serve(self) -> None:
@@ -168,26 +168,24 @@ class Healing:
         serve(messages.PurgePromise, self.purge.on_promise)
         serve(messages.Purge, self.purge.on_purge)
 
-    # --- life
+    # --- startup
 
     def begin(self, adopting: bool) -> None:
         """Start the workers. Call this once the peer's identity is confirmed.
 
-        `adopting` says that there are chunks without rows on this peer's disk. They are adopted before any other worker
-        handles chunks. Only the transition starts at once: it moves registers, and a change of the ring must not wait
-        for an adoption.
+        If `adopting`, chunks without rows are adopted before any other worker handles chunks. Only the transition starts at
+        once: it moves registers, and a change of the ring must not wait for an adoption.
         """
         self._note_spreading()
         self._note_rebuilding()
         self.workers.add(self.transition)
         if adopting:
-            adoption = Adoption(self._replica.env, self._storage, self._chunks.store, self._begin)
+            adoption = Adoption(self._replica.env, self._storage, self._chunks.store, self._start_workers)
             self.workers.add(adoption)
         else:
-            self._begin()
+            self._start_workers()
 
-    def _begin(self) -> None:
-        """Start all workers besides the transition and the adoption."""
+    def _start_workers(self) -> None:
         for worker in self._after_adoption:
             self.workers.add(worker)
         self.coder.misplaced.follow()
@@ -201,7 +199,7 @@ class Healing:
         elif partition < 1 << epoch.partition_power and {replica.me} < set(epoch.table.owners(partition)):
             await replica.copies.build(self.chunk_dataset, [partition])
 
-    # --- what happened
+    # --- events
 
     def _note_spreading(self) -> None:
         self._is_spreading &= self.anti_entropy.detail["fetching"] > 0
@@ -210,13 +208,13 @@ class Healing:
 
     def _note_rebuilding(self) -> None:
         epoch = self._replica.epoch
-        self._witness.note(epoch, self._replica.env.now())
+        self._history.note(epoch, self._replica.env.now())
         if epoch.table != self._fetched_table:  # otherwise it needs nothing from a member that has gone
             self._fetched_table = None
             self._is_rebuilding |= not self._replica.epochs.earlier.keeps_all_copies(epoch)
 
     def _is_relocating(self, *, has_work: bool) -> bool:
-        """A rebuild stays one through further changes of the ring, until a report finds no work left."""
+        """Whether the work only moves data. A rebuild counts as one through later epochs, until no work is left."""
         if not has_work:
             self._is_rebuilding = False
             if (epoch := self._replica.epochs.current) is not None and epoch.kind == "final":
@@ -228,8 +226,7 @@ class Healing:
         return not self._is_rebuilding
 
     def ring_changed(self, epoch: Epoch) -> None:
-        """Wake the workers that depend on the ring, because another epoch is in force. If it is final and lacks this
-        peer, begin to leave (`Departure`)."""
+        """Inform the workers of a new epoch. If it is final and lacks this peer, begin to leave (`Departure`)."""
         log.info(
             "epoch %d.%d (%s): %d members", epoch.generation, epoch.number, epoch.kind, len(epoch.members)
         )
@@ -237,7 +234,7 @@ class Healing:
         self._note_rebuilding()
         for worker in (self.recovery, self.transition, self.anti_entropy):
             worker.wake()
-        self.rate_limit.tell_all()
+        self.rate_limit.announce_to_all()
         self.handoff.ring_changed()
         self.coder.ring_changed()
         self.garbage.ring_changed()
@@ -246,49 +243,46 @@ class Healing:
         self._boots = {m: boot for m, boot in self._boots.items() if boot is not None or epoch.member(m)}
 
     def heard(self, member: str, state: str, boot: int) -> None:
-        """Handle news of a member from gossip. If the member is alive for the first time or again, or has another
-        `boot` number, ask it for hints and compare with it first. Other news, such as a changed flag or epoch, says
-        nothing about what the member holds."""
+        """Handle gossip about a member. If it is new, back or restarted, ask it for hints and compare with it first.
+        Other news, such as a changed flag or epoch, says nothing about what the member holds."""
         self._note_process(member, boot if state in ("alive", "suspect") else None)
         if state != "alive":
             if self._reached.pop(member, None) is not None:
                 self.anti_entropy.is_new = False  # it may miss that member's writes
         elif self._reached.get(member) != boot:
             self._reached[member] = boot
-            self.rate_limit.tell(member)
+            self.rate_limit.announce(member)
             self.handoff.returned(member)
             self.anti_entropy.returned(member)
 
     def _note_process(self, member: str, boot: int | None) -> None:
         """When a member dies, returns or restarts, compare with the others: it may have lost hints (HINT-3)."""
         if self._boots.get(member, boot) != boot:
-            living = [other for other, its in self._boots.items() if its is not None and other != member]
+            living = [other for other, known in self._boots.items() if known is not None and other != member]
             self.anti_entropy.recheck(living)
         self._boots[member] = boot
 
     def writable(self) -> None:
-        """Note that the disk takes writes again. Workers that failed while it was full or read-only try again at once,
-        unless they are paused."""
+        """The disk takes writes again, so workers that are not paused retry at once."""
         self.anti_entropy.try_again()
         self.handoff.try_again()
         self.workers.wake()
 
-    def _scrubbed(self) -> None:
-        """Rows may have vanished, which only a comparison shows. With a code that may have been the whole margin."""
+    def _on_scrub_pass(self) -> None:
+        """Rows may have vanished, which only a comparison shows. With a code, that may have used up all redundancy."""
         self.indexing.start()
         self.garbage.forget()
         if self._replica.epoch.seats is not None:
             self.anti_entropy.start()
 
     def _bad_copy(self, name: bytes, source: str) -> None:
-        """Have a chunk's partition compared with `source` soon (`AntiEntropy.compare_soon`), because a read found the
-        chunk missing or damaged here, and good there."""
+        """A read found the chunk missing or damaged here and good on `source`, so compare its partition soon."""
         epoch = self._replica.epochs.current
         if epoch is not None and not self._is_fetching(name):
             self.anti_entropy.compare_soon(source, CHUNKS, partition_of(name, epoch.partition_power))
 
     def _bad_fragment(self, name: bytes, source: str) -> None:
-        """As `_bad_copy`, for this peer's fragment. Unless `source` is another holder, all living ones are asked."""
+        """Like `_bad_copy`, for this peer's fragment. Unless `source` is another holder, all living holders are asked."""
         epoch, me = self._replica.epochs.current, self._replica.me
         if epoch is not None and not self._is_fetching(name):
             partition = partition_of(name, epoch.partition_power)
@@ -300,39 +294,38 @@ class Healing:
         """A repair's own read finds the chunk missing, too. A comparison for that would cost a flush."""
         return self.chunk_dataset.is_fetching(name) or self.fragment_dataset.is_fetching(name)
 
-    # --- what is out of order
+    # --- status
 
     def to_fetch(self, gone: Collection[str]) -> int:
-        """How much this peer still has to fetch from former owners, in comparisons (`AntiEntropy.to_fetch`). A leaving
-        member stays in the ring until this is 0 on all others.
+        """How many comparisons with former owners are left. A leaving member stays until this is 0 on all others.
 
         Comparisons with the members `gone` do not count. If there are such members, the chunks and rows that are
         missing or damaged here are added, as those members may have them. If this peer owns no partition in the present
         table, the hints that it keeps are added. It has to hand them over first, because they may be the only record of
-        where bytes are. An unfinished recovery adds 1 (OVERRIDE-4).
+        where bytes are. An unfinished recovery adds 1, as others may hold the only copies (OVERRIDE-4).
         """
         epoch = self._replica.epochs.current
         leaving = epoch is not None and epoch.table.partitions_of(self._replica.me) == 0
-        hints = self._chunks.hints.total + self._chunks.store.late_writes if leaving else 0  # WRITE-4
+        # Writes from an earlier epoch also keep a peer from leaving (WRITE-4).
+        hints = self._chunks.hints.total + self._chunks.store.late_writes if leaving else 0
         lacking = self._lacking if gone else 0
         return self.anti_entropy.to_fetch(gone) + hints + lacking + self.recovery.unfinished
 
-    def _holding(self) -> Holding:
-        report, some = self.info(), self._chunks.store.fragments.holds_any
+    def _fragment_state(self) -> FragmentState:
+        report, has_any = self.info(), self._chunks.store.fragments.holds_any
         coding = report.get("coding")
         placed = coding is not None and coding["looked"] and not coding["misplaced"]
-        placed = placed and not self._chunks.store.late_writes  # WRITE-4
-        return Holding(some, report["behind"] or report["fetching"] > 0, some and not placed)
+        placed = placed and not self._chunks.store.late_writes  # those may be misplaced (WRITE-4)
+        return FragmentState(has_any, report["behind"] or report["fetching"] > 0, has_any and not placed)
 
     @property
     def behind(self) -> bool:
-        """Whether this peer may lack writes, because it has not caught up since it started or was away, or is
-        recovering after an override."""
+        """Whether this peer may lack writes: it has not caught up since a start or absence, or it is recovering."""
         return self.anti_entropy.behind or self._replica.recovering
 
     def _has_all_of(self, member: str) -> bool:
-        doubts = self._replica.recovering or self._damaged or self.scrub.damaged_rows
-        return self.anti_entropy.has_all_of(member) and self._storage.counted() and not doubts
+        in_doubt = self._replica.recovering or self._damaged or self.scrub.damaged_rows
+        return self.anti_entropy.has_all_of(member) and self._storage.counted() and not in_doubt
 
     @property
     def _repaired(self) -> int:
@@ -364,7 +357,7 @@ class Healing:
         return self.anti_entropy.pending.union(self.transition.pending)
 
     def info(self) -> HealingReport:
-        """What the cluster's view shows of this peer's workers and data."""
+        """The report on this peer's workers and data, for the cluster view."""
         digests, hints = self._replica.register_dataset.digests, self._chunks.hints
         losses_s = (hints.dropped_at_s, self.anti_entropy.late_recheck_s)
         dropped_at_s = max((at_s for at_s in losses_s if at_s is not None), default=None)
@@ -378,7 +371,7 @@ class Healing:
             "repaired": self._repaired,
             "compared_s": self.anti_entropy.compared_s,
             "hints": self.handoff.owing,
-            "hints_full": [one for one in hints.kept if not hints.room_for(one, DEFAULT_CHUNK_BYTES)],
+            "hints_full": [m for m in hints.kept if not hints.room_for(m, DEFAULT_CHUNK_BYTES)],
             "dropped_s": None if dropped_at_s is None else self._replica.env.now() - dropped_at_s,
             "missing": self._missing,
             "damaged": self._damaged,
@@ -390,7 +383,7 @@ class Healing:
             "bytes_per_s": self._replica.throttle.bandwidth.bytes_per_s,
             "workers": [status.to_map() for status in self.workers.statuses()],
         }
-        report.update(self._witness.report(self._replica.env.now()))
+        report.update(self._history.report(self._replica.env.now()))
         if self._is_spreading and report["fetching"]:
             report["spreading"] = True
         if self._is_relocating(has_work=bool(report["merging"] or report["fetching"])):

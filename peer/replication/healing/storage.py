@@ -1,4 +1,4 @@
-"""What the workers use of this peer's own disks: rows, chunk files and buffers."""
+"""The workers' interface to this peer's own disks: rows, chunk files and buffers."""
 
 from __future__ import annotations
 
@@ -35,21 +35,20 @@ class Disk(store.Disk, Protocol):
         self, segment: int, buffer: Buffer, named: Callable[[bytes, Extent], bool],
         done: Callable[[int | AtollError], None],
     ) -> None:  # fmt: skip
-        """Read a segment, and queue each intact record for which `named` returns False to be punched, as far as SEG-10
-        allows. `named` runs in a thread. `done` gets the number of queued records, or an error."""
+        """Read a segment, and queue each intact record for which `named` returns False to be punched, if the segment is
+        old and adopted (SEG-10). `named` runs in a thread. `done` gets the number of queued records, or an error."""
 
     def segments(self) -> list[int]:
         """The ids of the sealed segments of earlier starts."""
 
     def scan(self, segment: int, buffer: Buffer) -> Records:
         """The records of a segment whose bytes match the hash in their header. They are found by reading the segment,
-        without rows. It may be empty if rows name them all. The iterator blocks on the disk, so advance it with `some`."""
+        without rows. There may be none if rows name them all. The iterator blocks on the disk, so use `read_records`."""
 
-    def some(
-        self, records: Records, most: int, done: Callable[[list[tuple[bytes, Extent]] | AtollError], None]
+    def read_records(
+        self, records: Records, limit: int, done: Callable[[list[tuple[bytes, Extent]] | AtollError], None]
     ) -> None:
-        """Read the next records, at most `most`. `done` gets them, or an error; fewer than `most` mean the end of the
-        segment."""
+        """Pass the next `limit` records to `done`, or an error. Fewer records mean the end of the segment."""
 
     def adopt(self, extent: Extent) -> None:
         """Note that this record, which `scan` found, has a durable row now."""
@@ -71,8 +70,8 @@ class Storage:
     counted: Callable[[], bool] = lambda: True
     """Whether the rows of all chunks were compared with the segments since the start."""
     scratch: Scratch | None = None
-    """For scrub alone."""
+    """Scratch file for scrub's sorting."""
     floor_bytes: int = 0
     """The free space below which new chunks are refused (SEG-11)."""
     walk_scratch: Scratch | None = None
-    """For the garbage walk."""
+    """Scratch file for the garbage walk."""

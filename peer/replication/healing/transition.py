@@ -1,4 +1,4 @@
-"""Completes changes of the ring: merges the partitions that this peer gains, then has the final epoch proposed (JOINT-2).
+"""Completes changes of the ring: new owners merge their partitions, and only then proposes the final epoch (JOINT-2).
 
 In a joint epoch each new owner merges its partitions from the old owners (`merging`). Progress is durable by partition.
 When all owners have merged, a voter proposes the final epoch. The first living voter proposes at once, and each further
@@ -12,7 +12,7 @@ In a final epoch this worker:
 - proposes the next step of a change that needs several, once no holder is fetching fragments;
 - proposes that the epoch is settled, once no member has misplaced fragments either (SEAT-5).
 
-FRAG-7  A leaving member is removed only when it says that it holds no fragment. In an unsettled epoch a dead one waits
+FRAG-7  A leaving member is removed only when it reports that it holds no fragment. In an unsettled epoch a dead one waits
     for automatic removal, or a mere restart would lose fragments.
 """
 
@@ -53,15 +53,15 @@ SEARCH_BATCH = 4096  # partitions among which a step looks for those with the sa
 SLICE_ROWS = 500  # registers deleted at once
 ASK_S = 2.0  # deadline of one request
 TURN_S = 5.0
-RETRY_S = 0.3  # rest between two steps in a joint epoch
-SHUN_S = 30.0  # how long an old owner that failed is asked last
-IDLE_S = 5.0  # rest while there is nothing to merge
+RETRY_S = 0.3  # pause between two steps in a joint epoch
+PENALTY_S = 30.0  # how long an old owner that failed is asked last
+IDLE_S = 5.0  # pause while there is nothing to merge
 
 
-class Holding(NamedTuple):
-    """One peer's fragments under the epoch in force. What it does not know yet counts as true."""
+class FragmentState(NamedTuple):
+    """The state of one peer's fragments in the current epoch. A field that is not known yet is True."""
 
-    some: bool = False
+    has_any: bool = False
     fetching: bool = False
     misplaced: bool = False
 
@@ -69,8 +69,7 @@ class Holding(NamedTuple):
 class Transition(Worker):
     """One peer's part in changes of the ring.
 
-    `to_fetch(gone)` returns how much this peer still has to fetch, 0 if nothing, if it does not wait for the members
-    `gone` (`Healing.to_fetch`). `holding` is asked only in an unsettled epoch, or while this peer is leaving.
+    `to_fetch` is `Healing.to_fetch`. `fragment_state` is called only in an unsettled epoch, or while this peer is leaving.
     """
 
     name = "transition"
@@ -79,16 +78,15 @@ class Transition(Worker):
 
     def __init__(
         self, replica: Replica, rows: RowStore, to_fetch: Callable[[Collection[str]], int],
-        holding: Callable[[], Holding] = Holding,
+        fragment_state: Callable[[], FragmentState] = FragmentState,
     ) -> None:  # fmt: skip
-        """Register the handlers of MERGED and FLOORS."""
         super().__init__(replica.env)
         self._replica = replica
         self._rows = rows
         self._to_fetch = to_fetch
-        self._holding = holding
+        self._fragment_state = fragment_state
         self.has_clients = False
-        """Delays this peer's removal, after which their requests would fail (STOP-5)."""
+        """Delays this peer's removal, after which the requests of its clients would fail (STOP-5)."""
         self._merging = Merging(replica)
         self._tag = self._woken_tag = -1
         self._cleaning = asyncio.Lock()
@@ -96,11 +94,11 @@ class Transition(Worker):
         self._todo: deque[int] = deque()
         self._others: list[str] = []  # new owners of changing partitions besides this peer
         self._unfinished: set[str] = set()  # members that had not finished at the last request
-        self._misplaced = False  # whether one of those asked last has misplaced fragments
+        self._misplaced = False  # whether a member in the last poll has misplaced fragments
         self._since_s = self.env.now()
         self._failed_s: dict[str, float] = {}  # when each old owner failed last
         self._unbalanced = False
-        self._left_over: int | None = 0  # where the search for rows not owned continues; None: ended
+        self._leftovers_at: int | None = 0  # where the search for rows not owned continues; None: ended
         self._recovered = 0  # the last generation that all other members are known to have merged
         self.detail = {"partitions": 0, "merged": 0, "settled": 0, "discarded": 0, "others": 0}
         replica.serve(messages.Merged, self._on_merged)
@@ -109,13 +107,12 @@ class Transition(Worker):
     # --- Worker
 
     def queue(self) -> int:
-        """How many partitions this peer still has to merge. 0 until the worker has planned for the present epoch;
-        `pending` does not depend on that."""
+        """How many partitions are left to merge. Unlike `pending`, it is 0 until the worker has planned for this epoch."""
         return len(self._todo) if self._has_planned() else 0
 
     @property
     def pending(self) -> list[int]:
-        """The partitions that this peer still has to merge in the present epoch."""
+        """The partitions that this peer still has to merge in the current epoch."""
         if self._has_planned():
             return list(self._todo)
         epoch = self._replica.epochs.current
@@ -128,19 +125,15 @@ class Transition(Worker):
 
     @property
     def merged(self) -> bool:
-        """Whether this peer has merged all its partitions in the present epoch. False until the worker has planned for
-        that epoch."""
+        """Whether this peer has planned for the current epoch, and merged all its partitions."""
         return self._has_planned() and not self._todo
 
     def oldest_s(self) -> float | None:
-        """How many seconds ago this worker planned for the present epoch, if this peer still has partitions to merge;
-        else None."""
         return self.env.now() - self._since_s if self.queue() else None
 
     async def step(self) -> bool:
         """In a joint epoch, clean or merge some partitions, or propose the final epoch. In a final one, delete
-        registers that this peer no longer owns, or propose the next change. Return True if there may be more to do at
-        once."""
+        registers that this peer no longer owns, or propose the next change."""
         epoch = self._replica.epochs.current
         if epoch is None:
             return False
@@ -161,20 +154,19 @@ class Transition(Worker):
         return False
 
     def wake(self) -> None:
-        """Clients wait until new partitions are clean. So clean them at once, even if the worker is throttled, or
-        waits for a dead peer."""
+        """Clients wait until new partitions are clean, so clean them at once, even if the worker is throttled or blocked."""
         super().wake()
         if self._woken_tag != self._replica.tag:
             self._woken_tag = self._replica.tag
             self.env.spawn(self._clean_all(), "clean new partitions")
 
     async def _clean_all(self) -> None:
-        with suppress(AtollError):  # the next step meets it again, and reports it
+        with suppress(AtollError):  # the next step gets the same error, and reports it
             while await self.step_while_paused():
                 await self.env.sleep(0)
 
     async def step_while_paused(self) -> bool:
-        """Delete old rows of new partitions (PROGRESS-1). Until then this peer refuses requests, which may fail."""
+        """Delete stale rows of gained partitions (PROGRESS-1). Requests for these partitions are refused until then."""
         async with self._cleaning:  # a second cleaner would delete the rows that arrive after the first
             epoch = self._replica.epochs.current
             if epoch is None or epoch.kind == "final":
@@ -184,7 +176,6 @@ class Transition(Worker):
             return await self._clean()
 
     def _has_planned(self) -> bool:
-        """Whether this worker has planned its work for the present epoch."""
         return self._tag == self._replica.tag
 
     def _plan(self, epoch: Epoch) -> None:
@@ -194,7 +185,7 @@ class Transition(Worker):
         self._since_s = self.env.now()
         if epoch.kind == "joint" or epoch.unsettled:
             self._unbalanced = True  # the change may need another step
-        self._left_over = 0
+        self._leftovers_at = 0
         self._failed_s.clear()
         changing = differing(epoch.previous, epoch.table) if epoch.previous is not None else ()
         mine = [p for p in changing if self._replica.me in epoch.table.owners(p)]
@@ -203,15 +194,13 @@ class Transition(Worker):
         self.detail |= {"partitions": len(mine), "merged": len(mine) - len(self._todo), "others": 0}
 
     def _is_current(self, tag: int) -> bool:
-        """Whether the epoch `tag` is still in force, and is the one for which this worker has planned."""
         return self._replica.tag == tag == self._tag
 
-    # --- before the merge (PROGRESS-1)
+    # --- before the merge: stale rows could bring back overwritten values (PROGRESS-1)
 
     async def _clean(self) -> bool:
-        """Delete what this peer still holds of some partitions from an earlier time as owner: rows and purge floors.
-        Mark the emptied partitions CLEAN, so that this peer answers for them. Return whether there was anything to
-        do."""
+        """Delete rows and purge floors left from an earlier time as owner, and mark the emptied partitions CLEAN, so
+        that this peer answers for them. Return whether there was anything to do."""
         unclean = [partition for partition in self._todo if self._replica.unclean(partition)]
         if not unclean:
             return False
@@ -219,7 +208,7 @@ class Transition(Worker):
         done: list[int] = []
         for partition in unclean[:CLEAN_BATCH]:
             if len(done) % BATCH == BATCH - 1:
-                await self.env.sleep(0)  # WORK-1
+                await self.env.sleep(0)  # do not block the event loop (WORK-1)
             if not self._is_current(tag):
                 return True
             if await self._discard(partition):
@@ -246,27 +235,25 @@ class Transition(Worker):
         return False
 
     def _held(self, partitions: Sequence[int]) -> set[int]:
-        """Which of these ascending partitions have registers on this peer. A scan may cost a seek, so each one skips to
-        the next partition that has some."""
+        """Which of these ascending partitions have rows here. A scan may cost a seek, so each skips all empty ones."""
         held = set()
         for table, (_, end) in enumerate(ranges_of(partitions[-1]) if partitions else ()):
-            at = 0
-            while at < len(partitions):
-                rows = self._rows.scan("rows", ranges_of(partitions[at])[table][0], end, 1)
+            index = 0
+            while index < len(partitions):
+                rows = self._rows.scan("rows", ranges_of(partitions[index])[table][0], end, 1)
                 if not rows:
                     break
                 held.add(partition := partition_in(rows[0][0]))
-                at = bisect_right(partitions, partition, at + 1)
+                index = bisect_right(partitions, partition, index + 1)
         return held.intersection(partitions)
 
     async def _advance(
-        self, tag: int, partitions: list[int], state: int, besides: Sequence[Write] = ()
+        self, tag: int, partitions: list[int], state: int, extra: Sequence[Write] = ()
     ) -> None:
-        """Store the new state of these partitions, CLEAN or IS_MERGED, in one commit with the writes `besides`
-        (PROGRESS-2). Then put it into effect, unless the epoch `tag` has ended. With CLEAN, this peer answers for the
-        partitions from then on. Raises the error of a failed commit."""
+        """Commit the new state of these partitions together with `extra`. Only then apply it, so that other peers learn
+        only of durable progress (PROGRESS-2)."""
         progress = self._replica.progress
-        writes = [*besides, *progress.writes(tag, partitions, state)]
+        writes = [*extra, *progress.writes(tag, partitions, state)]
         await durable(self.env, partial(self._rows.commit, writes))
         if self._replica.tag == tag:
             progress.note(tag, partitions, state)
@@ -276,8 +263,7 @@ class Transition(Worker):
     # --- the merge
 
     async def _merge(self, epoch: Epoch) -> bool:
-        """Merge the next partitions. False if that failed: the worker then rests before it tries others. The error goes
-        to `last_error`, and a source that failed or refused is asked last (`_rank`)."""
+        """Merge the next partitions. After a failure, record it and return False, so that the worker pauses."""
         assert epoch.previous is not None
         tag = self._tag
         first = self._sources(epoch, self._todo[0])
@@ -296,19 +282,18 @@ class Transition(Worker):
         return True
 
     async def _merge_some(self, tag: int, sources: tuple[str, ...], partitions: list[int]) -> None:
-        """Merge as many of these partitions as fit into a step, and store that in one commit (`_merged`). The first
-        error ends the step and is raised; the partitions that were merged by then stay so."""
+        """Merge as many of these partitions as fit into a step. The first error is raised after storing the progress."""
         end_s, end_bytes = self.env.now() + STEP_S, self.bytes + STEP_BYTES
         merged: list[int] = []
-        held: list[Row] = []
+        deferred: list[Row] = []
 
         def is_enough() -> bool:
-            is_full = self.env.now() >= end_s or self.bytes >= end_bytes or len(held) >= STEP_ROWS
+            is_full = self.env.now() >= end_s or self.bytes >= end_bytes or len(deferred) >= STEP_ROWS
             return bool(merged) and (is_full or self.paused or bool(self.per_second))
 
         async def merge(partition: int) -> None:
             if not is_enough():
-                pulled = await self._merging.merge(tag, sources, partition, held)
+                pulled = await self._merging.merge(tag, sources, partition, deferred)
                 self.detail["settled"] += pulled.settled
                 self.bytes += pulled.bytes
                 merged.append(partition)
@@ -322,15 +307,14 @@ class Transition(Worker):
                 await self._replica.throttle.each(differ, merge, AT_ONCE, rests=False)
         except AtollError as error:
             failed = error
-        if held:
-            await self._merging.store(tag, held)
-        await self._merged(tag, sources, merged)
+        if deferred:
+            await self._merging.store(tag, deferred)
+        await self._mark_merged(tag, sources, merged)
         if failed is not None:
             raise failed
 
-    async def _merged(self, tag: int, sources: tuple[str, ...], partitions: list[int]) -> None:
-        """Complete partitions whose rows are merged: take over the purge floors, and store that the partitions are
-        merged. Does nothing if the epoch `tag` has ended. Raises CopyFailed, or the error of a failed commit."""
+    async def _mark_merged(self, tag: int, sources: tuple[str, ...], partitions: list[int]) -> None:
+        """Take over the purge floors of these merged partitions, and store that they are merged."""
         if not partitions or not self._is_current(tag):
             return
         floors = await self._merging.floors(tag, sources, partitions)
@@ -344,28 +328,29 @@ class Transition(Worker):
             self.did(len(done))
 
     def _sources(self, epoch: Epoch, partition: int) -> tuple[str, ...]:
-        """The majority of the old owners from which to merge a partition. This peer comes first if it is an old owner
-        (MERGE-3). The living ones follow, rotated by the partition's number; those that failed lately are taken last.
-        Empty if too few are alive."""
+        """The majority of the old owners from which to merge a partition; empty if too few are alive.
+
+        This peer comes first if it is an old owner, or it could keep a value that only it has accepted (MERGE-3).
+        """
         assert epoch.previous is not None
         old = epoch.previous.owners(partition)
         need = len(old) // 2 + 1
         me = self._replica.me
         living = sorted(owner for owner in old if owner != me and self._replica.may_be_alive(owner))
-        turn = partition % len(living) if living else 0
-        turned = [*living[turn:], *living[:turn]]
-        turned.sort(key=partial(self._rank, epoch))
-        order = [*([me] if me in old else []), *turned]
+        shift = partition % len(living) if living else 0
+        rotated = [*living[shift:], *living[:shift]]
+        rotated.sort(key=partial(self._rank, epoch))
+        order = [*([me] if me in old else []), *rotated]
         return tuple(order[:need]) if len(order) >= need else ()
 
     def _rank(self, epoch: Epoch, owner: str) -> float:
-        """The source that failed last comes last, so a dead one never keeps the place of one that was late once. A failure
-        counts for SHUN_S, or for good if the source leaves the ring: gossip may never have told of a replaced one."""
+        """Sort key that puts the most recent failure last, so that a dead source never displaces one that was late once. A
+        failure counts for PENALTY_S, or forever if the source leaves the ring: gossip may not know a replaced one."""
         failed_s = self._failed_s.get(owner, -math.inf)
-        counts = self.env.now() < failed_s + SHUN_S or epoch.member(owner) is None
+        counts = self.env.now() < failed_s + PENALTY_S or epoch.member(owner) is None
         return failed_s if counts else -math.inf
 
-    # --- the end
+    # --- finishing the change
 
     def _on_merged(self, message: messages.Merged, reply: Reply[MergedOk]) -> None:
         if not self._has_planned():
@@ -374,26 +359,24 @@ class Transition(Worker):
         if epoch.kind == "joint":
             reply(MergedOk(len(self._todo)))
         elif epoch.unsettled:
-            reply(MergedOk(self._left_here(epoch, message.gone), self._holding().misplaced))
+            reply(MergedOk(self._left_here(epoch, message.gone), self._fragment_state().misplaced))
         else:
             reply(MergedOk(self._left_here(epoch, message.gone)))
 
     def _left_here(self, epoch: Epoch, gone: Collection[str]) -> int:
-        """`to_fetch(gone)`, plus 1 while this peer fetches fragments, or is leaving and holds some (FRAG-7), and 1
-        while it is leaving and has clients."""
+        """What this peer has left to do. Fragments (FRAG-7) and clients keep a leaving peer in the ring."""
         if self._replica.is_leaving:
-            return self._to_fetch(gone) + self._holding().some + self.has_clients
-        return self._to_fetch(gone) + (epoch.unsettled and self._holding().fetching)
+            return self._to_fetch(gone) + self._fragment_state().has_any + self.has_clients
+        return self._to_fetch(gone) + (epoch.unsettled and self._fragment_state().fetching)
 
     def _on_floors(self, message: messages.Floors, reply: Reply[Items[tuple[bytes, bytes]]]) -> None:
         floors = self._replica.acceptor.floors
         reply(Items([floors.known(partition) for partition in message.partitions[:PARTITIONS_MOST]]))
 
     async def _finish(self) -> None:
-        """Propose the final epoch, if it is this peer's turn and all other new owners have merged, too. Called when
-        this peer has merged. A failed proposal sets `last_error`."""
+        """Propose the final epoch, if it is this peer's turn and all other new owners have merged, too."""
         replica, tag = self._replica, self._tag
-        if not self._my_turn():
+        if not self._is_my_turn():
             return
         left = await self._left(self._others)
         self.detail["others"] = left
@@ -404,9 +387,8 @@ class Transition(Worker):
         except AtollError as error:
             self.last_error = str(error)
 
-    def _my_turn(self) -> bool:
-        """Whether this peer may propose now: the first living voter at once, each next one TURN_S later. The time
-        counts from the plan for this epoch. False if this peer is no voter."""
+    def _is_my_turn(self) -> bool:
+        """The first living voter may propose at once, and each further one TURN_S later."""
         me = self._replica.me
         if me not in self._voters:
             return False
@@ -414,35 +396,30 @@ class Transition(Worker):
         return self.env.now() - self._since_s >= TURN_S * living.index(me)
 
     async def _continue_change(self, epoch: Epoch) -> None:
-        """In a final epoch, propose to remove the leaving members once they are not needed. If none is leaving and this
-        worker has seen a joint or unsettled epoch, propose the next step of that change, or else that it is settled. A
-        failed proposal sets `last_error`.
-
-        This peer proposes only in its turn, and when no member has anything left to fetch. Dead leaving members are not
-        waited for if they are fewer than half of a partition's owners.
-        """
+        """In a final epoch, propose to remove the leaving members. If there are none, propose the next step of the change,
+        or else that it is settled. Nothing is proposed while a member has anything left to fetch."""
         leaving = [member.id for member in epoch.members if member.state == LEAVING]
-        if not self._my_turn() or not (leaving or self._unbalanced or epoch.unsettled):
+        if not self._is_my_turn() or not (leaving or self._unbalanced or epoch.unsettled):
             return
         gone = [member for member in leaving if not self._replica.may_be_alive(member)]
         if 2 * len(gone) >= epoch.table.width:
             gone = []  # with so many dead, they may hold the only copies of acknowledged data
         if epoch.unsettled:
-            gone = []  # FRAG-7
+            gone = []  # a dead member may hold fragments, and may only be restarting (FRAG-7)
         others = [member.id for member in epoch.members if member.id != self._replica.me]
         tag = tag_of(epoch)
         if self._left_here(epoch, gone) or await self._left(others, gone) or not self._is_current(tag):
             return
-        placed = epoch.unsettled and not self._misplaced and not self._holding().misplaced
+        placed = epoch.unsettled and not self._misplaced and not self._fragment_state().misplaced
 
         def change(base: Epoch) -> Epoch:
             if tag_of(base) != tag:
                 return base
             if leaving:
                 return removed(base, *leaving)
-            wanted = rebalanced(base) if self._unbalanced else base
-            self._unbalanced = wanted is not base
-            return settled(base) if placed and wanted is base else wanted
+            proposed = rebalanced(base) if self._unbalanced else base
+            self._unbalanced = proposed is not base
+            return settled(base) if placed and proposed is base else proposed
 
         try:
             await self._replica.proposals.propose(change)
@@ -450,20 +427,18 @@ class Transition(Worker):
             self.last_error = str(error)
 
     async def _left(self, others: list[str], gone: Collection[str] = ()) -> int:
-        """Ask `others` how much they still have to merge or to fetch. Return 0 if all have finished, else the sum over
-        those that were asked. A peer that refuses or does not answer counts as 1.
+        """How much `others` still have to merge or fetch; 0 only if all have finished.
 
-        The peers that had work left at the last request are asked first, and the others only if these have finished. In
-        a large ring most peers finish long before the last one. A member in `gone` counts as 0 unless it answers OK. If
-        it does, 1 is added to its number, because it is alive and must be waited for after all.
+        Those that were unfinished last time are asked first, and the rest only once these have finished: in a large ring
+        most peers finish long before the last one.
         """
-        some = [member for member in others if member in self._unfinished]
-        left = await self._ask_left(some, gone) if some else 0
+        slow = [member for member in others if member in self._unfinished]
+        left = await self._ask_left(slow, gone) if slow else 0
         return left or await self._ask_left(others, gone)
 
     async def _ask_left(self, members: list[str], gone: Collection[str]) -> int:
-        """Ask these members how much they still have to merge or to fetch, and return the sum (`_left`). Sets
-        `_unfinished` to those that have some left, and `_misplaced`."""
+        """Sum up what these members have left. One that fails to answer counts as 1, unless it is in `gone`. A member in
+        `gone` that does answer is alive after all, so 1 is added to wait for it."""
         poll = Poll(self.env, self._replica.send, messages.Merged(self._tag, list(gone)), members, ASK_S)
         await poll.run()
         answered = {member: int(reply.left) + (member in gone) for member, reply in poll.oks}
@@ -473,20 +448,19 @@ class Transition(Worker):
         return sum(left.values())
 
     async def _note_recovered(self, epoch: Epoch) -> bool:
-        """Ask whether all other members have merged after the last override (OVERRIDE-4), and remember it if so."""
+        """Ask whether all others have merged since the last override. Until then, leftovers must stay (OVERRIDE-4)."""
         if not await self._left([member.id for member in epoch.members if member.id != self._replica.me]):
             self._recovered = epoch.generation
         return self._recovered == epoch.generation
 
     async def _discard_leftovers(self) -> bool:
-        """Delete a slice of the registers that this peer no longer owns, and drop the digests of their partitions.
-        Return whether there may be more."""
-        if self._left_over is None:
+        """Delete a slice of the registers that this peer no longer owns. Return whether there may be more."""
+        if self._leftovers_at is None:
             return False
         epoch = self._replica.epoch
-        first, end = self._left_over, 1 << epoch.partition_power
-        some = range(first, min(end, first + 8 * BATCH))
-        not_owned = [p for p in some if self._replica.me not in epoch.table.owners(p)]
+        first, end = self._leftovers_at, 1 << epoch.partition_power
+        window = range(first, min(end, first + 8 * BATCH))
+        not_owned = [p for p in window if self._replica.me not in epoch.table.owners(p)]
         held = await read_rows(self.env, self._rows, partial(self._held, not_owned))
         if self._replica.epoch is not epoch:
             return True
@@ -494,8 +468,8 @@ class Transition(Worker):
             if partition in held and epoch.generation > self._recovered:
                 return await self._note_recovered(epoch)
             if partition in held and await self._discard(partition):
-                self._left_over = partition
+                self._leftovers_at = partition
                 return True
             self._replica.register_dataset.digests.drop(partition)
-        self._left_over = first + 8 * BATCH if first + 8 * BATCH < end else None
-        return self._left_over is not None
+        self._leftovers_at = first + 8 * BATCH if first + 8 * BATCH < end else None
+        return self._leftovers_at is not None

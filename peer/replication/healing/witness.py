@@ -1,4 +1,4 @@
-"""Remembers how the ring has changed while this peer ran, so that status can tell planned work from a fault. No I/O."""
+"""Records how the ring has changed while this peer ran, so that status can distinguish planned work from a fault."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ START_S: Final = 60.0
 """For this long, a peer that was started or admitted counts as starting."""
 
 
-class Witness:
+class RingHistory:
     def __init__(self, epoch: Epoch | None, now_s: float) -> None:
         self._order: tuple[int, int] | None = None
         self._starting_until_s = now_s + START_S
-        self._new_until_s: dict[str, float] = {}  # has every member
+        self._new_until_s: dict[str, float] = {}  # member -> until when it counts as new
         self._needed: set[str] = set()
         self._kept_holders = False
         if epoch is not None:

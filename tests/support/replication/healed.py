@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection
 
 from peer.jobs.workers import Workers
 from peer.replication.healing.eviction import Eviction
-from peer.replication.healing.transition import Holding, Transition
+from peer.replication.healing.transition import FragmentState, Transition
 from tests.support.replication.world import Peer, SimPeers
 
 AFTER_S = 20.0
@@ -22,7 +22,7 @@ class Healed:
         self.workers: dict[str, Eviction] = {}
         self.all: dict[str, Workers] = {}
         self.to_fetch: Callable[[Collection[str]], int] = lambda gone: 0
-        self.holding: dict[str, Holding] = {}  # member -> its fragments, if it has any
+        self.holding: dict[str, FragmentState] = {}  # member -> its fragments, if it has any
         for peer in world.peers:
             self.heal(peer)
 
@@ -34,7 +34,7 @@ class Healed:
             peer.replica,
             peer.rows,
             lambda gone: self.to_fetch(gone),
-            holding=lambda: self.holding.get(peer.id, Holding()),
+            fragment_state=lambda: self.holding.get(peer.id, FragmentState()),
         )
         peer.on_epoch = lambda epoch: transition.wake()
         workers.add(transition)

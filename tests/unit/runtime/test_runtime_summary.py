@@ -64,7 +64,7 @@ RECORDED = {
     "sums": "c0ecb7bd",
     "purge": "102b02af",
     "upkeep": "f729bcb3",
-    "misplaced": "eff28b02",
+    "misplaced": "b878f216",
     "journal": "f0df57ec",
 }
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from peer.replication.healing.witness import START_S, Witness
+from peer.replication.healing.witness import START_S, RingHistory
 from peer.status.placement.partitions import pending_in
 from peer.status.summary.facts import is_only_moving, is_starting
 from peer.status.summary.todo import STARTING
@@ -33,7 +33,7 @@ class Changing(Machines):
     def __init__(self, code: str = "") -> None:
         super().__init__(1, 1, 1, 1, code=code)
         self.unheard: set[str] = set()
-        self.witness = Witness(self.epoch, 0.0)
+        self.witness = RingHistory(self.epoch, 0.0)
         self.report("m1-1", objects=10, counted=1)
 
     def report(self, name: str, **healing: Any) -> None:

@@ -1,7 +1,7 @@
 """Where misplaced bytes belong: as fragments on the holders while there is a code, else as copies on the owners.
 
-Either way a partition has a row of **places**, each a member or vacant, and a chunk has its form when all places have
-their bytes.
+Either way a partition has a list of destinations, its **places**, each a member or vacant. A chunk is in its final
+**form** when all places have their bytes.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ MESSAGES_AT_ONCE = 256
 
 
 class Form(ABC):
-    """The form that the epoch asks for which is in force when this is made."""
+    """The form that chunks should have, under the epoch that is in force when this object is created."""
 
     k = 1
 
@@ -44,7 +44,7 @@ class Form(ABC):
 
     def absent(self, partition: int) -> list[str | None]:
         """The places that cannot confirm anything now."""
-        return [one for one in self.places(partition) if one is None or not self._may_confirm(one)]
+        return [place for place in self.places(partition) if place is None or not self._may_confirm(place)]
 
     def _may_confirm(self, member: str) -> bool:
         return self._replica.may_be_alive(member)
@@ -66,7 +66,7 @@ class Form(ABC):
         failures: Failures,
         unconfirmed: list[Written],
     ) -> set[int]:
-        """Send the chunk to these places, and return those that took it. What is only written is added to `unconfirmed`."""
+        """Send the chunk to these places, and return those that took it. Writes without a sync go to `unconfirmed`."""
 
 
 class AsFragments(Form):
@@ -104,7 +104,7 @@ class AsFragments(Form):
 
 class AsCopies(Form):
     def places(self, partition: int) -> Sequence[str]:
-        """In a joint epoch the old owners, too: an abort would remove the new ones."""
+        """In a joint epoch this includes the old owners, because an abort would remove the new ones."""
         sets = live_sets(self.epoch, partition.to_bytes(2, "big"))
         return list(dict.fromkeys(owner for owners in sets for owner in owners))
 
@@ -112,13 +112,13 @@ class AsCopies(Form):
         return self.places(partition_of(name, self.epoch.partition_power))
 
     async def confirm(self, references: Sequence[Reference]) -> Confirmed:
-        replica, said = self._replica, Confirmed.nothing(self.tag, len(references))
-        wanted: dict[tuple[str, bytes, bytes], list[tuple[int, int]]] = {}  # ADD_REFS has one attempt
+        replica, result = self._replica, Confirmed.nothing(self.tag, len(references))
+        batches: dict[tuple[str, bytes, bytes], list[tuple[int, int]]] = {}  # ADD_REFS has one attempt
         for at, (name, attempt, back) in enumerate(references):
             for index, owner in enumerate(self._places_of(name)):
                 if replica.may_be_alive(owner):
-                    wanted.setdefault((owner, attempt, back), []).append((at, index))
-        left = list(wanted.items())
+                    batches.setdefault((owner, attempt, back), []).append((at, index))
+        left = list(batches.items())
         while left:
             calls = []
             for (owner, attempt, back), asked in left[:MESSAGES_AT_ONCE]:
@@ -127,12 +127,12 @@ class AsCopies(Form):
             for owner, asked, call in calls:
                 reply = await call
                 if not isinstance(reply, Items) or len(reply.items) != len(asked):
-                    said.failures[owner] = error_of(reply) or Refused("its answer is malformed")
+                    result.failures[owner] = error_of(reply) or Refused("its answer is malformed")
                     continue
-                for (at, index), here in zip(asked, reply.items, strict=True):
-                    (said.indexes if here else said.lacking)[at].add(index)
-            left = [one for one in left[MESSAGES_AT_ONCE:] if one[0][0] not in said.failures]
-        return said
+                for (at, index), has_it in zip(asked, reply.items, strict=True):
+                    (result.indexes if has_it else result.lacking)[at].add(index)
+            left = [pair for pair in left[MESSAGES_AT_ONCE:] if pair[0][0] not in result.failures]
+        return result
 
     async def send(
         self,

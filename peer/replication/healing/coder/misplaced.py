@@ -1,10 +1,11 @@
-"""What is misplaced on this peer, counted by **run**: the rows whose keys differ only in the chunk's name.
+"""Finds and counts what is misplaced on this peer, by **run**: the rows whose keys differ only in the chunk's name.
 
 A run is the copies of one partition, or its fragments of one k and index. So fragments are found with one seek a run.
-Copies are misplaced by their length: their rows are read when a code is set, and at a start without a summary.
+A copy's length decides whether it is misplaced, so all their rows are read when a code is set, and at a start without
+a summary.
 
 CODER-1  Once `looked`, every misplaced copy or fragment with a reference is in a listed run. A run leaves the list only
-    when its rows, read again, show none, or when the epoch wants them here. Between two readings its numbers are estimates.
+    when a new reading of its rows shows none, or the epoch places them here. Between two readings its numbers are estimates.
 """
 
 from __future__ import annotations
@@ -25,11 +26,11 @@ from ring.seats import Seats
 
 log = logging.getLogger(__name__)
 
-ROWS_A_PAGE = 100
-ROWS_A_STEP = 500
+ROWS_PER_PAGE = 100
+ROWS_PER_STEP = 500
 SEEK_ROWS = 10
-"""A seek counts as so many rows."""
-AGAIN_S = 5.0
+"""For throttling, a seek counts as this many rows."""
+RETRY_S = 5.0
 
 
 def run_of(key: bytes) -> bytes:
@@ -65,15 +66,15 @@ class Misplaced:
         self._changed = changed
         self.begun = False
         self._seats: Seats | None = None
-        self._searches: dict[ChunkStore, bytes] = {}  # where the search of each table goes on
+        self._searches: dict[ChunkStore, bytes] = {}  # where the search of each table continues
         self._recounts: set[bytes] = set()
         self._tally = b"", Amount()  # the run that is being read
-        self._round = 0  # grows with each change of the seats, which voids a reading under way
+        self._version = 0  # grows with each change of the seats, which invalidates a running count
         self._counting = False
         self._read = 0  # rows since the last pause
         self._began_s = 0.0
-        for one in (store, store.fragments):
-            one.on_touch = partial(self._touched, one)
+        for table in (store, store.fragments):
+            table.on_touch = partial(self._touched, table)
 
     def store_of(self, run: bytes) -> ChunkStore:
         return self._store if is_copies(run) else self._store.fragments
@@ -84,26 +85,26 @@ class Misplaced:
 
     @property
     def may_hold(self) -> bool:
-        """Whether fragments are here that were not looked at yet."""
+        """Whether this peer may have fragments that were not examined yet."""
         return self._store.fragments in self._searches or (not self.begun and self._store.fragments.in_use)
 
     def total(self, *, copies: bool) -> Amount:
-        some = [amount for run, amount in self.runs.items() if is_copies(run) == copies]
-        return Amount(sum(one.count for one in some), sum(one.bytes for one in some))
+        amounts = [amount for run, amount in self.runs.items() if is_copies(run) == copies]
+        return Amount(sum(a.count for a in amounts), sum(a.bytes for a in amounts))
 
     @property
     def data_bytes(self) -> int:
-        """Of the fragments that are no parity."""
+        """The bytes of misplaced data fragments, without parity."""
         return sum(
             amount.bytes for run, amount in self.runs.items() if not is_copies(run) and run[3] < run[2]
         )
 
     def summary(self) -> dict[bytes, tuple[int, int]] | None:
-        """What the next start need not read again; None before all was looked at."""
-        return {run: (one.count, one.bytes) for run, one in self.runs.items()} if self.looked else None
+        """The counts, so that the next start need not read the rows again; None until the search has ended."""
+        return {run: (a.count, a.bytes) for run, a in self.runs.items()} if self.looked else None
 
     def resume(self, summary: Mapping[bytes, Sequence[int]] | None) -> None:
-        """Take over a `summary` of the rows and the epoch as they are now."""
+        """Restore a `summary`, which must match the current rows and epoch."""
         if summary is not None:
             self.begun, self._seats = True, self._replica.epoch.seats
             self.runs = {run: Amount(*amount) for run, amount in summary.items()}
@@ -116,7 +117,7 @@ class Misplaced:
             return
         self.begun = True
         same = seats is not None and before is not None and seats.least_bytes == before.least_bytes
-        for run in [run for run in self.runs if not (same if is_copies(run) else self._may_be(run))]:
+        for run in [run for run in self.runs if not (same if is_copies(run) else self._is_suspect(run))]:
             del self.runs[run]
         if seats is None:
             self._searches.pop(self._store, None)
@@ -124,7 +125,7 @@ class Misplaced:
             self._searches[self._store] = b""
         if self._store.fragments.holds_any:
             self._searches[self._store.fragments] = b""
-        self._round += 1
+        self._version += 1
         self._count_soon()
 
     # --- rows
@@ -132,14 +133,14 @@ class Misplaced:
     def scan(self, run: bytes, start: bytes = b"") -> Iterator[tuple[bytes, int | None]]:
         """The keys of a run from `start` on, each with its length if it is misplaced and has a reference."""
         store, start = self.store_of(run), max(start, run)
-        for key, row in all_rows(self._rows, store.tables.chunks, start, run + KEYS_END, ROWS_A_PAGE):
+        for key, row in all_rows(self._rows, store.tables.chunks, start, run + KEYS_END, ROWS_PER_PAGE):
             length = self._length(key, row)
             yield key, length if length is not None and store.referenced(key) else None
 
     async def warm(self, run: bytes, start: bytes = b"") -> None:
         """Fetch the rows that `scan` needs for its next pages, if they are cold."""
         await warm_rows(
-            self._replica.env, self._rows, lambda: list(islice(self.scan(run, start), 2 * ROWS_A_PAGE))
+            self._replica.env, self._rows, lambda: list(islice(self.scan(run, start), 2 * ROWS_PER_PAGE))
         )
 
     def keys_of(self, name: bytes) -> list[bytes]:
@@ -148,12 +149,12 @@ class Misplaced:
         return [key, *self._store.in_seats(key)]
 
     def length_of(self, key: bytes) -> int | None:
-        """The length of a copy or fragment if it is here and misplaced, be its bytes good or not."""
+        """The length of a copy or fragment if it is here and misplaced, even if its bytes are damaged."""
         run = run_of(key)
-        row = self._rows.get(self.store_of(run).tables.chunks, key) if self._may_be(run) else None
+        row = self._rows.get(self.store_of(run).tables.chunks, key) if self._is_suspect(run) else None
         return None if row is None else self._length(key, row)
 
-    def _may_be(self, run: bytes) -> bool:
+    def _is_suspect(self, run: bytes) -> bool:
         epoch = self._replica.epoch
         if chunk_partition(run) >> epoch.partition_power:
             return False  # a damaged key
@@ -178,7 +179,7 @@ class Misplaced:
             amount.count -= 1
             amount.bytes -= length
         elif amount is not None:
-            self.recount(run_of(key))  # CODER-1
+            self.recount(run_of(key))  # only a new reading may remove a run (CODER-1)
 
     def recount(self, run: bytes) -> None:
         self._recounts.add(run)
@@ -192,7 +193,7 @@ class Misplaced:
                 return
             references = len(store.references_of(key, 2))
         except AtollError:
-            self.runs.setdefault(run, Amount(1, 0))  # CODER-1
+            self.runs.setdefault(run, Amount(1, 0))  # when in doubt, list the run (CODER-1)
             return self.recount(run)
         if not references:
             return self.cleared(key, length)
@@ -220,7 +221,7 @@ class Misplaced:
                     await self._search(max(self._searches, key=lambda store: store.name_end))
             except AtollError as error:
                 log.warning("cannot count the misplaced chunks now: %s", error)
-                await self._replica.env.sleep(AGAIN_S)
+                await self._replica.env.sleep(RETRY_S)
         self._counting = False
 
     async def _recount(self, run: bytes) -> None:
@@ -252,23 +253,23 @@ class Misplaced:
 
     async def _count(self, run: bytes) -> bool:
         """Read a run, and list it or take it off the list. False if the seats have changed meanwhile."""
-        found, began = Amount(), self._round
+        amount, began = Amount(), self._version
         await self._pace(SEEK_ROWS)
-        if self._may_be(run):
+        if self._is_suspect(run):
             await self.warm(run)
-        self._tally = run, found
-        for number, (key, length) in enumerate(self.scan(run) if self._may_be(run) else (), 1):
+        self._tally = run, amount
+        for number, (key, length) in enumerate(self.scan(run) if self._is_suspect(run) else (), 1):
             if length is not None:
-                found.add(length)
-            if number % ROWS_A_PAGE == 0:
+                amount.add(length)
+            if number % ROWS_PER_PAGE == 0:
                 await self.warm(run, key)
             await self._pace(1)
-        if began != self._round:
+        if began != self._version:
             return False
         listed = self.runs.pop(run, None)
-        if found.count:
-            self.runs[run] = found
-        if found.count or listed:
+        if amount.count:
+            self.runs[run] = amount
+        if amount.count or listed:
             self._changed()
         self._tally = b"", Amount()
         return True
@@ -278,7 +279,7 @@ class Misplaced:
         if not self._read:
             self._began_s = env.now()
         self._read += rows
-        if self._read >= ROWS_A_STEP:
+        if self._read >= ROWS_PER_STEP:
             self._read = 0
             await self._replica.throttle.give_way(env.now() - self._began_s)
             await env.sleep(0)

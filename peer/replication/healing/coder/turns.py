@@ -1,7 +1,7 @@
-"""Which run of misplaced rows the coder takes next. Nothing here is needed for safety.
+"""Chooses the run of misplaced rows that the coder takes next. Nothing here is needed for safety.
 
 Several peers could code a chunk, so each has a rank for its run, and takes runs of a lower rank first. The first begins at
-once; the others are usually told that it is done (CODED) before their patience ends.
+once. The others wait RANK_DELAY_S for each rank, and usually learn before then that the work is done (CODED).
 
 Runs take turns, a few chunks each. A disk gains fragments in all its partitions, but frees copies only in those that it
 owns: coding whole partitions in a row would need room for a partition on every disk.
@@ -21,20 +21,20 @@ from peer.replication.healing.coder.misplaced import Misplaced, is_copies
 from peer.replication.replica import Replica
 
 BEGIN_S = 1.0
-"""The put that left a copy may still be running."""
-PATIENCE_S = 10.0
+"""The delay before a new run is taken, because the put that left a copy may still be running."""
+RANK_DELAY_S = 10.0
 LAST_RANK = 3
-AGAIN = Backoff(2.0, 3600.0, factor=1.5)
-"""The pause of a run in which something is left."""
+RETRY = Backoff(2.0, 3600.0, factor=1.5)
+"""The pause before a run with leftovers is tried again."""
 REFUSED = Backoff(1.0, 60.0)
 """The pause before a member that refused bytes is tried again."""
 
-Taker = tuple[str, bool]
+Recipient = tuple[str, bool]
 """A member, and whether it owns the partition. A nearly full disk may take only what frees its copies."""
 
 
 @dataclass(slots=True)
-class Turn:
+class RunState:
     """The coder's state in one run."""
 
     run: bytes
@@ -44,10 +44,10 @@ class Turn:
     pause_s: float = 0.0
     """The last pause; 0 if anything was cleared since."""
     why: str = ""
-    """What is wrong, for operators."""
-    waits_for: Taker | None = None
+    """What blocks this run, for operators."""
+    waits_for: Recipient | None = None
     missing: int = 0
-    """How many of its chunks, as far as it was read, have too few fragments and are needed."""
+    """How many of the chunks read so far are needed, but have too few fragments."""
 
 
 @dataclass(slots=True)
@@ -57,89 +57,89 @@ class _Refusal:
     until_s: float
 
 
-class Turns:
-    """The order of the listed runs, and the members that take no bytes now."""
+class Scheduler:
+    """Orders the listed runs, and tracks the members that currently refuse bytes."""
 
     def __init__(self, replica: Replica, misplaced: Misplaced) -> None:
         self._replica = replica
         self._env = replica.env
         self._misplaced = misplaced
-        self._all: dict[bytes, Turn] = {}
-        self._round: deque[Turn] = deque()
-        self._refusals: dict[Taker, _Refusal] = {}
+        self._runs: dict[bytes, RunState] = {}
+        self._round: deque[RunState] = deque()
+        self._refusals: dict[Recipient, _Refusal] = {}
         self._situation: tuple[int, list[str]] | None = None
 
     def why(self) -> str:
         """Why some run cannot be finished; "" if that only takes time."""
-        for turn in self._all.values():
-            waits = turn.why and (turn.waits_for is None or turn.waits_for in self._refusals)
-            if waits and turn.run in self._misplaced.runs:
-                return turn.why
+        for state in self._runs.values():
+            waits = state.why and (state.waits_for is None or state.waits_for in self._refusals)
+            if waits and state.run in self._misplaced.runs:
+                return state.why
         return ""
 
     def missing(self) -> int:
-        return sum(turn.missing for turn in self._all.values() if turn.run in self._misplaced.runs)
+        return sum(state.missing for state in self._runs.values() if state.run in self._misplaced.runs)
 
     def follow(self, form: Form) -> None:
         """End all pauses if the epoch or the living members have changed. Begin a round if the last is over."""
         replica = self._replica
-        situation = form.tag, [one.id for one in form.epoch.everybody if replica.may_be_alive(one.id)]
+        situation = form.tag, [m.id for m in form.epoch.everybody if replica.may_be_alive(m.id)]
         if situation != self._situation:
             self._situation = situation
             self._refusals.clear()
             self._round.clear()
-            for turn in self._all.values():
-                self._plan(turn, form)
+            for state in self._runs.values():
+                self._plan(state, form)
         if not self._round:
             self._begin_round(form)
 
     def try_again(self) -> None:
         self._situation = None
 
-    def of(self, run: bytes) -> Turn:
-        return self._all.get(run) or Turn(run)
+    def of(self, run: bytes) -> RunState:
+        return self._runs.get(run) or RunState(run)
 
-    def next(self, form: Form) -> Turn | None:
-        """The next run of this round, which gets a new chance."""
+    def next(self, form: Form) -> RunState | None:
+        """The next run of this round, with its last problem reset."""
         while self._round:
-            if (turn := self._round.popleft()).run in self._misplaced.runs:
-                turn.why, turn.waits_for = self._absence(turn.run, form) or "", None
-                return turn
+            if (state := self._round.popleft()).run in self._misplaced.runs:
+                state.why, state.waits_for = self._absence(state.run, form) or "", None
+                return state
         return None
 
     def due_s(self) -> float:
-        times = [turn.due_s for turn in self._all.values()]
-        times += [one.until_s for one in self._refusals.values() if one.until_s > self._env.now()]
+        times = [state.due_s for state in self._runs.values()]
+        times += [r.until_s for r in self._refusals.values() if r.until_s > self._env.now()]
         return min(times, default=math.inf)
 
     def _begin_round(self, form: Form) -> None:
-        now, known = self._env.now(), self._all
-        self._all = {run: known.get(run) or self._plan(Turn(run), form) for run in self._misplaced.runs}
-        if not self._all:
+        now, known = self._env.now(), self._runs
+        self._runs = {run: known.get(run) or self._plan(RunState(run), form) for run in self._misplaced.runs}
+        if not self._runs:
             self._refusals.clear()
-        trials = {taker for taker, refusal in self._refusals.items() if refusal.until_s <= now}
-        for turn in self._all.values():
-            if turn.waits_for is not None and (
-                turn.waits_for in trials or turn.waits_for not in self._refusals
+        trials = {target for target, refusal in self._refusals.items() if refusal.until_s <= now}
+        for state in self._runs.values():
+            if state.waits_for is not None and (
+                state.waits_for in trials or state.waits_for not in self._refusals
             ):
-                trials.discard(turn.waits_for)  # one run is enough to try the member
-                turn.due_s, turn.waits_for = now, None
-        due = [turn for turn in self._all.values() if turn.due_s <= now]
-        rank = min((turn.rank for turn in due), default=0)
+                trials.discard(state.waits_for)  # one run is enough to try the member
+                state.due_s, state.waits_for = now, None
+        due = [state for state in self._runs.values() if state.due_s <= now]
+        rank = min((state.rank for state in due), default=0)
         self._round += sorted(
-            (turn for turn in due if turn.rank == rank), key=lambda _: self._env.rng.random()
+            (state for state in due if state.rank == rank), key=lambda _: self._env.rng.random()
         )
 
-    def _plan(self, turn: Turn, form: Form) -> Turn:
-        """Copies are safe while a place is absent, and are not even read. Fragments may need rescue."""
-        absence = self._absence(turn.run, form)
-        turn.rank, turn.pause_s, turn.waits_for = self._rank(turn.run, form), 0.0, None
-        turn.why = absence or ""
-        if absence is not None and is_copies(turn.run):
-            turn.due_s = math.inf
+    def _plan(self, state: RunState, form: Form) -> RunState:
+        """While a place is absent, copies are safe and are not even read. Fragments may still need to be recoded."""
+        absence = self._absence(state.run, form)
+        state.rank, state.pause_s, state.waits_for = self._rank(state.run, form), 0.0, None
+        state.why = absence or ""
+        if absence is not None and is_copies(state.run):
+            state.due_s = math.inf
         else:
-            turn.due_s = min(turn.due_s, self._env.now() + BEGIN_S + turn.rank * PATIENCE_S)
-        return turn
+            state.due_s = min(state.due_s, self._env.now() + BEGIN_S + state.rank * RANK_DELAY_S)
+        return state
 
     def _rank(self, run: bytes, form: Form) -> int:
         partition, me = chunk_partition(run), self._replica.me
@@ -152,35 +152,35 @@ class Turns:
             rank = (run[3] - partition) % run[2] if run[3] < run[2] else LAST_RANK
         return min(rank, LAST_RANK)
 
-    def pause(self, turn: Turn) -> None:
+    def pause(self, state: RunState) -> None:
         """Let a run wait, each time longer. The wait for a member that refuses ends when it takes bytes again."""
-        if turn.waits_for is None:
-            turn.pause_s = AGAIN.after(turn.pause_s)
-        turn.due_s = self._env.now() + (turn.pause_s if turn.waits_for is None else AGAIN.most_s)
+        if state.waits_for is None:
+            state.pause_s = RETRY.after(state.pause_s)
+        state.due_s = self._env.now() + (state.pause_s if state.waits_for is None else RETRY.most_s)
 
     # --- members that refuse bytes
 
-    def is_doubtful(self, taker: Taker) -> bool:
-        return taker in self._refusals
+    def has_refused(self, target: Recipient) -> bool:
+        return target in self._refusals
 
-    def refuses(self, taker: Taker) -> str:
+    def refuses(self, target: Recipient) -> str:
         """Why this member is sent nothing now; "" if it may be tried."""
-        refusal = self._refusals.get(taker)
+        refusal = self._refusals.get(target)
         return refusal.why if refusal is not None and self._env.now() < refusal.until_s else ""
 
-    def refused(self, taker: Taker, error: AtollError) -> None:
-        """Leave the member alone for a while."""
-        if not self.refuses(taker):
-            last = self._refusals.get(taker)
+    def refused(self, target: Recipient, error: AtollError) -> None:
+        """Back off from a member that refused bytes."""
+        if not self.refuses(target):
+            last = self._refusals.get(target)
             pause_s = REFUSED.after(last.pause_s if last else 0.0)
-            self._refusals[taker] = _Refusal(
-                self.failure(taker[0], error), pause_s, self._env.now() + pause_s
+            self._refusals[target] = _Refusal(
+                self.failure(target[0], error), pause_s, self._env.now() + pause_s
             )
 
-    def took(self, taker: Taker) -> None:
-        self._refusals.pop(taker, None)
+    def accepted(self, target: Recipient) -> None:
+        self._refusals.pop(target, None)
 
-    # --- words
+    # --- messages for operators
 
     def failure(self, member: str, error: AtollError) -> str:
         if isinstance(error, Full):
@@ -190,7 +190,7 @@ class Turns:
         return f"waits for {self._name(member)}: {error}"
 
     def _absence(self, run: bytes, form: Form) -> str | None:
-        """None if no place is absent."""
+        """Why a place of this run is absent; None if none is."""
         absent = form.absent(chunk_partition(run))
         if not absent:
             return None
@@ -201,6 +201,4 @@ class Turns:
         return f"waits for {self._name(place)}, which is down"
 
     def _name(self, member: str) -> str:
-        return next(
-            (one.name for one in self._replica.epoch.everybody if one.id == member and one.name), member
-        )
+        return next((m.name for m in self._replica.epoch.everybody if m.id == member and m.name), member)

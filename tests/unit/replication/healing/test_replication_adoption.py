@@ -12,9 +12,11 @@ import pytest
 
 from peer.base.buffers import BufferPool
 from peer.errors import AtollError, Full, Unavailable
-from peer.replication.healing.adoption import RECORDS_A_STEP, Adoption
+from peer.replication.healing.adoption import RECORDS_PER_STEP, Adoption
 
-RECORDS = [(bytes([number]) * 32, SimpleNamespace(record_bytes=10)) for number in range(RECORDS_A_STEP + 10)]
+RECORDS = [
+    (bytes([number]) * 32, SimpleNamespace(record_bytes=10)) for number in range(RECORDS_PER_STEP + 10)
+]
 REFUSED = RECORDS[5][0]
 
 
@@ -31,7 +33,7 @@ class Disk:
     def scan(self, segment: int, buffer: object) -> Any:
         return iter(RECORDS)
 
-    def some(self, records: Any, most: int, told: Any) -> None:
+    def read_records(self, records: Any, most: int, told: Any) -> None:
         self.failures -= 1
         told(Unavailable("the read failed") if self.failures >= 0 else list(islice(records, most)))
 

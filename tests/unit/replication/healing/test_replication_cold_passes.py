@@ -68,7 +68,7 @@ def test_one_scan_yields_digests_usage_and_tombstones(monkeypatch: pytest.Monkey
 @pytest.mark.parametrize("trouble", ["", "restart", "no room", "rot", "slow"])
 def test_scrub_reads_inline_bodies_in_their_order(monkeypatch: pytest.MonkeyPatch, trouble: str) -> None:
     """SCRUB-3. A body that is replaced while it waits is no damage; one that has rotted or vanished is repaired."""
-    monkeypatch.setattr(scrub, "ROWS_A_STEP", 5)
+    monkeypatch.setattr(scrub, "ROWS_PER_STEP", 5)
     monkeypatch.setattr(scrub, "KEEP_EVERY_S", 0)
     monkeypatch.setattr(sorting, "RUN_BYTES", 500)
     monkeypatch.setattr(scrub, "COLLECT_S", 0 if trouble == "slow" else 900)
@@ -109,7 +109,7 @@ def test_scrub_reads_inline_bodies_in_their_order(monkeypatch: pytest.MonkeyPatc
 
 
 def test_scrub_ends_although_no_process_lives_to_check_all_bodies(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(scrub, "ROWS_A_STEP", 3)
+    monkeypatch.setattr(scrub, "ROWS_PER_STEP", 3)
     monkeypatch.setattr(scrub, "KEEP_EVERY_S", 0)
 
     async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
@@ -182,7 +182,9 @@ def test_adoption_commits_many_rows_at_once() -> None:
             del table[key]
         for _, extent in records:
             a.files.records[extent].state = "synced"
-        disk = Mock(segments=lambda: [1, 2], some=lambda scan, most, done: done([*records, records[0]]))
+        disk = Mock(
+            segments=lambda: [1, 2], read_records=lambda scan, most, done: done([*records, records[0]])
+        )
         disk.adopt.side_effect = a.files.named
         worker = adoption.Adoption(a.peer.env, Storage(a.rows, disk, a.pool), a.chunks.store, print)
         before = a.rows.sequence

@@ -77,7 +77,7 @@ class Disk:
 
 @pytest.fixture
 def simulate(monkeypatch: pytest.MonkeyPatch) -> Callable:
-    for name, value in {"ROWS_A_STEP": 5, "CHUNKS_A_STEP": 4, "KEEP_EVERY_S": 0}.items():
+    for name, value in {"ROWS_PER_STEP": 5, "CHUNKS_PER_STEP": 4, "KEEP_EVERY_S": 0}.items():
         monkeypatch.setattr(scrub_module, name, value)
     monkeypatch.setattr(sorting, "RUN_BYTES", 1000)
     monkeypatch.setattr(sorting, "BLOCK_BYTES", 150)

@@ -645,7 +645,7 @@ def test_a_peer_that_has_gained_nothing_has_nothing_to_fetch_before_its_first_st
 
 
 def test_a_chunk_stays_missing_when_the_list_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("peer.replication.healing.chunksync.MISSING_MOST", 1)
+    monkeypatch.setattr("peer.replication.healing.chunksync.MAX_MISSING", 1)
 
     async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         side = [dataset_of(store) for store in (a, b, c)][2]

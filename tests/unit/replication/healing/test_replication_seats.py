@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.replication.healing.transition import Holding
+from peer.replication.healing.transition import FragmentState
 from peer.replication.messages import OK, Info
 from ring.changes import drained, rebalanced, removed, revised, undrained, with_code
 from ring.code import Code
@@ -35,7 +35,7 @@ def test_an_epoch_is_settled_only_when_every_member_has_its_fragments_in_place(b
         coded = a.replica.epoch
         await asyncio.sleep(LONG_S)
         assert a.replica.epoch is coded
-        healed.holding[peers[busy].id] = Holding(some=True, misplaced=True)
+        healed.holding[peers[busy].id] = FragmentState(has_any=True, misplaced=True)
         await set_code(a, None)
         await asyncio.sleep(LONG_S)
         assert a.replica.epoch.unsettled
@@ -56,7 +56,7 @@ def test_seats_take_their_next_step_once_no_holder_is_fetching() -> None:
         await a.replica.change_ring(lambda base: undrained(base, *late))
         healed, first = Healed(world), a.replica.epoch
         assert first.kind == "final" and rebalanced(first).seats != first.seats
-        healed.holding[late[0]] = Holding(fetching=True)
+        healed.holding[late[0]] = FragmentState(fetching=True)
         await asyncio.sleep(LONG_S)
         assert a.replica.epoch is first
         healed.holding.clear()
@@ -74,7 +74,7 @@ def test_a_leaving_member_stays_while_it_holds_a_fragment(leaver: int) -> None:
         healed, going, b = Healed(world), peers[leaver], peers[1]
         await b.put(b"value")
         await set_code(b, Code(2, 1))
-        healed.holding[going.id] = Holding(some=True)
+        healed.holding[going.id] = FragmentState(has_any=True)
         await b.replica.change_ring(lambda base: drained(base, going.id, leave=True))
         await asyncio.sleep(LONG_S)
         assert b.replica.epoch.kind == "final" and b.replica.epoch.member(going.id)
@@ -90,7 +90,7 @@ def test_a_dead_leaving_member_waits_for_automatic_removal() -> None:
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         healed = Healed(world, 3 * LONG_S)
         await set_code(a, Code(2, 1))
-        healed.holding[d.id] = Holding(some=True, misplaced=True)
+        healed.holding[d.id] = FragmentState(has_any=True, misplaced=True)
         await a.replica.change_ring(lambda base: drained(base, d.id, leave=True))
         healed.dies(d)
         await asyncio.sleep(2 * LONG_S)

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from peer.replication.copying.reconcile import CopyFailed
 from peer.replication.env import read_rows
 from peer.replication.healing import transition as module
-from peer.replication.healing.transition import RETRY_S, SHUN_S, Transition
+from peer.replication.healing.transition import PENALTY_S, RETRY_S, Transition
 from peer.replication.keys import TABLES, ranges_of
 from ring.changes import joint_of, removed
 from ring.members import LEAVING
@@ -37,7 +37,7 @@ def test_a_source_that_failed_is_tried_again_only_if_it_stays_in_the_ring() -> N
             transition._merging.differing = fail
             transition._todo.append(0)
             assert not await transition._merge(joint)
-            await a.env.sleep(2 * SHUN_S)
+            await a.env.sleep(2 * PENALTY_S)
             assert any(failing in transition._sources(joint, partition) for partition in range(3)) == again
 
     simulate(scenario)

@@ -295,7 +295,7 @@ def test_an_entry_that_is_out_of_order_goes_with_the_whole_table(bit: int, finde
         with world.lost(SCAN):
             assert await listed(objects) == keys
 
-    with patch.object(indexing, "ROWS_A_STEP", 4):
+    with patch.object(indexing, "ROWS_PER_STEP", 4):
         simulate_stores(scenario, 1)
 
 
@@ -329,7 +329,7 @@ def test_a_check_of_a_sound_index_leaves_it_in_use_and_writes_no_entry() -> None
             peer.env.spawn(put(objects, b"%03d" % (7 * number % 60), b"y"), "put")
         assert worker.detail == {"mended": 0, "passes": 1} and number > 5
 
-    with patch.object(indexing, "ROWS_A_STEP", 8):
+    with patch.object(indexing, "ROWS_PER_STEP", 8):
         simulate_stores(scenario)
 
 
@@ -358,7 +358,7 @@ def test_an_upgraded_disk_builds_its_index_beside_writes_and_over_a_crash() -> N
         with world.lost(SCAN):  # two indexes are a majority
             assert await listed(objects) == [b"0/", b"1/", b"2/"]
 
-    with patch.object(indexing, "ROWS_A_STEP", 4):
+    with patch.object(indexing, "ROWS_PER_STEP", 4):
         simulate_stores(scenario, founded=False)
 
 

@@ -29,8 +29,8 @@ from peer.replication.garbage.attempt_state import AttemptStates
 from peer.replication.garbage.garbage import Garbage
 from peer.replication.garbage.orphans import MAX_REFERENCES, FragmentOrphans, Orphans
 from peer.replication.healing.coder.forms import Form
-from peer.replication.healing.coder.supply import Parcel, Supply
-from peer.replication.healing.coder.turns import Turns
+from peer.replication.healing.coder.supply import Item, Sender
+from peer.replication.healing.coder.turns import Scheduler
 from peer.replication.healing.coder.worker import Coder
 from peer.replication.healing.service import Healing
 from peer.replication.keys import OBJECT
@@ -291,10 +291,8 @@ def _any_seat(add_refs: Real, self: Holder, message: AddFragmentRefs, reply: Any
     add_refs(self, message._replace(references=tuple(held)), reply)
 
 
-def _whole_if_enough(is_whole: Real, self: Coder, form: Form, parcel: Parcel) -> Any:
-    return (
-        form.epoch.enough(parcel.partition, parcel.confirmed) if form.k > 1 else is_whole(self, form, parcel)
-    )
+def _whole_if_enough(is_whole: Real, self: Coder, form: Form, item: Item) -> Any:
+    return form.epoch.enough(item.partition, item.confirmed) if form.k > 1 else is_whole(self, form, item)
 
 
 def _confirm_bytes_only(confirm: Real, self: ChunkStore, asked: Any, done: Any) -> None:
@@ -304,17 +302,17 @@ def _confirm_bytes_only(confirm: Real, self: ChunkStore, asked: Any, done: Any) 
         confirm(self, asked, done)
 
 
-def _clear_any_reference(clear: Real, self: Coder, form: Form, parcels: list[Parcel]) -> Any:
-    for parcel in parcels:
-        store = self.misplaced.store_of(parcel.turn.run)
-        parcel.backs = dict(store.references_of(parcel.key, MAX_REFERENCES))
-    return clear(self, form, parcels)
+def _clear_any_reference(clear: Real, self: Coder, form: Form, items: list[Item]) -> Any:
+    for item in items:
+        store = self.misplaced.store_of(item.state.run)
+        item.backs = dict(store.references_of(item.key, MAX_REFERENCES))
+    return clear(self, form, items)
 
 
-def _clear_in_any_epoch(clear: Real, self: Coder, form: Form, parcels: list[Parcel]) -> Any:
+def _clear_in_any_epoch(clear: Real, self: Coder, form: Form, items: list[Item]) -> Any:
     form = copy(form)
     form.tag = self._replica.tag
-    return clear(self, form, parcels)
+    return clear(self, form, items)
 
 
 async def _none_is_coded(self: Coder, references: list[Any]) -> list[bool]:
@@ -448,8 +446,8 @@ OBJECT_CONTROLS = by_name(
     ),
     _coded(
         "coder_enough", "copies are deleted before all fragments exist", codeschedules.coded_without_a_holder,
-        wrapped(Coder, "_is_whole", _whole_if_enough), Replaced(Turns, "_absence", lambda *_: None),
-        Replaced(Supply, "_is_endangered", answering(True)), peers=4,
+        wrapped(Coder, "_is_whole", _whole_if_enough), Replaced(Scheduler, "_absence", lambda *_: None),
+        Replaced(Sender, "_is_endangered", answering(True)), peers=4,
     ),
     _coded(
         "confirm_bytes_only", "a reference is deleted with its copy", codeschedules.shared_chunk_coded,
@@ -473,7 +471,7 @@ OBJECT_CONTROLS = by_name(
     ),
     _coded(
         "leave_with_fragments", "peers leave with the only fragments", codeschedules.all_holders_leave,
-        wrapped(Healing, "_holding", lambda real, self: real(self)._replace(some=False)), peers=6,
+        wrapped(Healing, "_fragment_state", lambda real, self: real(self)._replace(has_any=False)), peers=6,
     ),
     _coded(
         "extents_chunks_only", "fragments are freed as bytes without a row", codeschedules.restarted_with_fragments,

@@ -199,7 +199,7 @@ class SimExtents:
         found = [(self._disk.name_in(extent), extent) for extent in extents if extent.segment == segment]
         return [(name, extent) for name, extent in found if name is not None]
 
-    def some(
+    def read_records(
         self, records: Iterator[tuple[bytes, Extent]], most: int,
         done: Callable[[list[tuple[bytes, Extent]] | AtollError], None],
     ) -> None:  # fmt: skip
