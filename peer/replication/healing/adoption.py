@@ -104,8 +104,7 @@ class Adoption(Worker):
             self._segments.pop(0)
 
     async def _adopt(self, records: list[tuple[bytes, Extent]]) -> None:
-        """Make rows for these records in one commit, and wait until it is durable. A chunk that has a row, or is getting
-        one, is only counted. But a row that is damaged or marks the bytes as lost is replaced."""
+        """Make rows for these records in one commit. An existing row is kept, unless it is damaged or marks them lost."""
         await warm_rows(
             self.env, self._rows, lambda: [self._store.of(name).find(name) for name, _ in records]
         )

@@ -15,7 +15,7 @@ owners and from former ones. Registers of such partitions are left out while the
 over, and explains why a copy would not be safe.
 
 With a code, the holders of a partition's seats compare their fragments in the same way (`fragmentsync`). A gained seat is
-compared only with the present holders: the coder of a former one sends what it has.
+compared only with the current holders: the coder of a former one sends what it has.
 """
 
 from __future__ import annotations
@@ -238,7 +238,7 @@ class AntiEntropy(Worker):
         return self.env.now() - min(known, default=self.env.now()) if len(known) == len(others) else None
 
     def has_all_of(self, member: str) -> bool:
-        """Whether a complete comparison with the member, in the present epoch, has left nothing to fetch."""
+        """Whether a complete comparison with the member, in the current epoch, has left nothing to fetch."""
         return self._epoch() is self._seen and self._compared.get(member, float("-inf")) >= self._valid_from_s
 
     # --- Worker
@@ -313,7 +313,7 @@ class AntiEntropy(Worker):
             self._begin_pass(epoch)
         if self._to_recheck and not self._to_confirm:
             self._to_recheck = {m: since_s for m, since_s in self._to_recheck.items() if epoch.member(m)}
-            # `_compare_marks` cannot count a member as compared while it has tasks as a present owner.
+            # `_compare_marks` cannot count a member as compared while it has tasks as a current owner.
             unfinished = {task.member for task in self._tasks if not task.former}
             self._to_confirm = sorted(self._to_recheck.keys() - unfinished)
         if self._to_confirm:
@@ -423,7 +423,6 @@ class AntiEntropy(Worker):
                 self._tasks.extend(self._tasks_with(task.member))
 
     def _postpone(self, task: _Task, epoch: Epoch, after_s: float) -> None:
-        """Queue a task again, unless the ring has changed, and back off from its member for `after_s` seconds."""
         if self._epoch() is epoch:
             self._tasks.append(task)
         self._retry_at_s[task.member] = self.env.now() + after_s
@@ -559,7 +558,6 @@ class AntiEntropy(Worker):
         return left
 
     def _comparisons_left(self) -> int:
-        """How many (partition, member) comparisons are left from a change of the ring."""
         return sum(len(task.partitions) for task in self._left() if task.former or task.gained)
 
     def _left(self) -> Iterator[_Task]:
@@ -598,7 +596,6 @@ class AntiEntropy(Worker):
                     self._unsure.setdefault(member.id, self._began_s)
 
     def _still_in_pass(self) -> set[str]:
-        """The members with which a pass has not ended."""
         return {task.member for task in self._tasks if not (task.former or task.gained)}
 
     def _tasks_with(self, member: str) -> list[_Task]:

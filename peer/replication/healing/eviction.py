@@ -97,7 +97,6 @@ class Eviction(Worker):
         )
 
     def _describe(self, removal: PendingRemoval) -> str:
-        """The text that follows "NAME is dead"."""
         for_s = duration_text(removal.dead_s)
         if removal.left_s is None:
             return f"({for_s}), and not removed automatically: {removal.why_not}"
@@ -219,8 +218,8 @@ class Eviction(Worker):
         is aborted first (EVICT-4)."""
         members = [removal.member for removal in due]
         names = ", ".join(_name(epoch, member) for member in members)
-        if doubt := await self._doubt(epoch, members, dead):
-            self._postpone(doubt)
+        if objection := await self._last_check(epoch, members, dead):
+            self._postpone(objection)
             return
         await self._measure()
         if why_not := obstacles(epoch, dead, *self._sizes)[members[0]]:
@@ -242,7 +241,7 @@ class Eviction(Worker):
             self.detail["removed"] += gone
             self.did(gone)
 
-    async def _doubt(self, epoch: Epoch, due: list[str], dead: set[str]) -> str:
+    async def _last_check(self, epoch: Epoch, due: list[str], dead: set[str]) -> str:
         """Ping these members and the living ones of their zone (REMOVE-1). Return why none may be removed now, or ""."""
         zones = {m.zone for m in epoch.members if m.id in due}
         neighbors = [m.id for m in epoch.members if m.zone in zones and m.id not in dead]

@@ -5,8 +5,8 @@
 - The owner asks every other member for hints about itself: when the owner starts, when the other member comes back, when
   the ring changes, and every few seconds. It fetches what it lacks, and then has the keeper delete those hints.
 - Once a keeper has had none for a while, the owner rarely asks it, until the keeper announces new ones.
-- The keeper redirects hints. If the target no longer owns the item, the present owners become the targets; for a
-  fragment, the present holder of its seat. If the keeper itself is leaving the ring and the target is dead, another member
+- The keeper redirects hints. If the target no longer owns the item, the current owners become the targets; for a
+  fragment, the current holder of its seat. If the keeper itself is leaving the ring and the target is dead, another member
   becomes the keeper.
 """
 
@@ -59,7 +59,6 @@ class Handoff(Worker):
     def __init__(
         self, replica: Replica, chunks: Chunks, dataset: ChunkDataset, fragments: ChunkDataset | None = None
     ) -> None:
-        """`dataset` fetches the missed chunks, and `fragments` rebuilds the missed fragments."""
         super().__init__(replica.env)
         self._replica = replica
         self._chunks = chunks
@@ -142,7 +141,6 @@ class Handoff(Worker):
 
     @property
     def owing(self) -> dict[str, int]:
-        """Member -> the number of hints kept here for it (`Hints.owing`)."""
         return self._hints.owing()
 
     def due_s(self) -> float:

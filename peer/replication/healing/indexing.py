@@ -60,7 +60,7 @@ class Indexing(Worker):
         self.detail = {"mended": 0, "passes": 0}
 
     def queue(self) -> int:
-        """The rows that the present pass has yet to read, roughly."""
+        """The rows that the current pass has yet to read, roughly."""
         if not self._index.kept or self._index.cursor is None:
             return 0
         return max(1, self._replica.register_dataset.digests.rows - (self.done - self._done_before))

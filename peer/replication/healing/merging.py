@@ -131,7 +131,6 @@ class Merging:
         return first if len(ballots) == sources and all(other == first for other in ballots) else None
 
     async def _leaves(self, tag: int, sources: Sequence[str], partition: int) -> list[int]:
-        """The digest leaves of the partition in which at least one source differs from this peer."""
         others = [source for source in sources if source != self._me]
         theirs = await asyncio.gather(
             *(self._copies.leaves(REGISTERS, other, tag, partition) for other in others)

@@ -491,7 +491,6 @@ class Scrub(Worker):
     # --- registers
 
     async def _check_registers(self, page: Sequence[tuple[bytes, bytes]]) -> None:
-        """Check these rows, and add their inline bodies to the batch."""
         for key, row in page:
             try:
                 side_id = decode_row(key, row).side_id
@@ -533,7 +532,7 @@ class Scrub(Worker):
             with suppress(Corrupt):
                 size += len(decode_side(key, self._rows.get("side", side_id) or b""))
                 continue
-            if not self._is_good(key):
+            if not self._is_register_intact(key):
                 damaged.append(key)
         return size, damaged
 
@@ -545,12 +544,12 @@ class Scrub(Worker):
         for key in list(islice(due, SETTLES_PER_STEP)):
             self._bad_registers.pop(key, None)
             _, paused_s = self._retries.pop(key, (0.0, 0.0))
-            if self._is_good(key):
+            if self._is_register_intact(key):
                 continue
             self.detail["bad_rows"] += 1
             try:
                 await self._replica.settle(key)
-                good = self._is_good(key)
+                good = self._is_register_intact(key)
             except AtollError as error:
                 good = False
                 self.last_error = f"a damaged row is not repaired yet: {error}"
@@ -562,7 +561,7 @@ class Scrub(Worker):
                 pause_s = RETRY.after(paused_s) if all_live else RETRY.first_s
                 self._retries[key] = self.env.now() + pause_s, pause_s
 
-    def _is_good(self, key: bytes) -> bool:
+    def _is_register_intact(self, key: bytes) -> bool:
         """Whether a register's row and inline bytes are intact, or the register is gone."""
         try:
             self._check_register(key, self._rows.get("rows", key))
@@ -640,7 +639,6 @@ class Scrub(Worker):
 
     @staticmethod
     def _drop(store: ChunkStore, key: bytes) -> None:
-        """Delete a reference on this peer, without waiting for the commit."""
         store.drop([key], lambda _: None)
 
     # --- segments

@@ -150,7 +150,6 @@ class Healing:
         self._serve()
 
     def _serve(self) -> None:
-        """Register the handlers for messages of other peers' workers. (`Transition` registers its own.)"""
         serve, chunks, orphans = self._replica.serve, self._chunks, self.garbage.orphans
         reading, touching = self._replica.serve_reading, self._replica.serve_touching
         reading(messages.Hints, chunks.hints.on_hints)

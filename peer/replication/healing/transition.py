@@ -179,7 +179,6 @@ class Transition(Worker):
         return self._tag == self._replica.tag
 
     def _plan(self, epoch: Epoch) -> None:
-        """Plan the work for a new epoch: the partitions to merge, and the other new owners to wait for."""
         self._tag = tag_of(epoch)
         self._voters = epoch.voters()
         self._since_s = self.env.now()
@@ -314,7 +313,6 @@ class Transition(Worker):
             raise failed
 
     async def _mark_merged(self, tag: int, sources: tuple[str, ...], partitions: list[int]) -> None:
-        """Take over the purge floors of these merged partitions, and store that they are merged."""
         if not partitions or not self._is_current(tag):
             return
         floors = await self._merging.floors(tag, sources, partitions)
@@ -374,7 +372,6 @@ class Transition(Worker):
         reply(Items([floors.known(partition) for partition in message.partitions[:PARTITIONS_MOST]]))
 
     async def _finish(self) -> None:
-        """Propose the final epoch, if it is this peer's turn and all other new owners have merged, too."""
         replica, tag = self._replica, self._tag
         if not self._is_my_turn():
             return

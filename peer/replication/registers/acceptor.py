@@ -509,7 +509,6 @@ class Acceptor:
         return UNKNOWN if self.sums is None else self.sums.weigh(key, accepted.value)
 
     def _weight_before(self, key: bytes, entry: Entry) -> Weight | None:
-        """The weight of a row that has no pending commit, from `entry` if it is known there, else from the disk."""
         if entry.weight is not UNKNOWN or self.sums is None:
             return entry.weight
         return None if entry.ballot == NONE else self._row_weight(key, self._rows.get("rows", key))

@@ -442,9 +442,8 @@ class _Change:
         return result
 
     async def _full_disk_error(self, payload: bytes | None, ballot: bytes) -> AtollError | None:
-        """The error to raise if too many disks are full for a majority to accept this payload, else None. It may send
-        the PREPARE to further owners. A wrong prediction refuses writes needlessly for a few seconds.
-        """
+        """The error to raise if too many disks are full for a majority to accept this payload, else None. This is a
+        prediction; a wrong one refuses writes needlessly for a few seconds."""
         if not needs_room(self.key, payload):
             return None
         message = messages.Prepare(self.tag, self.key, ballot, self.gate, False)
@@ -639,8 +638,7 @@ def _as_done(result: Current | None) -> Current | None:
 
 class FullDisks:
     """The owners that reported a full disk within the last FULL_FOR_S seconds, which predicts that a commit would fail.
-    Reports outlast their round, because the majority of a later round may not include the full owner.
-    """
+    Reports outlast their round, because the majority of a later round may not include the full owner."""
 
     def __init__(self, env: Env) -> None:
         self._env = env

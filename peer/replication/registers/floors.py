@@ -76,8 +76,7 @@ class Floors:
 
     def raise_floor(self, partition: int, ballot: bytes) -> Write:
         """Raise the partition's floor and promise to at least `ballot`, and return the write that stores them. The floor
-        applies at once. If the commit fails, the tombstones still have to be removed.
-        """
+        applies at once. If the commit fails, the tombstones still have to be removed."""
         promised, floor = self._by_partition.get(partition, _NOTHING)
         self._by_partition[partition] = max(promised, ballot), max(floor, ballot)
         return self._write(partition)
@@ -88,8 +87,7 @@ class Floors:
 
     def take_over(self, partition: int, promised: bytes, floor: bytes) -> list[Write]:
         """Raise the promise and the floor to at least those of the old owners (FLOOR-5), and return the writes. Both
-        apply at once. A repeated call returns the writes again, because their first commit may have failed.
-        """
+        apply at once. A repeated call returns the writes again, because their first commit may have failed."""
         if (promised, floor) == _NOTHING:
             return []
         current = self.known(partition)

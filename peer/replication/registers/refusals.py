@@ -37,8 +37,7 @@ class Ring(Cluster, Protocol):
 
 async def wait_to_retry(env: Env, ring: Ring, tag: int, rounds: Sequence[Answers]) -> bool:
     """If rounds under the epoch `tag` failed because the ring is changing or an owner is starting, wait and return True.
-    A silent owner is no reason to retry, unless it is joining.
-    """
+    A silent owner is no reason to retry, unless it is joining."""
     refusals = [refusal for answers in rounds for refusal in answers.refusals]
     epochs = [(reply.tag, member) for member, reply in refusals if isinstance(reply, messages.Stale)]
     if ring.tag != tag:

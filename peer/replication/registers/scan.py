@@ -252,8 +252,6 @@ class _Shard:
 
 @dataclass(slots=True)
 class _Request:
-    """One request to one owner about a batch of shards."""
-
     member: str
     mode: int
     batch: list[_Shard]
@@ -297,7 +295,6 @@ class Scans:
     """Coordinates listings; one per peer."""
 
     def __init__(self, env: Env, ring: Ring, registers: Registers, send: Send) -> None:
-        """`registers` reads the keys on which owners differ."""
         self._env = env
         self._ring = ring
         self._registers = registers
@@ -344,9 +341,8 @@ class Scans:
         raise AssertionError("unreachable")
 
     async def _seek(self, space: Space, query: _Range, view: View) -> Page | None:
-        """Make one attempt with the owners' indexes. Return None if the rows must be scanned instead. A majority of each
-        shard's owners is asked first, and the others if one fails, is late or differs.
-        """
+        """Make one attempt with the owners' indexes, or return None if the rows must be scanned. A majority of each
+        shard's owners is asked first, and the others if one fails, is late or differs."""
         seek = Seek(self._env, self._send, self._ring, space, view, query[:5])
         began_s = self._env.now()
         if not await self._wait_briefly(seek.rounds, seek.has_majorities):
@@ -429,9 +425,8 @@ class Scans:
         await self._gather(requests, shards, lambda shard: shard.has_failure or self._is_complete(shard))
 
     async def _second_round(self, shards: list[_Shard], query: _Range) -> None:
-        """Ask every owner of the doubtful shards for rows, and store them in each shard's `answers`. If all answer, few
-        differences need a read. So wait briefly for all, then for a majority, or raise _NoMajority.
-        """
+        """Ask every owner of the doubtful shards for rows. If all answer, few differences need a read. So wait briefly
+        for all, then for a majority, or raise _NoMajority."""
         batches: dict[tuple[str, int], list[_Shard]] = {}
         for shard in shards:
             shard.rows = None
@@ -561,7 +556,6 @@ class Scans:
             timer.cancel()
 
     def _is_complete(self, shard: _Shard) -> bool:
-        """Whether one owner has sent rows and the rest of a majority digests, which may differ."""
         return shard.rows is not None and len(shard.digests) + 1 >= shard.need
 
     def _agrees(self, shard: _Shard) -> bool:
@@ -592,7 +586,6 @@ class Scans:
     async def _finish(
         self, entries: list[tuple[bytes, bytes]], unsure: list[bytes], bound: bytes | None, limit: int, gate: int
     ) -> Page:  # fmt: skip
-        """Build a page of at most `limit` keys from `entries` and from those rows in `unsure` that exist."""
         await self._read_registers(unsure, gate, entries)
         entries.sort(key=_KEY)
         if len(entries) > limit:

@@ -234,7 +234,6 @@ class Misplaced:
                 self._recounts.add(run)
 
     async def _search(self, store: ChunkStore) -> None:
-        """Count the next run of a table."""
         await warm_rows(
             self._replica.env, self._rows, lambda: self._rows.scan(store.tables.chunks, self._searches[store], KEYS_END, 1)
         )  # fmt: skip

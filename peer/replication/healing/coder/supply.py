@@ -183,7 +183,6 @@ class Sender:
         await self._throttle(form, item, sent, size)
 
     async def _throttle(self, form: Form, item: Item, indexes: Sequence[int], size: int) -> None:
-        """Wait for the bandwidth limit, after `size` bytes were sent to each of these places."""
         members = [self._recipient(form, item, index)[0] for index in indexes]
         await self._replica.throttle.bandwidth.pay(size * len(members), members)
 
@@ -193,7 +192,7 @@ class Sender:
         return await self._fragments_left(item) < item.k + max(1, tolerated_losses(form.epoch.replicas))
 
     async def _fragments_left(self, item: Item) -> int:
-        """How many different fragments of the parcel's k the living members have."""
+        """How many different fragments of the item's k the living members have."""
         located = await self._chunks.fragments.locate(item.name)
         return len({index for held in located.values() for k, index in held if k == item.k})
 
@@ -209,7 +208,6 @@ class Sender:
         return bool(why)
 
     def _note(self, form: Form, item: Item, took: Collection[int], failures: Failures, size: int) -> None:
-        """Record which places have taken `size` bytes each, and which have failed."""
         item.sent.update(took)
         self.counts["sent_bytes"] += size * len(took)
         for index, member in enumerate(form.places(item.partition)):

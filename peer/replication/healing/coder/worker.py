@@ -93,7 +93,7 @@ class Coder(Worker):
 
     @property
     def missing(self) -> int:
-        """Chunks of an earlier code that cannot be read. No holder of the present seats knows of them (EVICT-8)."""
+        """Chunks of an earlier code that cannot be read. No holder of the current seats knows of them (EVICT-8)."""
         return self._scheduler.missing()
 
     def check(self, name: bytes) -> None:
@@ -212,7 +212,6 @@ class Coder(Worker):
         return items, states
 
     def _take_notified(self, taken: Collection[bytes]) -> list[Item]:
-        """The misplaced items of the next chunks in `_soon`, except those with a key in `taken`."""
         items: list[Item] = []
         for name in list(islice(self._soon, CHUNKS_PER_STEP)):
             del self._soon[name]
@@ -287,7 +286,7 @@ class Coder(Worker):
                 self._replica.send(member, messages.Coded(self._replica.tag, batch), ASK_S, lambda _: None)
 
     async def _clear(self, form: Form, items: Sequence[Item]) -> set[bytes]:
-        """Delete the parcels that all places have confirmed (FRAG-4), and return their runs."""
+        """Delete the items that all places have confirmed (FRAG-4), and return their runs."""
         cleared: set[bytes] = set()
         if self._replica.tag != form.tag:
             return cleared

@@ -158,7 +158,7 @@ REGISTER_CONTROLS = by_name(
     _control(
         "evict_unchecked",
         "a peer that was cut off counts that time as the others' death, and removes them without a call",
-        Replaced(eviction.Sightings, "_count_from_zero", lambda *_: None), Replaced(Eviction, "_doubt", answering("")),
+        Replaced(eviction.Sightings, "_count_from_zero", lambda *_: None), Replaced(Eviction, "_last_check", answering("")),
         schedule=ringschedules.back_from_a_cut, evict_after_s=3.0,
     ),
     _of_machines(
@@ -172,7 +172,7 @@ REGISTER_CONTROLS = by_name(
     ),
     _of_machines(
         "evict_siblings_unasked", "a member is removed while gossip has yet to notice that its whole machine is dead",
-        wrapped(Eviction, "_doubt", _only_the_dead), ringmachines.second_is_noticed_late,
+        wrapped(Eviction, "_last_check", _only_the_dead), ringmachines.second_is_noticed_late,
     ),
     _of_machines(
         "evict_without_room", "a member is removed although the others lack the room",
