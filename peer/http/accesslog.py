@@ -40,7 +40,7 @@ class AccessLog:
 
     def open(self, path: str) -> None:
         try:
-            self.writer = LineWriter(path, lambda count: _line(_time_and_peer() | {"dropped": count}))
+            self.writer = LineWriter(path, lambda count: _line(_stamp() | {"dropped": count}))
         except OSError as error:
             raise _unwritable(path, error.strerror) from error
 
@@ -84,7 +84,7 @@ class AccessLog:
     ) -> None:
         """Log one file of a move, which outlives its request."""
         if self.writer is not None:
-            fields = _time_and_peer()
+            fields = _stamp()
             fields.update(request_id=request_id, api="api", user=sender.name, key_id=sender.access_key)
             fields.update(
                 address=ADDRESS.get(), method="POST", operation="copy_object", action="POST /v1/moves"
@@ -98,9 +98,7 @@ class AccessLog:
     def unparsed(self, request_id: str, api: str, status: int, code: str) -> None:
         """Log input that was rejected before it could be parsed as a request."""
         sender: Fields = {"request_id": request_id, "api": api, "address": ADDRESS.get()}
-        self._add(
-            _time_and_peer() | sender | {"operation": OTHER, "status": status, "error": code, "cause": code}
-        )
+        self._add(_stamp() | sender | {"operation": OTHER, "status": status, "error": code, "cause": code})
 
     def _add(self, fields: Fields) -> None:
         if self.writer is not None:
@@ -127,7 +125,7 @@ def _unwritable(path: str, reason: str | None) -> StartupError:
     return StartupError(f"the access log {path!r} cannot be written ({reason}); choose another --access-log")
 
 
-def _time_and_peer() -> Fields:
+def _stamp() -> Fields:
     return {"time": datetime.now(UTC), "peer": PEER.name}
 
 

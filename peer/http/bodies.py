@@ -142,7 +142,7 @@ class Body(Transfer):
     """
 
     __slots__ = (
-        "_collected_bytes", "_cut_reason", "_digests", "_expects_continue", "_held_bytes", "_held_s", "_left",
+        "_collected_bytes", "_cut_reason", "_digests", "_held_bytes", "_held_s", "_left", "_owes_100",
         "_waiting_since_s", "has_buffer", "size",
     )  # fmt: skip
 
@@ -156,7 +156,7 @@ class Body(Transfer):
         self._collected_bytes: int | None = 0  # received before it first needed a buffer; None afterwards
         self._held_bytes = 0  # received since the upload began to fill a buffer
         self._held_s = 0.0  # how long the peer has waited for the client since then
-        self._expects_continue = request.headers.get("Expect", "").lower() == "100-continue"
+        self._owes_100 = request.headers.get("Expect", "").lower() == "100-continue"
         self._digests: list[Digest] = []
 
     def expect(self, *digests: Digest | None) -> None:
@@ -208,20 +208,16 @@ class Body(Transfer):
         self._waiting_since_s = math.inf
 
     def stalls(self, limit_s: float) -> bool:
-        """Whether no byte arrived for `limit_s`, or the upload has waited that long in total, below SLOWEST_BYTES_S."""
+        """Whether no byte arrived for `limit_s`, or the upload has waited that long in total, below MIN_UPLOAD_BYTES_S."""
         waited_s = max(0.0, self.waited_s())
         held_s = self._held_s + waited_s
         return waited_s > limit_s or (held_s > limit_s and self._held_bytes < held_s * MIN_UPLOAD_BYTES_S)
 
     def send_continue(self) -> None:
         """Send `100 Continue` if the client expects it. Call this after all checks that do not need the body."""
-        if (
-            self._expects_continue
-            and self._request.transport is not None
-            and self._request.version >= HttpVersion11
-        ):
+        if self._owes_100 and self._request.transport is not None and self._request.version >= HttpVersion11:
             self._request.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-        self._expects_continue = False
+        self._owes_100 = False
 
     async def read(self, *, few: bool = False) -> bytes:
         """Return the next bytes, b"" at the end. Raises Invalid if the client disconnected or stalled, or if the body
@@ -229,7 +225,7 @@ class Body(Transfer):
 
         With `few`, return at most 4 KiB: for callers that only want to know whether more follows.
         """
-        if self._expects_continue and self.size != 0:
+        if self._owes_100 and self.size != 0:
             self.send_continue()
         self.begin_wait()
         try:

@@ -88,8 +88,8 @@ def read_status(headers: Any, etag: str, modified_us: int, file_us: int | None =
         return 200
     match = header_of(headers, "If-Match")
     if match is not None:
-        wanted = parse_etags(match, "If-Match")
-        if "*" not in wanted and etag not in wanted:
+        required = parse_etags(match, "If-Match")
+        if "*" not in required and etag not in required:
             return 412
     else:
         since = parse_date(headers.get("If-Unmodified-Since"))
@@ -98,8 +98,8 @@ def read_status(headers: Any, etag: str, modified_us: int, file_us: int | None =
             return 412
     none_match = header_of(headers, "If-None-Match")
     if none_match is not None:
-        unwanted = parse_etags(none_match, "If-None-Match", weak=True)
-        return 304 if "*" in unwanted or etag in unwanted else 200
+        excluded = parse_etags(none_match, "If-None-Match", weak=True)
+        return 304 if "*" in excluded or etag in excluded else 200
     since = parse_date(headers.get("If-Modified-Since")) if file_us is None else None
     return 304 if since is not None and modified_us // 1_000_000 <= since else 200
 

@@ -75,11 +75,9 @@ def _in_origin_form(message: RawRequestMessage) -> RawRequestMessage:
     if (target := _ABSOLUTE_TARGET.fullmatch(message.path)) is None:
         return message
     scheme, host, path = target.groups()
-    headers, default_port = message.headers.copy(), ":80" if scheme.lower() == "http" else ":443"
+    headers, default = message.headers.copy(), ":80" if scheme.lower() == "http" else ":443"
     # Keep a different spelling of the same host, because it may be signed.
-    if headers.get(hdrs.HOST, "").lower().removesuffix(default_port) != host.lower().removesuffix(
-        default_port
-    ):
+    if headers.get(hdrs.HOST, "").lower().removesuffix(default) != host.lower().removesuffix(default):
         headers[hdrs.HOST] = host
     return message._replace(path=f"/{path}", headers=CIMultiDictProxy(headers))
 

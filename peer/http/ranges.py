@@ -43,9 +43,8 @@ def parse_range(header: str | None, size: int) -> Span:
         suffix_length = _position(last)
         if suffix_length == 0:
             raise RangeNotSatisfiable(header, size)
-        return Span(
-            max(0, size - suffix_length), size, size > 0
-        )  # no Content-Range describes an empty object
+        # No Content-Range can describe an empty object.
+        return Span(max(0, size - suffix_length), size, size > 0)
     start = _position(first)
     if last and _position(last) < start:
         raise invalid_argument(f"Range: {header[:80]!r} ends before it begins")

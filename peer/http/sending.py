@@ -37,7 +37,7 @@ MIN_ROUND_BYTES, FULL_ROUND_BYTES = 64 * 1024, 512 * 1024
 COPIES_BYTES = 16 * 1024 * 1024
 MIN_TLS_BYTES, MAX_TLS_BYTES, ALL_TLS_BYTES = 32 * 1024, 256 * 1024, 2 * 1024 * 1024
 """The size of a TLS write is a share of ALL_TLS_BYTES, because a connection retains the memory of its largest write."""
-NOT_MODIFIED_HEADERS = ("ETag", "Last-Modified", "Cache-Control", "Expires")
+HEADERS_304 = ("ETag", "Last-Modified", "Cache-Control", "Expires")
 """The headers that let a client update its cached copy (RFC 9110, section 15.4.5)."""
 
 BeforeSending = Callable[[], Awaitable[None]]
@@ -62,7 +62,7 @@ async def answer_object(
     status = read_status(request.headers, head.etag, head.modified_us, file_us)
     if status == 304:
         return web.Response(
-            status=304, headers={name: headers[name] for name in NOT_MODIFIED_HEADERS if name in headers}
+            status=304, headers={name: headers[name] for name in HEADERS_304 if name in headers}
         )
     if status == 412:
         raise Invalid(

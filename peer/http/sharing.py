@@ -163,9 +163,8 @@ class SharedPort:
             self._pause.cancel()
 
     def _drain_and_shut_down(self) -> None:
-        with suppress(
-            OSError
-        ):  # accept until the queue is empty, or the kernel would reset the rest (STOP-2)
+        # Accept until the queue is empty, or the kernel would reset the rest (STOP-2).
+        with suppress(OSError):
             for _ in range(BACKLOG):
                 self._take(*self.socket.accept())
         with suppress(OSError):  # a sibling was first
@@ -210,9 +209,8 @@ class SharedPort:
             except OSError as error:
                 if error.errno != errno.EINVAL:  # else the port was shut, as the machine stops
                     log.error("cannot accept on %s: %s", self.socket.getsockname(), error.strerror)
-                return self._pause_polling(
-                    EXHAUSTED_PAUSE_S
-                )  # not counted as a poll, so that the siblings take over
+                # This does not count as a poll, so that the siblings take over.
+                return self._pause_polling(EXHAUSTED_PAUSE_S)
             self._take(sock, address)
         self._turns.looked()
 

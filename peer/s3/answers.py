@@ -1,4 +1,4 @@
-"""What the answers of several operations share: XML bodies, times, URLs, names and tokens of listings."""
+"""Helpers for responses: XML bodies, times, URLs, and the names and continuation tokens of listings."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def xml_answer(name: str, *content: str | int | bool | None) -> web.Response:
 
 
 time_of = iso_millisecond
-"""A time in microseconds since 1970 as S3 writes it."""
+"""Formats microseconds since 1970 as an S3 timestamp."""
 
 
 def owner(call: S3Call, name: str = "Owner") -> Xml:
@@ -35,7 +35,7 @@ def owner(call: S3Call, name: str = "Owner") -> Xml:
 
 
 def object_url(call: S3Call) -> str:
-    """The URL of the request's object, with the scheme and the host by which the client has reached the bucket."""
+    """The URL of the request's object, with the scheme and host that the client used."""
     host = call.request.headers.get("Host", "")
     bucket = "" if call.context.bucket_at(host) else f"/{call.bucket}"
     dotted = not {b".", b".."}.isdisjoint(call.key.split(b"/"))  # clients resolve such segments
@@ -43,11 +43,9 @@ def object_url(call: S3Call) -> str:
 
 
 class NameEncoder:
-    """Writes keys, prefixes and markers of a listing. They are percent-encoded if the client asks for it, because XML
-    cannot contain every character of a key."""
+    """Percent-encodes the keys, prefixes and markers of a listing on request, because XML cannot hold every character."""
 
     def __init__(self, call: S3Call) -> None:
-        """Take the encoding from the query's `encoding-type`. Raises S3Error for any but `url`."""
         self.encoding = call.query.get("encoding-type", "").lower() or None
         if self.encoding not in (None, "url"):
             raise bad_argument(
@@ -55,21 +53,20 @@ class NameEncoder:
             )
 
     def __call__(self, name: bytes | str) -> str:
-        """Return a key, prefix, delimiter or marker, percent-encoded if the client asked for it; not escaped for
-        XML."""
+        """Encode one name. The result is not escaped for XML."""
         if self.encoding is not None:
             return quote(name, safe="/*")
         return name if isinstance(name, str) else name.decode("utf-8", "replace")
 
     def as_xml(self, keys: Sequence[bytes]) -> list[str]:
-        """Return the keys of a page, percent-encoded if the client asked for it, and escaped for XML."""
+        """Encode the keys of a page, and escape them for XML."""
         if _PLAIN.fullmatch(b"".join(keys)):
             return list(map(bytes.decode, keys))
         return [escaped(self(key)) for key in keys]
 
 
 def token_of(position: bytes) -> str:
-    """The token with which a client asks for the page after this position. Every peer accepts it."""
+    """Return the continuation token for the page after this position. Every peer accepts it."""
     return base64.urlsafe_b64encode(position).decode()
 
 

@@ -18,29 +18,28 @@ from peer.s3.answers import NO_CONTENT, owner, position_of, time_of, token_of, x
 from peer.s3.context import REGION, S3Call
 from peer.s3.errors import S3Error
 from peer.s3.retries import operation_id
-from peer.s3.subresources.acls import OWNERSHIP_HEADER, canned, checked_ownership
-from peer.s3.subresources.locks import is_wanted
+from peer.s3.subresources.acls import OWNERSHIP_HEADER, canned_acl, checked_ownership
+from peer.s3.subresources.locks import wants_object_lock
 from peer.s3.subresources.tagging import listed_tags
 from peer.s3.xml import element
 
 REGION_HEADER = "x-amz-bucket-region"
 MAX_BUCKETS = 10_000
-"""The most buckets that a client can ask for with `max-buckets`. Without that, it gets all."""
+"""The largest `max-buckets`. Without that parameter, all buckets are listed."""
 _REGION = re.compile(r"[A-Za-z0-9-]{1,64}")
 
 
 async def list_buckets(call: S3Call) -> web.StreamResponse:
-    """ListBuckets: the buckets of the sender's tenant that its grants and policies let it know of. The list is
-    empty for a `bucket-region` other than REGION."""
-    most = call.number("max-buckets", 0, 1, MAX_BUCKETS)
+    """ListBuckets: the tenant's buckets that the sender may see. Empty for a `bucket-region` other than REGION."""
+    limit = call.number("max-buckets", 0, 1, MAX_BUCKETS)
     prefix = call.query.get("prefix", "")
     token = call.query.get("continuation-token")
     after = position_of(token).decode("utf-8", "replace") if token else _before(prefix)
-    found = []
+    buckets = []
     if call.query.get("bucket-region", REGION) == REGION:
-        found = await _buckets(call, after, prefix, most + 1 if most else 0)
-    more = found[most - 1].name if most and len(found) > most else None
-    if not found and not after:
+        buckets = await _visible_buckets(call, after, prefix, limit + 1 if limit else 0)
+    next_after = buckets[limit - 1].name if limit and len(buckets) > limit else None
+    if not buckets and not after:
         call.permit.need_also(Action.ListAllMyBuckets)
     listed = [
         element(
@@ -49,38 +48,36 @@ async def list_buckets(call: S3Call) -> web.StreamResponse:
             element("CreationDate", time_of(bucket.created_us)),
             element("BucketRegion", REGION),
         )
-        for bucket in (found[:most] if most else found)
+        for bucket in (buckets[:limit] if limit else buckets)
     ]
     return xml_answer(
         "ListAllMyBucketsResult",
         owner(call),
         element("Buckets", *listed),
-        element("ContinuationToken", None if more is None else token_of(more.encode())),
+        element("ContinuationToken", None if next_after is None else token_of(next_after.encode())),
         element("Prefix", prefix or None),
     )
 
 
-async def _buckets(call: S3Call, after: str, prefix: str, most: int) -> list[Bucket]:
-    """Return the buckets after the name `after` that begin with `prefix` and that the sender may know of. `most` is how
-    many are wanted; 0 means all. Whole pages are read, so more may be returned.
+async def _visible_buckets(call: S3Call, after: str, prefix: str, limit: int) -> list[Bucket]:
+    """Return visible buckets with `prefix` after `after`. Reads whole pages, so it may exceed `limit`; 0 means all.
 
-    The search ends after a page with a name that lacks the prefix, so `after` must not sort before `_before(prefix)`.
+    It stops after a page with a name that lacks the prefix, so `after` must not sort before `_before(prefix)`.
     """
-    found: list[Bucket] = []
-    rest: str | None = after
-    while rest is not None and (not most or len(found) < most):
-        page, rest = await call.objects.buckets.list(rest, MAX_LISTED)
+    buckets: list[Bucket] = []
+    cursor: str | None = after
+    while cursor is not None and (not limit or len(buckets) < limit):
+        page, cursor = await call.objects.buckets.list(cursor, MAX_LISTED)
         matching = [bucket for bucket in page if bucket.name.startswith(prefix)]
-        known = [bucket for bucket in matching if call.permit.shows(bucket.name)]
-        found += known
+        visible = [bucket for bucket in matching if call.permit.shows(bucket.name)]
+        buckets += visible
         if page and len(matching) < len(page):
             break
-    return found
+    return buckets
 
 
 def _before(prefix: str) -> str:
-    """Return the position after which to list the buckets with this prefix: it sorts just before their names. `~` sorts
-    after all characters of a bucket name."""
+    """Return a position just before all names with this prefix. `~` sorts after every character of a bucket name."""
     if not " " < prefix[-1:] < "~":  # it is empty, or no name has it
         return prefix
     return f"{prefix[:-1]}{chr(ord(prefix[-1]) - 1)}~"
@@ -92,18 +89,18 @@ async def create(call: S3Call) -> web.StreamResponse:
     created; if that fails, the bucket remains. Object lock also enables versioning."""
     tags = None
     if call.whole_body or call.request.can_read_body:
-        wanted = await call.read_xml("CreateBucketConfiguration")
-        wanted.only("LocationConstraint", "Tags")
-        if (listed := wanted.one("Tags")) is not None:
+        config = await call.read_xml("CreateBucketConfiguration")
+        config.only("LocationConstraint", "Tags")
+        if (listed := config.one("Tags")) is not None:
             tags = listed_tags(listed, TAGS_MOST)
-        region = wanted.get("LocationConstraint") or REGION
+        region = config.get("LocationConstraint") or REGION
         if not _REGION.fullmatch(region):
             raise S3Error("InvalidLocationConstraint", LocationConstraint=region[:80])
-    acl, ownership = canned(call), call.headers.get(OWNERSHIP_HEADER)
-    wished = {ACL: acl or None, OWNERSHIP: ownership and checked_ownership(ownership)}
+    acl, ownership = canned_acl(call), call.headers.get(OWNERSHIP_HEADER)
+    rights = {ACL: acl or None, OWNERSHIP: ownership and checked_ownership(ownership)}
     if acl and ownership == ENFORCED:
         raise S3Error("InvalidBucketAclWithObjectOwnership")
-    with_locks = is_wanted(call)
+    with_locks = wants_object_lock(call)
     if with_locks:
         need(call.context.replica.epoch, LOCK.level)
     if tags:
@@ -124,8 +121,8 @@ async def create(call: S3Call) -> web.StreamResponse:
     if with_locks and await LOCK.read(call.objects, call.bucket) is None:  # a retry resets nothing
         await VERSIONING.change(call.objects, call.context, call.bucket, Versioning("enabled"))
         await LOCK.change(call.objects, call.context, call.bucket, Retention())
-    if any(wished.values()):
-        await call.objects.rights.change(call.bucket, wished)
+    if any(rights.values()):
+        await call.objects.rights.change(call.bucket, rights)
     if tags:
         await TAGGING.change(call.objects, call.context, call.bucket, BucketTags(tags))
     return web.Response(headers={"Location": f"/{call.bucket}"})

@@ -11,23 +11,23 @@ from ring.levels import CONTENT_LEVEL
 
 HEADER = "x-amz-storage-class"
 ARCHIVES = ("GLACIER", "DEEP_ARCHIVE")
-"""Classes whose objects clients do not read before a RestoreObject."""
+"""Classes for which clients would expect to need RestoreObject before a read."""
 
 
 def class_in(call: S3Call) -> str:
     """Return the class in the request's headers; STANDARD if they name none. Raises S3Error for an archive class or
-    an unknown one, and 501 for a label below CONTENT_LEVEL."""
-    named = call.headers.get(HEADER, STANDARD)
-    if named == STANDARD:
-        return named
-    if named in ARCHIVES:
+    an unknown one. Classes other than STANDARD get 501 while the format level is below CONTENT_LEVEL."""
+    name = call.headers.get(HEADER, STANDARD)
+    if name == STANDARD:
+        return name
+    if name in ARCHIVES:
         message = (
-            f"Atoll has no archive storage classes, so {HEADER} cannot be {named}. Name a class that can be read at"
+            f"Atoll has no archive storage classes, so {HEADER} cannot be {name}. Name a class that can be read at"
             " once, such as GLACIER_IR, or none."
         )
-        raise S3Error("NotImplemented", message, Header=HEADER, Value=named)
-    if named not in LABELS:
+        raise S3Error("NotImplemented", message, Header=HEADER, Value=name)
+    if name not in LABELS:
         message = f"The storage class in {HEADER} is not valid. Name one of {', '.join((STANDARD, *LABELS))}."
-        raise S3Error("InvalidStorageClass", message, StorageClassRequested=named[:80])
+        raise S3Error("InvalidStorageClass", message, StorageClassRequested=name[:80])
     need(call.context.replica.epoch, CONTENT_LEVEL)
-    return named
+    return name

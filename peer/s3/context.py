@@ -1,4 +1,4 @@
-"""What the S3 operations use of a peer, and one request to them."""
+"""What S3 handlers get: the parts of a peer (`S3Context`), and one request (`S3Call`)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ REGION = "us-east-1"
 """The region of every bucket. Requests may be signed for any."""
 
 
-async def _always_well(check: str, maintenance: bool) -> int:
+async def _always_healthy(check: str, maintenance: bool) -> int:
     return 200
 
 
@@ -42,13 +42,13 @@ class S3Context(context.Context):
 
     targets: Targets
     domain: str = ""
-    """Requests to BUCKET.DOMAIN are for that bucket; "": only the path names buckets."""
-    health: Callable[[str, bool], Awaitable[int]] = _always_well
+    """The domain for virtual-hosted requests (BUCKET.DOMAIN); "" allows only path style."""
+    health: Callable[[str, bool], Awaitable[int]] = _always_healthy
     """The status for one of MinIO's health checks (`peer.api.operators.health.minio_status`)."""
     encrypt: Callable[[Objects, str], Awaitable[None]] = _no_master
     """Switches a bucket's encryption on (`peer.api.operators.encryption.encrypt_bucket`)."""
     verifying: int = 0
-    """Requests to STS that wait for the check of a provider's token."""
+    """The number of STS requests that are waiting for a provider's token to be verified."""
 
     def bucket_at(self, host: str) -> str:
         """The bucket that a Host header names; "" if it names none. A host may end with a dot, as absolute names do."""
@@ -61,25 +61,24 @@ class S3Context(context.Context):
 
 @dataclass(slots=True)
 class S3Call(context.Call[S3Context]):
-    """One request. The server sets the fields below before it calls a handler. `bucket` and `key` are empty if the
-    request names none."""
+    """One S3 request. The server sets these fields before it calls a handler; `bucket` and `key` may be empty."""
 
     signed: Signed = field(init=False)
     bucket: str = field(init=False)
     key: bytes = field(init=False)
     arrived_s: float = 0.0
-    """The time by which the signature's age is checked, even if the request starts again."""
+    """The arrival time. The signature's age is checked against it, even if the request restarts."""
 
     is_s3: ClassVar[bool] = True
 
     def fact(self, key: str) -> str | tuple[str, ...] | None:
-        """As `Call.fact`, and for the condition keys that stand for S3's headers and parameters."""
+        """Extend `Call.fact` with the condition keys for S3's headers, parameters and signatures."""
         if key.startswith(REQUEST_TAG):
             return parse_query(self.headers.get("x-amz-tagging", "")).get(key.removeprefix(REQUEST_TAG))
         if key == TAG_KEYS:
             return tuple(parse_query(self.headers.get("x-amz-tagging", "")))
         if key in (AUTH_KEY, SIGNATURE_KEY, AGE_KEY):
-            return self._of_signature().get(key)
+            return self._signature_facts().get(key)
         name = key.removeprefix("s3:")
         if not name.startswith("x-amz-"):
             return self.query.get(name) if key in LISTING_KEYS else context.Call.fact(self, key)
@@ -89,28 +88,27 @@ class S3Call(context.Call[S3Context]):
         payload = self.signed.payload
         return UNSIGNED if given and key == PAYLOAD_KEY and not (payload.sha256 or payload.chunked) else given
 
-    def _of_signature(self) -> dict[str, str]:
+    def _signature_facts(self) -> dict[str, str]:
         signed = self.signed
         if signed.access_key is None:
             return {}
         if not (signed.presigned or signed.form):
             return SIGNED_BY_HEADER | {SIGNATURE_KEY: signed.version}
-        age_s = abs(self.context.replica.env.wall_us() / 1e6 - signed.signed_s)  # a date ahead gains nothing
-        how = "POST" if signed.form else "REST-QUERY-STRING"
-        return {AUTH_KEY: how, SIGNATURE_KEY: signed.version, AGE_KEY: str(age_s * 1000)}
+        age_s = abs(self.context.replica.env.wall_us() / 1e6 - signed.signed_s)  # postdating gains nothing
+        auth_type = "POST" if signed.form else "REST-QUERY-STRING"
+        return {AUTH_KEY: auth_type, SIGNATURE_KEY: signed.version, AGE_KEY: str(age_s * 1000)}
 
-    async def stores(
+    async def authorize_storing(
         self, *, tags: Mapping[str, str] | None = None, acl: str | None = None, lock: Lock | None = None
     ) -> None:
-        """Ask the gate again, now that the handler knows which tags, ACL or lock the request stores (ACCESS-3)."""
+        """Authorize again with the tags, ACL or lock to be stored. Conditions apply to the actual effect (ACCESS-3)."""
         ask = self.permit.ask
         params = ask.params._replace(tags=tags, tags_later=False, acl=acl, lock=lock or ask.params.lock)
         self.permit = await self.need(ask.action, ask.bucket, ask.key, ask.version, params)
 
     @property
     def owner(self) -> str:
-        """The canonical id of the tenant that owns the bucket. For ListBuckets and CreateBucket, that of the sender's
-        tenant."""
+        """The canonical id of the bucket's tenant, or of the sender's tenant for ListBuckets and CreateBucket."""
         bucket = self.permit.bucket
         return self.id_of(self.principal.caller.tenant if bucket is None else bucket.tenant)
 
@@ -124,51 +122,49 @@ class S3Call(context.Call[S3Context]):
         return self.signed.headers
 
     async def read_xml(self, root: str, *, checked: bool = True) -> Node:
-        """Return the body as XML whose root has this name. Without `checked`, ignore the `x-amz-checksum-` headers,
-        because they are not about the body; Content-MD5 and the signed SHA-256 are still checked. Raises S3Error or
-        Invalid if the body is empty, malformed or larger than MAX_BYTES, and as `S3Body.read`."""
-        text = await self.read_once(lambda: self._read(MAX_BYTES, checked))
+        """Read and parse an XML body with this root. Raises S3Error or Invalid if it is malformed, too large or corrupt.
+
+        `checked=False` ignores `x-amz-checksum-` headers that are not about the body. Other digests are still checked.
+        """
+        text = await self.read_once(lambda: self._read_body(MAX_BYTES, checked))
         if not text:
             raise S3Error("MalformedXML")
         return read(text, root)
 
-    async def read_text(self, most: int) -> str:
-        """Return the body as text. Raises S3Error if it has more than `most` bytes or is not UTF-8, and as
-        `S3Body.read`."""
+    async def read_text(self, max_bytes: int) -> str:
+        """Read a UTF-8 body. Raises S3Error if it is invalid or too long, and whatever `S3Body.read` raises."""
         try:
-            return (await self.read_once(lambda: self._read(most, True))).decode()
+            return (await self.read_once(lambda: self._read_body(max_bytes, True))).decode()
         except UnicodeDecodeError:
             raise S3Error("InvalidRequest", "The body of the request is not UTF-8.") from None
 
-    async def _read(self, most: int, checked: bool) -> bytes:
-        """Return the whole body. Without `checked`, ignore the `x-amz-checksum-` headers. Raises S3Error for more than
-        `most` bytes, and as `S3Body.read`."""
+    async def _read_body(self, max_bytes: int, checked: bool) -> bytes:
         signed = self.signed
         if not checked:
-            others = [one for one in self.headers.items() if not one[0].lower().startswith(HEADER_PREFIX)]
+            others = [pair for pair in self.headers.items() if not pair[0].lower().startswith(HEADER_PREFIX)]
             signed = replace(signed, headers=CIMultiDict(others))
         body = S3Body(self, signed)
         try:
-            return await body.whole(most)
+            return await body.read_all(max_bytes)
         finally:
             body.done()
 
     def flag(self, name: str) -> bool:
-        """Return a query parameter or header as a boolean; False if it is missing or empty. Raises S3Error unless it is
-        `true` or `false`, ignoring case."""
+        """Parse a query parameter or header as `true` or `false`; False if it is missing or empty. Raises S3Error."""
         value = self.query.get(name) or self.headers.get(name) or "false"
         if value.lower() not in ("true", "false"):
             raise S3Error("InvalidArgument", f"{name} is true or false", ArgumentName=name)
         return value.lower() == "true"
 
-    def number(self, name: str, default: int | None, least: int, most: int) -> int:
-        """Return a query parameter or header as a whole number; `default` if it is missing or empty. Raises S3Error if it
-        is not from `least` to `most`, or if it is missing and `default` is None."""
+    def number(self, name: str, default: int | None, minimum: int, maximum: int) -> int:
+        """Parse a query parameter or header as an integer in range, or raise S3Error. Without `default` it is required."""
         value = self.query.get(name) or self.headers.get(name) or ""
         if not value and default is not None:
             return default
-        if not (value.isascii() and value.isdigit() and len(value) <= 18 and least <= int(value) <= most):
+        if not (
+            value.isascii() and value.isdigit() and len(value) <= 18 and minimum <= int(value) <= maximum
+        ):
             raise bad_argument(
-                name, value[:80], f"Argument {name} must be an integer between {least} and {most}"
+                name, value[:80], f"Argument {name} must be an integer between {minimum} and {maximum}"
             )
         return int(value)

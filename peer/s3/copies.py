@@ -1,4 +1,4 @@
-"""CopyObject: copies an object, or gives it other metadata."""
+"""CopyObject: copies an object, or replaces its metadata."""
 
 from __future__ import annotations
 
@@ -28,22 +28,29 @@ from peer.objects.store import DeleteMarker, ObjectPut
 from peer.objects.upload import Sealed
 from peer.s3 import classes, customer
 from peer.s3.answers import time_of, xml_answer
-from peer.s3.checksums import FULL_OBJECT, USUAL, Algorithm, Hasher, algorithm, encoded
+from peer.s3.checksums import DEFAULT_ALGORITHM, FULL_OBJECT, Algorithm, Hasher, algorithm, encoded
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, bad_argument, locate
-from peer.s3.headers import described, read_conditions, sum_elements, sum_type, sums_of, write_conditions
+from peer.s3.headers import (
+    read_conditions,
+    sum_elements,
+    sum_type,
+    sums_of,
+    type_and_metadata,
+    write_conditions,
+)
 from peer.s3.objects import requested_fields
 from peer.s3.retries import operation_id
 from peer.s3.subresources import encryption
 from peer.s3.subresources.lifecycle import expiration
 from peer.s3.subresources.locks import lock_in
 from peer.s3.subresources.tagging import tags_of
-from peer.s3.subresources.versions import VERSION_ID, checked, new_version, version_header
+from peer.s3.subresources.versions import VERSION_ID, checked_version, new_version, version_header
 from peer.s3.xml import element
 
 SOURCE = "x-amz-copy-source"
-LARGEST_COPY = 5 << 30
-"""The largest object, in bytes, that one request copies. Larger ones are copied part by part."""
+MAX_COPY_BYTES = 5 << 30
+"""Larger objects must be copied part by part."""
 CONDITIONS = {
     f"{SOURCE}-if-match": "If-Match",
     f"{SOURCE}-if-none-match": "If-None-Match",
@@ -52,7 +59,7 @@ CONDITIONS = {
 }
 """Condition on the source of a copy -> the header that means the same for a GET."""
 EXPECTED_OWNER = "x-amz-source-expected-bucket-owner"
-HEADERS = (SOURCE, EXPECTED_OWNER, *CONDITIONS, *map(str.lower, customer.OF_SOURCE))
+HEADERS = (SOURCE, EXPECTED_OWNER, *CONDITIONS, *map(str.lower, customer.SOURCE_HEADERS))
 
 
 class Source(NamedTuple):
@@ -67,44 +74,45 @@ def source_of(call: S3Call) -> Source:
     """Parse the header `x-amz-copy-source`, which must be present. Raises S3Error if it is malformed."""
     path, has_version, version = call.headers[SOURCE].partition("?versionId=")
     try:
-        bucket, _, key = (
-            decode_segment(path).removeprefix(b"/").partition(b"/")
-        )  # slashes may be encoded, too
-        named = Source(bucket.decode("utf-8", "replace"), key, checked(version) if has_version else None)
+        # Slashes may be encoded, too.
+        bucket, _, key = decode_segment(path).removeprefix(b"/").partition(b"/")
+        source = Source(
+            bucket.decode("utf-8", "replace"), key, checked_version(version) if has_version else None
+        )
     except Invalid:
-        named = Source("", b"", None)
-    if not named.bucket or not named.key:
+        source = Source("", b"", None)
+    if not source.bucket or not source.key:
         raise bad_argument(
             SOURCE,
             call.headers[SOURCE][:80],
             "Copy Source must mention the source bucket and key: sourcebucket/sourcekey",
         )
-    return named
+    return source
 
 
-async def find_source(call: S3Call, named: Source, *, with_tags: bool = False) -> Found:
-    """Return the object to copy. Raises Denied or S3Error if the sender may not read it; S3Error if a condition on the
-    source fails, or if the named version is a delete marker; NotFound, Unavailable. A missing object is AccessDenied
-    for a sender outside the bucket's tenant that may not list it (ACCESS-1)."""
+async def find_source(call: S3Call, source: Source, *, with_tags: bool = False) -> Found:
+    """Authorize and look up the object to copy. Raises Denied, NotFound or Unavailable, and S3Error for a failed condition
+    or a named delete marker. A missing object is AccessDenied for a sender of another tenant that may not list it, so
+    that it cannot probe for keys (ACCESS-1)."""
     try:
-        return await _find_source(call, named, with_tags)
+        return await _find_source(call, source, with_tags)
     except AtollError as error:
-        locate(error, named.bucket, named.key, named.version)
+        locate(error, source.bucket, source.key, source.version)
         raise
 
 
-async def _find_source(call: S3Call, named: Source, with_tags: bool) -> Found:
-    call.source = named.bucket, named.key, named.version
-    permit = await call.need(Action.GetObject, named.bucket, named.key, named.version)
+async def _find_source(call: S3Call, source: Source, with_tags: bool) -> Found:
+    call.source = source.bucket, source.key, source.version
+    permit = await call.need(Action.GetObject, source.bucket, source.key, source.version)
     assert permit.bucket is not None, "the action is about a bucket"
     owner = call.id_of(permit.bucket.tenant)
     if call.headers.get(EXPECTED_OWNER, owner) != owner:
         raise S3Error("AccessDenied")
-    key = customer.key_of(call, customer.OF_SOURCE)
+    key = customer.key_of(call, customer.SOURCE_HEADERS)
     try:
-        found = await permit.objects.find(named.bucket, named.key, version=named.version, customer=key)
+        found = await permit.objects.find(source.bucket, source.key, version=source.version, customer=key)
     except NotFound as error:
-        if isinstance(error, DeleteMarker) and named.version is not None:
+        if isinstance(error, DeleteMarker) and source.version is not None:
             raise S3Error(
                 "InvalidRequest",
                 "The source of a copy request may not specifically refer to a delete marker by version id.",
@@ -113,39 +121,39 @@ async def _find_source(call: S3Call, named: Source, with_tags: bool) -> Found:
             raise S3Error("AccessDenied") from None
         raise
     except KeyNeeded:
-        message = f"the copy source is encrypted with a key of its client (SSE-C); send it in {customer.OF_SOURCE[1]}"
+        message = f"the copy source is encrypted with a key of its client (SSE-C); send it in {customer.SOURCE_HEADERS[1]}"
         raise KeyNeeded(message) from None
     for name in CONDITIONS:
-        if call.headers.get(name) == "":  # HARMLESS-2
+        if call.headers.get(name) == "":  # a write never ignores a condition, even an empty one (HARMLESS-2)
             raise bad_argument(name, "", f"{name} is empty; give a value, or leave the header out.")
-    wanted = CIMultiDict(
-        {name: call.headers[given] for given, name in CONDITIONS.items() if given in call.headers}
+    conditions = CIMultiDict(
+        {name: call.headers[header] for header, name in CONDITIONS.items() if header in call.headers}
     )
-    if wanted and (status := read_conditions(wanted, found.head)) != 200:
-        raise S3Error("PreconditionFailed", Condition=f"{SOURCE}-{failed_condition(wanted, status)}")
+    if conditions and (status := read_conditions(conditions, found.head)) != 200:
+        raise S3Error("PreconditionFailed", Condition=f"{SOURCE}-{failed_condition(conditions, status)}")
     if with_tags:
         await permit.need_tags(found.head)
     return found
 
 
 async def copy(call: S3Call) -> web.StreamResponse:
-    """CopyObject, of at most LARGEST_COPY bytes. A copy onto itself must name a version, replace metadata or tags, or
+    """CopyObject, of at most MAX_COPY_BYTES bytes. A copy onto itself must name a version, replace metadata or tags, or
     set a lock, an ACL other than `private`, the encryption, the storage class or a checksum algorithm. For a checksum
     that the source lacks, the whole source is read."""
-    named = source_of(call)
+    source = source_of(call)
     changes = _changes(call)
     name = call.headers.get("x-amz-checksum-algorithm")
-    wanted = algorithm(name) if name else None
-    itself = named == (call.bucket, call.key, None)
-    key = await customer.key_of_new(call)
-    keyed = key is not None or customer.OF_SOURCE[0] in call.headers
-    stored_anew = keyed or encryption.HEADER in call.headers or classes.HEADER in call.headers
+    checksum = algorithm(name) if name else None
+    onto_itself = source == (call.bucket, call.key, None)
+    key = await customer.key_for_write(call)
+    has_sse_c = key is not None or customer.SOURCE_HEADERS[0] in call.headers
+    changes_storage = has_sse_c or encryption.HEADER in call.headers or classes.HEADER in call.headers
     if (
-        itself
+        onto_itself
         and changes == Changes(storage_class=STANDARD)
         and REDIRECT not in call.headers
-        and not stored_anew
-        and wanted is None
+        and not changes_storage
+        and checksum is None
     ):
         raise S3Error(
             "InvalidRequest",
@@ -153,36 +161,42 @@ async def copy(call: S3Call) -> web.StreamResponse:
             " metadata, storage class, website redirect location or encryption attributes.",
         )
     try:
-        found = await find_source(call, named, with_tags=changes.tags is None)
-    except Invalid:  # an earlier try, whose answer was lost, may have changed the key
-        made = itself and keyed and await call.objects.copies.made_by(*named[:2], operation_id(call, key))
-        if not made:
+        found = await find_source(call, source, with_tags=changes.tags is None)
+    except Invalid:  # an earlier attempt, whose response was lost, may have changed the SSE-C key
+        earlier_copy = (
+            onto_itself
+            and has_sse_c
+            and await call.objects.copies.made_by(*source[:2], operation_id(call, key))
+        )
+        if not earlier_copy:
             raise
-        return _answer(call, made, key)
+        return _answer(call, earlier_copy, key)
     if changes.tags is None:
-        await call.stores(tags=found.head.tags or {})
-    await encryption.confirm(call)
+        await call.authorize_storing(tags=found.head.tags or {})
+    await encryption.check_requested(call)
     if changes.metadata is None:
-        changes = changes._replace(metadata=_with_own_redirect(call, found.head))
-    if found.head.size > LARGEST_COPY:
+        changes = changes._replace(metadata=_with_requested_redirect(call, found.head))
+    if found.head.size > MAX_COPY_BYTES:
         raise S3Error(
             "InvalidRequest",
-            f"The specified copy source is larger than the maximum allowable size for a copy source: {LARGEST_COPY}",
+            f"The specified copy source is larger than the maximum allowable size for a copy source: {MAX_COPY_BYTES}",
         )
-    keeps_key = key.sums(found.head.envelope) is not None if key else not keyed
-    with copying_version(named.version):
-        head = await (_by_reference if keeps_key else _stored_again)(call, found, changes, wanted, key)
+    keeps_key = key.sums(found.head.envelope) is not None if key else not has_sse_c
+    with copying_version(source.version):
+        head = await (_copy_by_reference if keeps_key else _copy_by_rewriting)(
+            call, found, changes, checksum, key
+        )
     answer = _answer(call, head, key)
-    answer.headers.update(await source_version(call, named, found))
+    answer.headers.update(await source_version(call, source, found))
     return answer
 
 
-async def _by_reference(
-    call: S3Call, found: Found, changes: Changes, wanted: Algorithm | None, key: CustomerKey | None
+async def _copy_by_reference(
+    call: S3Call, found: Found, changes: Changes, checksum: Algorithm | None, key: CustomerKey | None
 ) -> Head:
-    """Make a copy that has the client's key of its source, or like it none."""
-    if wanted is not None and wanted.name not in sums_of(customer.with_sums(found.head, key)):
-        sums = await sums_of_span(call, found, Span(0, found.head.size, False), {wanted})
+    """Copy without rewriting the data. Source and copy have the same SSE-C key, or both have none."""
+    if checksum is not None and checksum.name not in sums_of(customer.with_sums(found.head, key)):
+        sums = await sums_of_span(call, found, Span(0, found.head.size, False), {checksum})
         if key is None:
             changes = changes._replace(sums=sums)
         else:
@@ -193,12 +207,12 @@ async def _by_reference(
     )
 
 
-async def _stored_again(
-    call: S3Call, found: Found, changes: Changes, wanted: Algorithm | None, key: CustomerKey | None
+async def _copy_by_rewriting(
+    call: S3Call, found: Found, changes: Changes, checksum: Algorithm | None, key: CustomerKey | None
 ) -> Head:
-    """Make a copy that gets, changes or loses a key of the client."""
+    """Copy by rewriting the data, to add, change or remove an SSE-C key."""
     source = found.head
-    async with aclosing(SourceBody(call, found, Span(0, source.size, False), wanted)) as body:
+    async with aclosing(SourceBody(call, found, Span(0, source.size, False), checksum)) as body:
         attributes = changes._replace(by=By.REENCRYPTION).applied_to(source)
         conditions = await call.permit.guarded(write_conditions(call.headers))
         put = ObjectPut(
@@ -214,92 +228,89 @@ def _answer(call: S3Call, head: Head, key: CustomerKey | None) -> web.Response:
         element("ETag", f'"{shown_etag(head.etag)}"'),
         *sum_elements(customer.with_sums(head, key)),
     )
-    answer.headers.update(new_version(head) | customer.told(call, head) | expiration(call, head))
+    answer.headers.update(new_version(head) | customer.response_headers(call, head) | expiration(call, head))
     return answer
 
 
 class SourceBody:
     """A range of an object, as the body of a put or part. Always call `aclose`."""
 
-    def __init__(self, call: S3Call, found: Found, span: Span, wanted: Algorithm | None) -> None:
-        """`wanted`: the checksum for `seal`; by default of the source's algorithm."""
+    def __init__(self, call: S3Call, found: Found, span: Span, checksum: Algorithm | None) -> None:
+        """`checksum` is the algorithm for `seal`; by default the source's."""
         key = found.customer if isinstance(found.customer, CustomerKey) else None
         sums = sums_of(customer.with_sums(found.head, key))
-        wanted = wanted or algorithm(next(iter(sums), USUAL))
-        known = sums.get(wanted.name) if span.stop - span.start == found.head.size else None
-        # A checksum is carried over, not computed again, so that it still shows if the source's bytes were changed.
-        self._known = known if known and sum_type(known) == FULL_OBJECT else None
-        self._name, self._sum, self._md5 = wanted.name, wanted.new(), algorithm("md5").new()
+        checksum = checksum or algorithm(next(iter(sums), DEFAULT_ALGORITHM))
+        stored = sums.get(checksum.name) if span.stop - span.start == found.head.size else None
+        # Reuse the stored checksum, so that a client can still detect if the source's bytes were corrupted.
+        self._stored_sum = stored if stored and sum_type(stored) == FULL_OBJECT else None
+        self._name, self._sum, self._md5 = checksum.name, checksum.new(), algorithm("md5").new()
         self._work = call.objects.uploads.work
         self._pieces = call.objects.read(found, span.start, span.stop, ahead=False)
 
     async def read(self, *, few: bool = False) -> bytes:
         if (lease := await anext(self._pieces, None)) is None:
             return b""
-        with lease:  # given back at once, because the upload needs buffers of the same pool
+        with lease:  # release it at once, because the upload needs buffers from the same pool
             piece = bytes(lease.data)
-        await self._work(len(piece), partial(_update, (self._sum, self._md5), memoryview(piece)))
+        await self._work(len(piece), partial(_update_all, (self._sum, self._md5), memoryview(piece)))
         return piece
 
     def holds_buffer(self, yes: bool) -> None:
         """Do nothing: no client can stall this body."""
 
     def seal(self) -> Sealed:
-        return Sealed(self._md5.digest().hex(), {self._name: self._known or encoded(self._sum)})
+        return Sealed(self._md5.digest().hex(), {self._name: self._stored_sum or encoded(self._sum)})
 
     async def aclose(self) -> None:
         await self._pieces.aclose()
 
 
-async def sums_of_span(call: S3Call, found: Found, span: Span, wanted: Iterable[Algorithm]) -> dict[str, str]:
-    """Read a range of an object, and return {algorithm: checksum}. Raises as `Objects.read`."""
-    objects, hashers = call.objects, {one.name: one.new() for one in wanted}
+async def sums_of_span(
+    call: S3Call, found: Found, span: Span, algorithms: Iterable[Algorithm]
+) -> dict[str, str]:
+    """Read a range of an object, and return {algorithm: checksum}. Raises whatever `Objects.read` raises."""
+    objects, hashers = call.objects, {checksum.name: checksum.new() for checksum in algorithms}
     async with aclosing(objects.read(found, span.start, span.stop)) as pieces:
         async for piece in pieces:
-            await objects.uploads.work(piece.length, partial(_update, hashers.values(), piece.data))
+            await objects.uploads.work(piece.length, partial(_update_all, hashers.values(), piece.data))
     return {name: encoded(hasher) for name, hasher in hashers.items()}
 
 
-def _update(hashers: Iterable[Hasher], view: memoryview) -> None:
-    """Feed `view` to all hashers."""
+def _update_all(hashers: Iterable[Hasher], view: memoryview) -> None:
     for hasher in hashers:
         hasher.update(view)
 
 
-async def source_version(call: S3Call, named: Source, found: Found) -> dict[str, str]:
+async def source_version(call: S3Call, source: Source, found: Found) -> dict[str, str]:
     """The header with the version that was copied; {} if the source bucket never kept versions."""
-    told = await version_header(call, found.head.version, named.bucket)
-    return {"x-amz-copy-source-version-id": told[VERSION_ID]} if told else {}
+    headers = await version_header(call, found.head.version, source.bucket)
+    return {"x-amz-copy-source-version-id": headers[VERSION_ID]} if headers else {}
 
 
 def _changes(call: S3Call) -> Changes:
-    """Return what the copy gets from the request instead of the source: always ACL, lock and storage class; content
-    type, metadata and tags if their directive is REPLACE. Raises S3Error or Invalid for a header that is malformed or
-    not allowed."""
+    """Return the request's overrides: ACL, lock and class always; type, metadata and tags if REPLACE is directed."""
     content_type = metadata = tags = None
-    if _replaces(call, "metadata"):
-        content_type, given = described(call.headers)
+    if _has_replace_directive(call, "metadata"):
+        content_type, given = type_and_metadata(call.headers)
         metadata = given or {}
-    if _replaces(call, "tagging"):
+    if _has_replace_directive(call, "tagging"):
         tags = tags_of(call.headers) or {}
     more, lock = requested_fields(call), lock_in(call)
     return Changes(content_type, metadata, tags, storage_class=classes.class_in(call), more=lock.into(more))
 
 
-def _with_own_redirect(call: S3Call, source: Head) -> dict[str, str]:
-    """The source's metadata with the request's website redirect, as S3 never copies that of the source."""
+def _with_requested_redirect(call: S3Call, source: Head) -> dict[str, str]:
+    """Return the source's metadata with the request's website redirect. S3 never copies the source's redirect."""
     kept = {
         name: value for name, value in (source.metadata or {}).items() if name != RESERVED_PREFIX + REDIRECT
     }
-    _, given = described(CIMultiDict({REDIRECT: call.headers.get(REDIRECT, "")}))
+    _, given = type_and_metadata(CIMultiDict({REDIRECT: call.headers.get(REDIRECT, "")}))
     return kept | (given or {})
 
 
-def _replaces(call: S3Call, what: str) -> bool:
-    """Whether the request's directive for `what`, "metadata" or "tagging", is REPLACE. The default is COPY. Raises
-    S3Error for any other value."""
-    name = f"x-amz-{what}-directive"
+def _has_replace_directive(call: S3Call, subject: str) -> bool:
+    name = f"x-amz-{subject}-directive"
     directive = call.headers.get(name) or "COPY"
     if directive not in ("COPY", "REPLACE"):
-        raise bad_argument(name, directive[:80], f"Unknown {what} directive.")
+        raise bad_argument(name, directive[:80], f"Unknown {subject} directive.")
     return directive == "REPLACE"

@@ -1,4 +1,4 @@
-"""The keys that clients send with their requests (SSE-C): their headers, and over which connections they may come."""
+"""Customer-provided encryption keys (SSE-C): their headers, and the connections on which they are accepted."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
 from peer.s3.subresources import encryption
 
-_ENDS = ("algorithm", "key", "key-MD5")
-HEADERS = ALGORITHM, KEY, KEY_MD5 = tuple(f"{encryption.HEADER}-customer-{end}" for end in _ENDS)
-OF_SOURCE = tuple(f"x-amz-copy-source-server-side-encryption-customer-{end}" for end in _ENDS)
+_SUFFIXES = ("algorithm", "key", "key-MD5")
+HEADERS = ALGORITHM, KEY, KEY_MD5 = tuple(f"{encryption.HEADER}-customer-{end}" for end in _SUFFIXES)
+SOURCE_HEADERS = tuple(f"x-amz-copy-source-server-side-encryption-customer-{end}" for end in _SUFFIXES)
 
 
 def key_of(call: S3Call, names: tuple[str, ...] = HEADERS) -> CustomerKey | None:
-    """Return the key in these headers; None if there is none of them. Raises S3Error, which never quotes a value."""
+    """Return the SSE-C key in these headers; None if all are absent. Raises S3Error, which never quotes a value."""
     headers = call.headers
     algorithm, text, digest = given = [headers.get(name) for name in names]
     if given == [None] * 3:
         if call.query and not call.query.keys().isdisjoint(map(str.lower, names)):
             raise _refused(names[0], "must send the key in headers")
         return None
-    if not _is_private(call):
+    if not _is_secure(call):
         raise _refused(
             names[1],
             "must be made over a secure connection. Use https; a proxy must send X-Forwarded-Proto, and be named in"
@@ -52,31 +52,32 @@ def key_of(call: S3Call, names: tuple[str, ...] = HEADERS) -> CustomerKey | None
     return CustomerKey(key)
 
 
-async def key_of_new(call: S3Call) -> CustomerKey | None:
-    """Return the key of a request that makes an object or begins an upload. Raises unless the bucket allows the
-    encryption that the request asks for."""
+async def key_for_write(call: S3Call) -> CustomerKey | None:
+    """Return the SSE-C key for a new object or upload. Raises unless the bucket allows the requested encryption."""
     key = key_of(call)
-    await encryption.confirm(call)
+    await encryption.check_requested(call)
     if key is not None:
         refuse_if_blocked(await call.objects.buckets.find(call.bucket, fresh=True))
     return key
 
 
-def _is_private(call: S3Call) -> bool:
-    """Whether the client has used TLS, or is on loopback. A proxy's own address does not count as its client's."""
+def _is_secure(call: S3Call) -> bool:
+    """Whether the client uses TLS or is on loopback. A proxy on loopback does not count."""
     request = call.request
-    signs = [name for name in PROXY_HEADERS if name in request.headers]
-    is_client = not signs or (call.forwarded and hdrs.X_FORWARDED_FOR in signs)
+    proxy_headers = [name for name in PROXY_HEADERS if name in request.headers]
+    is_client = not proxy_headers or (call.forwarded and hdrs.X_FORWARDED_FOR in proxy_headers)
     return request.secure or (is_client and is_loopback(request.remote or ""))
 
 
-def _refused(name: str, must: str) -> S3Error:
-    message = f"Requests specifying Server Side Encryption with Customer provided keys {must} (see {name})."
+def _refused(name: str, problem: str) -> S3Error:
+    message = (
+        f"Requests specifying Server Side Encryption with Customer provided keys {problem} (see {name})."
+    )
     return S3Error("InvalidArgument", message, ArgumentName=name)
 
 
-def told(call: S3Call, source: Head | Bucket) -> dict[str, str]:
-    """The headers of an answer that say how an object is encrypted, or a part in this bucket. Call `key_of` first."""
+def response_headers(call: S3Call, source: Head | Bucket) -> dict[str, str]:
+    """The encryption headers for an object, or for a part in this bucket. Call `key_of` first, which validates them."""
     if KEY_MD5 in call.headers:
         return {ALGORITHM: encryption.ALGORITHM, KEY_MD5: call.headers[KEY_MD5]}
     if isinstance(source, Head) and source.needs_key:
@@ -85,5 +86,5 @@ def told(call: S3Call, source: Head | Bucket) -> dict[str, str]:
 
 
 def with_sums(head: Head, key: CustomerKey | None) -> Head:
-    """Return the head with the checksums from its envelope, for an answer. It must never be stored (SSEC-2)."""
+    """Add the envelope's checksums to a head, for a response. Never store it: they hash the plaintext (SSEC-2)."""
     return head if key is None else head._replace(more=fields.SUMS.into(head.more, key.sums(head.envelope)))

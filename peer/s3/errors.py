@@ -16,7 +16,7 @@ from peer.s3.xml import XML_TYPE, document, element
 
 REQUEST_ID = "x-amz-request-id"
 
-_PROTOCOL = {
+_AMAZON_MESSAGES = {
     "AccessDenied": (403, "Access Denied"),
     "BucketAlreadyExists": (
         409,
@@ -59,7 +59,7 @@ _PROTOCOL = {
 """These messages are Amazon's, and part of the protocol: do not reword them. ceph/s3-tests compares that of InvalidURI.
 Programs look for the others in an error's text, such as Terraform's providers for a setting that a bucket lacks."""
 
-CODES: dict[str, tuple[int, str]] = _PROTOCOL | {
+CODES: dict[str, tuple[int, str]] = _AMAZON_MESSAGES | {
     "AccessControlListNotSupported": (400, "ACLs are off in this bucket. Send none, and use a policy."),
     "AccessForbidden": (403, "No CORS rule allows this origin, method and headers. Add one to the bucket."),
     "AuthorizationHeaderMalformed": (400, "Authorization cannot be read. Sign with Signature Version 4."),
@@ -158,9 +158,9 @@ class S3Error(AtollError):
     """An error with S3's code. `fields` are further elements of its XML, such as Key."""
 
     def __init__(self, code: str, message: str | None = None, /, **fields: str | int) -> None:
-        """`code` must be a key of `CODES`, which gives the status, and the message if `message` is missing."""
-        status, usual = CODES[code]
-        super().__init__(message or usual, code=code, status=status)
+        """`CODES` supplies the status and the default message."""
+        status, default_message = CODES[code]
+        super().__init__(message or default_message, code=code, status=status)
         self.fields = fields
         self.retry = status in (500, 503)
 
@@ -172,7 +172,7 @@ def bad_argument(name: str, value: str, message: str | None = None) -> S3Error:
 
 
 def locate(error: AtollError, bucket: str, key: bytes, version: str | None, upload: str = "") -> None:
-    """Note what a request has named in the details of its error. The first note counts, such as that of a copy's source."""
+    """Add the request's bucket, key and ids to an error. The first call wins, such as that for a copy's source."""
     error.with_details(
         BucketName=bucket, Key=key.decode(errors="replace"), VersionId=version or "", UploadId=upload
     )
@@ -190,7 +190,7 @@ def translated(error: AtollError) -> S3Error:
     if isinstance(error, Limited):
         return S3Error(error.code, str(error))
     if isinstance(error, Forbidden):
-        return S3Error(error.code)  # strangers learn nothing about the bucket's rules
+        return S3Error(error.code)  # reveal nothing about the bucket's rules
     if isinstance(error, PolicyError):
         return S3Error(error.code, str(error))
     if isinstance(error, Unavailable | Refused):
@@ -204,27 +204,27 @@ def translated(error: AtollError) -> S3Error:
 
 
 def sentence(error: AtollError) -> str:
-    """The message of an error of Atoll, written as a sentence, like those of S3."""
+    """Format an error's message as a sentence, as S3 does."""
     text = str(error)
     return f"{text[:1].upper()}{text[1:]}."
 
 
 def error_response(error: AtollError, request_id: str, method: str = "") -> web.Response:
     """Return the S3 answer for an error (`translated`). For HEAD it has no body. A 500 or 503 has Retry-After."""
-    told = translated(error)
+    s3_error = translated(error)
     headers = error_headers(error) | {"Content-Type": XML_TYPE, REQUEST_ID: request_id}
-    if told.retry:
+    if s3_error.retry:
         headers["Retry-After"] = "1"
     if method == "HEAD":
-        return web.Response(status=told.status, headers=headers)
-    details = {name: error.details.get(name, "") for name in FIELDS.get(told.code, "").split()}
-    fields = {name: value for name, value in details.items() if value != ""} | told.fields
+        return web.Response(status=s3_error.status, headers=headers)
+    details = {name: error.details.get(name, "") for name in FIELDS.get(s3_error.code, "").split()}
+    fields = {name: value for name, value in details.items() if value != ""} | s3_error.fields
     body = document(
         "Error",
-        element("Code", told.code),
-        element("Message", str(told)),
+        element("Code", s3_error.code),
+        element("Message", str(s3_error)),
         *(element(name, value) for name, value in fields.items()),
         element("RequestId", request_id),
         namespace="",
     )
-    return web.Response(status=told.status, body=body, headers=headers)
+    return web.Response(status=s3_error.status, body=body, headers=headers)

@@ -27,32 +27,31 @@ from peer.http.formparts import FormPart
 from peer.objects import metadata
 from peer.objects.tags import MAX_TAGS
 from peer.s3 import classes, customer
-from peer.s3.access import enter
+from peer.s3.access import authorize
 from peer.s3.answers import NO_CONTENT, object_url
-from peer.s3.auth.senders import known_sender
+from peer.s3.auth.senders import identify_sender
 from peer.s3.auth.signature import HEADERS_IN_QUERY, authenticate_form, signed_form
 from peer.s3.checksums import HEADER_PREFIX
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
 from peer.s3.harmless import STORES, WRITES
 from peer.s3.headers import sift_headers
-from peer.s3.objects import LARGEST_PUT, store
+from peer.s3.objects import MAX_PUT_BYTES, store
 from peer.s3.payload import S3Body
 from peer.s3.subresources import tagging
 from peer.s3.subresources.acls import HEADER as ACL_HEADER
 from peer.s3.subresources.encryption import HEADER as ENCRYPTION
 from peer.s3.xml import XML_TYPE, document, element, read
 
-FIELDS_BYTES = 64 << 10
-"""The most bytes of all fields before the file."""
-FIELDS_MOST = 100
+MAX_FIELDS_BYTES = 64 << 10
+"""The limit on the total size of the fields before the file."""
+MAX_FIELDS = 100
 FILE = "file"
 FILENAME = "${filename}"
 UNSIGNED = frozenset(("awsaccesskeyid", "signature", "policy", "x-amz-signature", FILE))
 """Fields that the policy need not mention."""
 IGNORED = ("x-ignore-", HEADER_PREFIX)
-"""The beginnings of further fields that the policy need not mention. One is the checksum of the file: it can only prevent
-the upload."""
+"""Prefixes of more fields that the policy need not mention. A checksum is safe, because it can only prevent the upload."""
 REDIRECT, OLD_REDIRECT, STATUS = "success_action_redirect", "redirect", "success_action_status"
 SIGNING = frozenset(
     f"x-amz-{name}" for name in ("algorithm", "credential", "date", "signature", "security-token")
@@ -60,15 +59,15 @@ SIGNING = frozenset(
 TRAITS = frozenset(map(str.lower, customer.HEADERS)).union(
     (WRITES, STORES, ACL_HEADER, classes.HEADER, metadata.REDIRECT, tagging.HEADER, ENCRYPTION)
 )
-"""As `Operation.traits`, for the headers that the fields stand for."""
+"""The `Operation.traits` of a form, for the headers that its fields stand for."""
 _DATE = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,6})?Z")
 
 
 class Sizes(NamedTuple):
-    """How many bytes the file must have at least, and may have at most."""
+    """The allowed size of the file, inclusive."""
 
-    least: int = 0
-    most: int = LARGEST_PUT
+    min_bytes: int = 0
+    max_bytes: int = MAX_PUT_BYTES
 
 
 async def post(call: S3Call) -> web.StreamResponse:
@@ -80,7 +79,7 @@ async def post(call: S3Call) -> web.StreamResponse:
     body.send_continue()
     try:
         reader = MultipartReader(call.request.headers, call.request.content)
-        fields, part, name = await _fields(reader, body)
+        fields, part, name = await _read_fields(reader, body)
         return await _store(call, fields, FormPart(part, body, call.request.content), name)
     except (ValueError, AssertionError, *BODY_ERRORS) as error:
         raise S3Error("MalformedPOSTRequest") from error
@@ -88,12 +87,11 @@ async def post(call: S3Call) -> web.StreamResponse:
         body.done()
 
 
-async def _fields(reader: MultipartReader, body: Body) -> tuple[dict[str, str], BodyPartReader, str]:
-    """Read a form up to its file. Return the fields before it, keyed by lower-case name; the unread file; and its file
-    name. Raises S3Error if the file is missing or the fields exceed their limits, ValueError for a malformed form."""
+async def _read_fields(reader: MultipartReader, body: Body) -> tuple[dict[str, str], BodyPartReader, str]:
+    """Read up to the file. Return the fields by lower-case name, the unread file part, and its file name."""
     fields: dict[str, str] = {}
-    left = FIELDS_BYTES
-    for _ in range(FIELDS_MOST):
+    left = MAX_FIELDS_BYTES
+    for _ in range(MAX_FIELDS):
         body.begin_wait()
         part = await reader.next()
         body.end_wait()
@@ -120,9 +118,7 @@ async def _fields(reader: MultipartReader, body: Body) -> tuple[dict[str, str], 
 
 
 async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename: str) -> web.StreamResponse:
-    """Check the sender's rights, store the form's file, and answer as the form asks. If the form has a policy, first
-    check it and its signature; otherwise the upload is anonymous. Sets the sender, the key and the headers of `call`
-    from the fields."""
+    """Authenticate and authorize the form, and store its file. Without a policy the upload is anonymous."""
     if not fields.get("key"):
         raise S3Error(
             "InvalidArgument",
@@ -132,7 +128,7 @@ async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename:
     fields = expanded(fields, filename)
     call.key = fields["key"].encode()
     token = fields.get("x-amz-security-token", "")
-    access_key = await known_sender(call, lambda secret_of: authenticate_form(fields, secret_of), token)
+    access_key = await identify_sender(call, lambda secret_of: authenticate_form(fields, secret_of), token)
     sizes = Sizes()
     if access_key is not None:
         now_s = call.context.replica.env.wall_us() / 1e6
@@ -142,22 +138,21 @@ async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename:
         raise refusal
     if access_key is None:
         call.act_for(ANONYMOUS)  # also if the request's own headers are signed
-    await enter(call, Action.PutObject)
-    answer = await store(call, S3Body(call, call.signed, sizes.most, _File(part, sizes.least)))
+    await authorize(call, Action.PutObject)
+    answer = await store(call, S3Body(call, call.signed, sizes.max_bytes, _File(part, sizes.min_bytes)))
     return _answer(call, fields, answer)
 
 
 def expanded(fields: Mapping[str, str], filename: str) -> dict[str, str]:
-    """The fields with `${filename}` replaced by the file's name, without its directories. The policy judges these."""
+    """Replace `${filename}` with the file's base name. The policy is checked against the result."""
     name = re.split(r"[/\\]", filename)[-1]
-    if sum(value.count(FILENAME) for value in fields.values()) * len(name) > FIELDS_BYTES:
+    if sum(value.count(FILENAME) for value in fields.values()) * len(name) > MAX_FIELDS_BYTES:
         raise S3Error("MaxPostPreDataLengthExceeded")
     return {field: value.replace(FILENAME, name) for field, value in fields.items()}
 
 
 def _headers(fields: Mapping[str, str]) -> CIMultiDict[str]:
-    """Return the fields that stand for headers of a put, as headers; `acl` and `tagging` are converted. Raises S3Error
-    for refused tags and for characters that no header may have, and Invalid for malformed XML in `tagging`."""
+    """Convert the fields that stand for headers of a put. Raises S3Error or Invalid for bad tags or characters."""
     headers: CIMultiDict[str] = CIMultiDict()
     for name, value in fields.items():
         if name == "acl":
@@ -180,25 +175,24 @@ def _headers(fields: Mapping[str, str]) -> CIMultiDict[str]:
 
 
 def _answer(call: S3Call, fields: Mapping[str, str], stored: web.Response) -> web.Response:
-    """The answer that the form asks for: a redirect (303) if it names an http or https URL, or the status 200 or 201;
-    by default 204. `stored`: the answer of PutObject."""
+    """Turn PutObject's response into the one that the form asks for: a 303 redirect, 200, 201, or by default 204."""
     etag = stored.headers["ETag"]
     target = fields.get(REDIRECT) or fields.get(OLD_REDIRECT)
     if target and target.isprintable() and target.startswith(("http://", "https://")):
-        told = urlencode({"bucket": call.bucket, "key": call.key, "etag": etag}, quote_via=quote)
-        joint = "&" if "?" in target else "?"
-        return web.Response(status=303, headers={"Location": f"{target}{joint}{told}", "ETag": etag})
+        query = urlencode({"bucket": call.bucket, "key": call.key, "etag": etag}, quote_via=quote)
+        separator = "&" if "?" in target else "?"
+        return web.Response(status=303, headers={"Location": f"{target}{separator}{query}", "ETag": etag})
     location = object_url(call)
     status = fields.get(STATUS)
     if status == "201":
-        described = (
+        elements = (
             element("Location", location),
             element("Bucket", call.bucket),
             element("Key", call.key.decode()),
             element("ETag", etag),
         )
         answer = web.Response(
-            status=201, body=document("PostResponse", *described, namespace=""), content_type=XML_TYPE
+            status=201, body=document("PostResponse", *elements, namespace=""), content_type=XML_TYPE
         )
     else:
         answer = web.Response(status=200 if status == "200" else NO_CONTENT)
@@ -210,21 +204,22 @@ def _answer(call: S3Call, fields: Mapping[str, str], stored: web.Response) -> we
 class _File:
     """The file of a form. Raises S3Error at its end if it is smaller than the policy demands."""
 
-    def __init__(self, part: FormPart, least: int) -> None:
-        """`least`: the smallest size that the policy allows, in bytes."""
+    def __init__(self, part: FormPart, min_bytes: int) -> None:
         self._part = part
-        self._due = self._least = least
+        self._missing_bytes = self._min_bytes = min_bytes
 
     async def read(self, *, few: bool = False) -> bytes:
-        """Return the next bytes, b"" at the end. Raises S3Error at the end if the file had fewer than `least` bytes."""
         piece = await self._part.read(few=few)
-        self._due -= len(piece)
-        if not piece and self._due > 0:
-            raise S3Error("EntityTooSmall", ProposedSize=self._least - self._due, MinSizeAllowed=self._least)
+        self._missing_bytes -= len(piece)
+        if not piece and self._missing_bytes > 0:
+            raise S3Error(
+                "EntityTooSmall",
+                ProposedSize=self._min_bytes - self._missing_bytes,
+                MinSizeAllowed=self._min_bytes,
+            )
         return piece
 
     def holds_buffer(self, yes: bool) -> None:
-        """Tell the request's body whether the upload is filling a buffer from now on."""
         self._part.holds_buffer(yes)
 
     def done(self) -> None:
@@ -237,73 +232,72 @@ class _File:
 def check_policy(fields: Mapping[str, str], now_s: float) -> Sizes:
     """Check the policy of a form, and return how large the file may be. `fields`: keyed by lower-case name, including
     `policy` and `bucket`. Raises S3Error if the policy is malformed, has expired, or does not allow this form."""
-    expiration, conditions = _policy(fields["policy"])
+    expiration, conditions = _decode_policy(fields["policy"])
     if expiration < now_s:
-        raise _refused("Policy expired.")
+        raise _denied_by_policy("Policy expired.")
     covered: set[str] = set()
     sizes = Sizes()
     for condition in conditions:
         if isinstance(condition, dict) and len(condition) == 1:
-            [(name, wanted)] = condition.items()
+            [(name, expected)] = condition.items()
             operator = "eq"
         elif isinstance(condition, list) and len(condition) == 3 and isinstance(condition[0], str):
-            operator, name, wanted = condition[0].lower(), condition[1], condition[2]
+            operator, name, expected = condition[0].lower(), condition[1], condition[2]
             if operator == "content-length-range":
-                sizes = Sizes(max(sizes.least, _size(name)), min(sizes.most, _size(wanted)))
+                sizes = Sizes(
+                    max(sizes.min_bytes, _parse_size_bound(name)),
+                    min(sizes.max_bytes, _parse_size_bound(expected)),
+                )
                 continue
             if not isinstance(name, str) or not name.startswith("$"):
-                raise _malformed()
+                raise _malformed_policy()
             name = name[1:]
         else:
-            raise _malformed()
-        if operator not in ("eq", "starts-with") or not isinstance(wanted, str):
-            raise _malformed()
-        given = fields.get(name.lower(), "")
-        if not (given == wanted if operator == "eq" else _starts_with(name, given, wanted)):
-            shown = "..." if name.lower().startswith(customer.KEY) else wanted
-            raise _refused(f"Policy Condition failed: {json.dumps([operator, f'${name}', shown])}")
+            raise _malformed_policy()
+        if operator not in ("eq", "starts-with") or not isinstance(expected, str):
+            raise _malformed_policy()
+        actual = fields.get(name.lower(), "")
+        if not (actual == expected if operator == "eq" else _starts_with(name, actual, expected)):
+            shown = "..." if name.lower().startswith(customer.KEY) else expected
+            raise _denied_by_policy(f"Policy Condition failed: {json.dumps([operator, f'${name}', shown])}")
         covered.add(name.lower())
     for name in fields:
         if name not in covered and name not in UNSIGNED and not name.startswith(IGNORED):
-            raise _refused(f"Extra input fields: {name[:80]}")
+            raise _denied_by_policy(f"Extra input fields: {name[:80]}")
     return sizes
 
 
-def _starts_with(name: str, given: str, wanted: str) -> bool:
-    """Whether the field `name` begins with `wanted`. Of a list of content types each one must, as browsers obey the last."""
+def _starts_with(name: str, value: str, prefix: str) -> bool:
+    """In a list of content types every entry must match, because browsers use the last one."""
     if name.lower() == "content-type":
-        return all(one.lstrip(" ").startswith(wanted) for one in given.split(","))
-    return given.startswith(wanted)
+        return all(item.lstrip(" ").startswith(prefix) for item in value.split(","))
+    return value.startswith(prefix)
 
 
-def _size(told: Any) -> int:
-    """Return a bound of `content-length-range`: an integer from 0 on, or its digits as text. Raises S3Error."""
-    if isinstance(told, str) and re.fullmatch("[0-9]{1,19}", told):
-        return int(told)
-    if type(told) is not int or told < 0:
-        raise _malformed()
-    return told
+def _parse_size_bound(value: Any) -> int:
+    if isinstance(value, str) and re.fullmatch("[0-9]{1,19}", value):
+        return int(value)
+    if type(value) is not int or value < 0:
+        raise _malformed_policy()
+    return value
 
 
-def _policy(text: str) -> tuple[float, list[Any]]:
-    """Decode a policy from base64 JSON. Return its expiration, in seconds since 1970, and its unchecked conditions.
-    Raises S3Error if it is malformed."""
+def _decode_policy(text: str) -> tuple[float, list[Any]]:
+    """Decode a policy. Return its expiration in seconds since 1970, and its conditions, not yet validated."""
     try:
-        told = parse_json(base64.b64decode(text, validate=True), "the policy")
-        if _DATE.fullmatch(told["expiration"]) and isinstance(told["conditions"], list):
-            return datetime.fromisoformat(told["expiration"]).timestamp(), told["conditions"]
+        policy = parse_json(base64.b64decode(text, validate=True), "the policy")
+        if _DATE.fullmatch(policy["expiration"]) and isinstance(policy["conditions"], list):
+            return datetime.fromisoformat(policy["expiration"]).timestamp(), policy["conditions"]
     except BadDocument as error:
         raise S3Error("InvalidPolicyDocument", f"Invalid Policy: {error}.") from None
     except (ValueError, KeyError, TypeError):
         pass
-    raise _malformed()
+    raise _malformed_policy()
 
 
-def _malformed() -> S3Error:
-    """The error (InvalidPolicyDocument) for a form's policy that is malformed."""
+def _malformed_policy() -> S3Error:
     return S3Error("InvalidPolicyDocument")
 
 
-def _refused(why: str) -> S3Error:
-    """The error (AccessDenied) for a form that its policy does not allow."""
-    return S3Error("AccessDenied", f"Invalid according to Policy: {why}")
+def _denied_by_policy(reason: str) -> S3Error:
+    return S3Error("AccessDenied", f"Invalid according to Policy: {reason}")

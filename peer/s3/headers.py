@@ -24,7 +24,7 @@ from peer.s3.xml import Xml, element
 
 METADATA = "x-amz-meta-"
 DEFAULT_TYPE = "binary/octet-stream"
-ANYWHERE = frozenset(
+ALWAYS_ALLOWED = frozenset(
     (
         *("x-amz-date", "x-amz-content-sha256", "x-amz-decoded-content-length", "x-amz-trailer"),
         *("x-amz-sdk-checksum-algorithm", "x-amz-security-token", "x-amz-expected-bucket-owner"),
@@ -35,7 +35,7 @@ ANYWHERE = frozenset(
 PREFIXES = (METADATA, "x-amz-checksum-")
 _CONDITIONS = frozenset(("if-match", "if-none-match", "if-unmodified-since"))
 _FREQUENT = (
-    (ANYWHERE - {"x-amz-expected-bucket-owner"})
+    (ALWAYS_ALLOWED - {"x-amz-expected-bucket-owner"})
     | (USUAL_HEADERS - _CONDITIONS)
     | {"host", "x-amz-checksum-mode", "x-amz-checksum-crc32"}
 )
@@ -54,8 +54,8 @@ def is_argument(parameter: str, presigned: bool) -> bool:
 
 
 def sift_headers(signed: Signed, traits: Set[str], known: Container[str] = ()) -> S3Error | None:
-    """Remove the headers that an operation with these traits ignores from `signed` (HARMLESS-1). Return the error for
-    one that it refuses (HARMLESS-2): 400 if that is `known` to belong to other operations, else 501."""
+    """Remove ignored headers from `signed`, so that no policy sees them (HARMLESS-1). Return the error for a header that
+    must be obeyed but cannot be (HARMLESS-2): 400 if it is `known` from other operations, else 501."""
     headers = signed.headers
     if _FREQUENT.issuperset(map(str.lower, headers)):
         return None
@@ -64,7 +64,7 @@ def sift_headers(signed: Signed, traits: Set[str], known: Container[str] = ()) -
         lower = name.lower()
         if is_harmless(lower, value, traits):
             continue
-        if _is_foreign(lower, traits):
+        if _is_unsupported(lower, traits):
             if WRITES not in traits and lower != "x-amz-copy-source":
                 continue
             refusal = refusal or _refusal(lower, headers, known)
@@ -83,11 +83,10 @@ def check_headers(  # released name
         raise refusal
 
 
-def _is_foreign(name: str, traits: Set[str]) -> bool:
-    """Whether a header asks for something that the operation does not do."""
+def _is_unsupported(name: str, traits: Set[str]) -> bool:
     if name[:6] != "x-amz-":
         return name in _CONDITIONS and UNCONDITIONAL in traits
-    return not (name in ANYWHERE or name in traits or name.startswith(PREFIXES))
+    return not (name in ALWAYS_ALLOWED or name in traits or name.startswith(PREFIXES))
 
 
 def _refusal(name: str, headers: Headers, known: Container[str]) -> S3Error:
@@ -108,12 +107,11 @@ def as_stored(etags: Iterable[str]) -> frozenset[str]:
 
 
 def write_conditions(headers: Any) -> Conditions | None:
-    """The conditions If-Match and If-None-Match of a write; None if there are none. Raises Invalid if one is malformed,
-    and for If-Unmodified-Since without If-Match (501)."""
-    found = plain_conditions(headers)
-    if found is None:
+    """Like `peer.http.conditions.write_conditions`, but matches both stored forms of a multipart ETag."""
+    conditions = plain_conditions(headers)
+    if conditions is None:
         return None
-    return Conditions(as_stored(found.if_match), as_stored(found.if_none_match))
+    return Conditions(as_stored(conditions.if_match), as_stored(conditions.if_none_match))
 
 
 def read_conditions(headers: Any, head: Head) -> int:
@@ -124,9 +122,8 @@ def read_conditions(headers: Any, head: Head) -> int:
 # --- what describes an object
 
 
-def described(headers: Any) -> tuple[str, dict[str, str] | None]:
-    """Return the content type (by default DEFAULT_TYPE) and the metadata (None if there is none) in the headers of a
-    write. `aws-chunked` is removed from Content-Encoding. Raises Invalid."""
+def type_and_metadata(headers: Any) -> tuple[str, dict[str, str] | None]:
+    """Return a write's content type and metadata, without `aws-chunked` in Content-Encoding. Raises Invalid."""
     metadata = metadata_of(headers, METADATA)
     if metadata and (encoding := metadata.pop("atoll-http-content-encoding", "")):
         kept = ", ".join(
@@ -143,20 +140,18 @@ def sums_of(head: Head) -> dict[str, str]:
 
 
 def sum_type(value: str) -> str:
-    """The type of a stored checksum: FULL_OBJECT if it covers the object's bytes, COMPOSITE if it covers the checksums of
-    the parts. A composite one ends with `-` and the number of parts."""
+    """Return a stored checksum's type. A COMPOSITE one, which covers the parts' checksums, ends in `-` and their count."""
     return COMPOSITE if "-" in value else FULL_OBJECT
 
 
 def sum_elements(head: Head) -> list[Xml]:
     """The XML elements with an object's checksums and their type; [] if it has none."""
-    found = [element(f"Checksum{name.upper()}", value) for name, value in sums_of(head).items()]
+    elements = [element(f"Checksum{name.upper()}", value) for name, value in sums_of(head).items()]
     kinds = [element("ChecksumType", sum_type(value)) for value in sums_of(head).values()]
-    return found + kinds[:1]
+    return elements + kinds[:1]
 
 
 def part_sums(part: Part) -> list[Xml]:
-    """The checksums of a part as elements of an answer."""
     return [element(f"Checksum{name.upper()}", value) for name, value in (part.sums or {}).items()]
 
 
@@ -167,8 +162,8 @@ def sum_headers(sums: Mapping[str, str] | None) -> dict[str, str]:
 
 def checksums(head: Head) -> dict[str, str]:
     """The headers with the checksums of an object, and their type."""
-    found: dict[str, str] = {}
+    headers: dict[str, str] = {}
     for name, value in sums_of(head).items():
-        found[HEADER_PREFIX + name] = value
-        found.setdefault(f"{HEADER_PREFIX}type", sum_type(value))
-    return found
+        headers[HEADER_PREFIX + name] = value
+        headers.setdefault(f"{HEADER_PREFIX}type", sum_type(value))
+    return headers

@@ -20,20 +20,23 @@ from peer.s3.errors import S3Error
 from peer.s3.headers import sum_type
 from peer.s3.xml import Xml, element
 
-MOST = 2**31 - 1
-"""The largest number of keys that clients may ask for. A page has at most MAX_LIMIT."""
+MAX_INT32 = 2**31 - 1
+"""The largest page size or part marker that clients may send. A page still has at most MAX_LIMIT entries."""
 
 
 async def list_v1(call: S3Call) -> web.StreamResponse:
     """ListObjects."""
     names, marker = NameEncoder(call), call.query.get("marker", "")
     limit = limit_of(call)
-    page = await _page(call, marker.encode(), limit)
+    page = await _list_page(call, marker.encode(), limit)
     # Without a delimiter, S3 sends no marker: the client continues after the last key, if there is one.
-    more = page.next if call.query.get("delimiter") or not page.objects else None
-    markers = element("Marker", names(marker)), element("NextMarker", None if more is None else names(more))
-    about = _about(call, names, markers, limit, truncated=page.next is not None)
-    return xml_answer("ListBucketResult", *about, *_entries(call, names, page, with_owner=True))
+    next_marker = page.next if call.query.get("delimiter") or not page.objects else None
+    markers = (
+        element("Marker", names(marker)),
+        element("NextMarker", None if next_marker is None else names(next_marker)),
+    )
+    summary = _page_summary(call, names, markers, limit, truncated=page.next is not None)
+    return xml_answer("ListBucketResult", *summary, *_entries(call, names, page, with_owner=True))
 
 
 async def list_v2(call: S3Call) -> web.StreamResponse:
@@ -42,30 +45,30 @@ async def list_v2(call: S3Call) -> web.StreamResponse:
     token, start_after = query.get("continuation-token"), query.get("start-after")
     limit = limit_of(call)
     after = position_of(token) if token else _listed_as(call, start_after or "").encode()
-    page = await _page(call, after, limit)
+    page = await _list_page(call, after, limit)
     markers = (
         element("ContinuationToken", token),
         element("NextContinuationToken", None if page.next is None else token_of(page.next)),
         element("StartAfter", names(start_after) if start_after else None),
         element("KeyCount", len(page.objects) + len(page.prefixes)),
     )
-    about = _about(call, names, markers, limit, truncated=page.next is not None)
+    summary = _page_summary(call, names, markers, limit, truncated=page.next is not None)
     entries = _entries(call, names, page, with_owner=call.flag("fetch-owner"))
-    return xml_answer("ListBucketResult", *about, *entries)
+    return xml_answer("ListBucketResult", *summary, *entries)
 
 
 def _listed_as(call: S3Call, key: str) -> str:
-    """The common prefix that stands for a key, or else the key. `start-after` skips that prefix. Tokens and markers do not,
+    """Return the key's common prefix, or else the key. `start-after` skips that whole prefix. Tokens and markers do not,
     because a page may end inside a folder that it has not listed."""
     prefix, delimiter = call.argument("prefix"), call.argument("delimiter")
     at = key.find(delimiter, len(prefix)) if delimiter and key.startswith(prefix) else -1
     return key if at < 0 else key[: at + len(delimiter)]
 
 
-def _about(
+def _page_summary(
     call: S3Call, names: NameEncoder, markers: Iterable[Xml], limit: int, *, truncated: bool
 ) -> list[Xml]:
-    """The elements that precede the entries of a page. `markers`: those that differ between kinds of listings."""
+    """The elements before a page's entries. `markers` are those that depend on the kind of listing."""
     delimiter = call.query.get("delimiter")
     return [
         element("Name", call.bucket),
@@ -79,13 +82,11 @@ def _about(
 
 
 def limit_of(call: S3Call, name: str = "max-keys") -> int:
-    """Return the page size in the parameter or header `name`. MAX_LIMIT is the default and the cap. Raises S3Error
-    unless it is a number from 0 to MOST."""
-    return min(call.number(name, MAX_LIMIT, 0, MOST), MAX_LIMIT)
+    """Parse the page size in a parameter or header. MAX_LIMIT is the default and the cap. Raises S3Error."""
+    return min(call.number(name, MAX_LIMIT, 0, MAX_INT32), MAX_LIMIT)
 
 
-async def _page(call: S3Call, after: bytes, limit: int) -> Listing:
-    """List up to `limit` objects and common prefixes after the key `after`, with the request's prefix and delimiter."""
+async def _list_page(call: S3Call, after: bytes, limit: int) -> Listing:
     return await list_objects(
         call.objects,
         call.context.replica,
@@ -99,23 +100,23 @@ async def _page(call: S3Call, after: bytes, limit: int) -> Listing:
 
 def _entries(call: S3Call, names: NameEncoder, page: Listing, *, with_owner: bool) -> list[Xml]:
     """The Contents and CommonPrefixes elements of a page."""
-    owned = owner(call) if with_owner else ""
+    owner_xml = owner(call) if with_owner else ""
     keys = names.as_xml([key for key, _ in page.objects])
-    found = [
-        f"<Contents><Key>{key}</Key>{object_elements(head)}{owned}</Contents>"
+    contents = [
+        f"<Contents><Key>{key}</Key>{object_elements(head)}{owner_xml}</Contents>"
         for key, (_, head) in zip(keys, page.objects, strict=True)
     ]
-    return [Xml("".join(found)), *prefixes(names, page.prefixes)]
+    return [Xml("".join(contents)), *prefix_elements(names, page.prefixes)]
 
 
 def object_elements(head: Head) -> str:
-    """The elements that describe an object in a listing, except its key, as XML. They are written as one text, because a
-    page has a thousand of these: with `element` for each, they took half the time of a listing. ETags need no escapes."""
+    """The elements that describe an object in a listing, except its key, as XML. They are formatted directly, because
+    calling `element` for a thousand objects took half the time of a listing. ETags need no escapes."""
     sums, end = "", "</Size><StorageClass>STANDARD</StorageClass>"
     if more := head.more:
-        if kept := fields.SUMS.of(more):
-            names = tuple(kept)
-            sums = _sum_elements(names, sum_type(kept[names[0]]))
+        if stored_sums := fields.SUMS.of(more):
+            names = tuple(stored_sums)
+            sums = _sum_elements(names, sum_type(stored_sums[names[0]]))
         if fields.CLASS.name in more:
             end = f"</Size><StorageClass>{class_of(more)}</StorageClass>"
     return (
@@ -126,15 +127,13 @@ def object_elements(head: Head) -> str:
 
 @lru_cache(100)
 def _sum_elements(names: tuple[str, ...], kind: str) -> str:
-    """The elements that say which checksums of an object are stored, and of which type they are."""
     return "".join(
         [*(element("ChecksumAlgorithm", name.upper()) for name in names), element("ChecksumType", kind)]
     )
 
 
-def prefixes(names: NameEncoder, found: list[bytes]) -> list[Xml]:
-    """The common prefixes of a page."""
-    return [element("CommonPrefixes", element("Prefix", names(prefix))) for prefix in found]
+def prefix_elements(names: NameEncoder, prefixes: list[bytes]) -> list[Xml]:
+    return [element("CommonPrefixes", element("Prefix", names(prefix))) for prefix in prefixes]
 
 
 async def list_versions(call: S3Call) -> web.StreamResponse:
@@ -159,19 +158,20 @@ async def list_versions(call: S3Call) -> web.StreamResponse:
         element("NextKeyMarker", None if next_key is None else names(next_key)),
         element("NextVersionIdMarker", next_version or None),
     )
-    about = _about(call, names, markers, limit, truncated=page.next is not None)
-    entries = [_version(call, names, one) for one in page.entries]
-    return xml_answer("ListVersionsResult", *about, *entries, *prefixes(names, page.prefixes))
+    summary = _page_summary(call, names, markers, limit, truncated=page.next is not None)
+    entries = [_version_element(call, names, entry) for entry in page.entries]
+    return xml_answer("ListVersionsResult", *summary, *entries, *prefix_elements(names, page.prefixes))
 
 
-def _version(call: S3Call, names: NameEncoder, listed: Listed) -> Xml:
-    """The Version or DeleteMarker element of one entry."""
+def _version_element(call: S3Call, names: NameEncoder, listed: Listed) -> Xml:
     head = listed.head
-    what = (
+    identity = (
         element("Key", names(listed.key)),
         element("VersionId", head.version),
         element("IsLatest", listed.latest),
     )
     if head.is_marker:
-        return element("DeleteMarker", *what, element("LastModified", time_of(head.modified_us)), owner(call))
-    return element("Version", *what, Xml(object_elements(head)), owner(call))
+        return element(
+            "DeleteMarker", *identity, element("LastModified", time_of(head.modified_us)), owner(call)
+        )
+    return element("Version", *identity, Xml(object_elements(head)), owner(call))

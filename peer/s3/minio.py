@@ -1,4 +1,4 @@
-"""MinIO's own routes below /minio/: its health checks are answered, and its other APIs are refused by name.
+"""MinIO's own routes below /minio/. Its health checks are answered; its other APIs get an error that names a substitute.
 
 These paths are also keys of a bucket named `minio`, which S3 clients still reach.
 """
@@ -30,9 +30,9 @@ INSTEAD: Final = {
     b"quota": "`atoll bucket set`",
     b"/info": "`atoll status`",
 }
-"""A word in the path -> what does that job in Atoll. The first match counts."""
-LOOK_S: Final = 0.5
-"""A health check has to be answered without a majority, too, and Kubernetes waits one second for it."""
+"""A word in the path -> Atoll's equivalent. The first match wins."""
+LOOKUP_TIMEOUT_S: Final = 0.5
+"""Health checks must be answered even without a majority, and Kubernetes waits only one second."""
 
 
 async def answer(call: S3Call) -> web.Response | None:
@@ -40,8 +40,8 @@ async def answer(call: S3Call) -> web.Response | None:
     unsigned_read = call.signed.access_key is None and call.method in ("GET", "HEAD")
     if call.key in CHECKS and unsigned_read and not await _is_public_object(call):
         return await health(call, call.key.decode())
-    if call.key.startswith(APIS) and await _means_the_api(call):
-        instead = next((way for word, way in INSTEAD.items() if word in call.key), "`atoll --help`")
+    if call.key.startswith(APIS) and await _is_api_request(call):
+        instead = next((hint for word, hint in INSTEAD.items() if word in call.key), "`atoll --help`")
         raise S3Error("NotImplemented", f"This is MinIO's own API, which Atoll does not have. See {instead}.")
     return None
 
@@ -55,7 +55,7 @@ async def health(call: S3Call, check: str) -> web.Response:
 async def _is_public_object(call: S3Call) -> bool:
     """A private object counts as missing, so that the answer does not reveal it."""
     try:
-        async with asyncio.timeout(LOOK_S):
+        async with asyncio.timeout(LOOKUP_TIMEOUT_S):
             permit = await call.need(Action.GetObject, BUCKET, call.key)
             await permit.objects.find(BUCKET, call.key, inline=False)
     except (AtollError, TimeoutError):
@@ -63,8 +63,8 @@ async def _is_public_object(call: S3Call) -> bool:
     return True
 
 
-async def _means_the_api(call: S3Call) -> bool:
-    """`mc admin` is told by its agent, because a bucket `minio` would store its requests as objects."""
+async def _is_api_request(call: S3Call) -> bool:
+    """Recognises `mc admin` by its User-Agent. Otherwise a bucket named `minio` would store its requests as objects."""
     try:
         await call.context.gate.look(BUCKET, fresh=False)
     except NotFound:

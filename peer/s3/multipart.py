@@ -1,8 +1,7 @@
-"""Uploads in parts: begin, store and copy parts, complete, abort, and list.
+"""Multipart uploads: begin, store and copy parts, complete, abort, and list.
 
-An upload may name the checksum that its object shall have. It is computed from those of the parts, so each part is summed
-by that algorithm, and a part that comes with another checksum is refused. If the upload names none, the object gets one that
-all parts have.
+An upload may name a checksum algorithm for its object. The object's checksum is computed from those of the parts, so every
+part uses that algorithm, and a part with another one is refused. Otherwise the object gets an algorithm common to all parts.
 """
 
 from __future__ import annotations
@@ -33,9 +32,9 @@ from peer.s3.answers import NO_CONTENT, NameEncoder, object_url, owner, time_of,
 from peer.s3.checksums import (
     ALGORITHMS,
     COMPOSITE,
+    DEFAULT_ALGORITHM,
     FULL_OBJECT,
     HEADER_PREFIX,
-    USUAL,
     Algorithm,
     algorithm,
     named_by,
@@ -44,23 +43,23 @@ from peer.s3.context import S3Call
 from peer.s3.copies import SourceBody, find_source, source_of, source_version, sums_of_span
 from peer.s3.errors import S3Error, bad_argument
 from peer.s3.headers import (
-    described,
     part_sums,
     sum_elements,
     sum_headers,
     sum_type,
     sums_of,
+    type_and_metadata,
     write_conditions,
 )
-from peer.s3.listing import MOST, limit_of, prefixes
+from peer.s3.listing import MAX_INT32, limit_of, prefix_elements
 from peer.s3.objects import body_of, need_locks, requested_fields
 from peer.s3.subresources import acls, encryption, locks, tagging
-from peer.s3.subresources.lifecycle import abortion, expiration
+from peer.s3.subresources.lifecycle import abort_headers, expiration
 from peer.s3.subresources.versions import new_version
 from peer.s3.xml import Node, Xml, element
 
-LEAST_PART = 5 << 20
-"""The smallest size of each part except the last."""
+MIN_PART_BYTES = 5 << 20
+"""Applies to every part except the last."""
 SIZE = "x-amz-mp-object-size"
 ABORT_PAUSES_S = (0.05, 0.1, 0.2, 0.5, 1, 2, 4, 0)
 RANGE = "x-amz-copy-source-range"
@@ -68,15 +67,15 @@ CHECKSUM = fields.CHECKSUM.name  # released name
 
 
 class Checksum(NamedTuple):
-    """The kind of checksum that an object in parts shall have."""
+    """The checksum algorithm and type for a multipart object."""
 
     algorithm: Algorithm
     kind: str
     """FULL_OBJECT or COMPOSITE."""
 
     @staticmethod
-    def asked(call: S3Call) -> Checksum | None:
-        """Return the kind of checksum that the headers of a request name; None if they name none. Raises S3Error."""
+    def from_headers(call: S3Call) -> Checksum | None:
+        """Parse the request's headers; None if they name no algorithm. Raises S3Error."""
         name, kind = call.headers.get(f"{HEADER_PREFIX}algorithm"), call.headers.get(f"{HEADER_PREFIX}type")
         if not name:
             if kind:
@@ -85,27 +84,25 @@ class Checksum(NamedTuple):
                     "The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header.",
                 )
             return None
-        found = algorithm(name)
-        return Checksum(found, found.type_of(kind))
+        chosen = algorithm(name)
+        return Checksum(chosen, chosen.type_of(kind))
 
     @staticmethod
     def of(upload: UploadRecord | UnfinishedUpload) -> Checksum | None:
-        """The kind of checksum that an upload names; None if it names none."""
-        kept = fields.CHECKSUM.of(upload.more)
-        return None if kept is None else Checksum(ALGORITHMS[kept[0]], kept[1])
+        stored = fields.CHECKSUM.of(upload.more)
+        return None if stored is None else Checksum(ALGORITHMS[stored[0]], stored[1])
 
     def elements(self) -> list[Xml]:
-        """The XML elements ChecksumAlgorithm and ChecksumType."""
         return [element("ChecksumAlgorithm", self.algorithm.label), element("ChecksumType", self.kind)]
 
 
 async def begin(call: S3Call) -> web.StreamResponse:
     """CreateMultipartUpload."""
-    content_type, metadata = described(call.headers)
-    checksum = Checksum.asked(call)
+    content_type, metadata = type_and_metadata(call.headers)
+    checksum = Checksum.from_headers(call)
     more = None if checksum is None else fields.CHECKSUM.into(None, (checksum.algorithm.name, checksum.kind))
     more = fields.ending_with(fields.merged(more, requested_fields(call), call.permit.begun_by()), fields.ACL)
-    key = await customer.key_of_new(call)
+    key = await customer.key_for_write(call)
     if (lock := locks.lock_in(call)) != UNLOCKED:
         await need_locks(call)
     attributes = Attributes(content_type, metadata, tagging.tags_of(call.headers), lock.into(more))
@@ -117,7 +114,7 @@ async def begin(call: S3Call) -> web.StreamResponse:
         element("Key", call.key.decode()),
         element("UploadId", upload),
     )
-    answer.headers.update(await _encrypted(call) | abortion(call, upload))
+    answer.headers.update(await _encryption_headers(call) | abort_headers(call, upload))
     if checksum is not None:
         answer.headers[f"{HEADER_PREFIX}algorithm"] = checksum.algorithm.label
         answer.headers[f"{HEADER_PREFIX}type"] = checksum.kind
@@ -125,7 +122,7 @@ async def begin(call: S3Call) -> web.StreamResponse:
 
 
 async def _check_conditions(call: S3Call) -> None:
-    """Raise if If-Match or If-None-Match fails when an upload begins, because its completion may not repeat them."""
+    """Check If-Match and If-None-Match when an upload begins, because the client may omit them on completion."""
     if (conditions := write_conditions(call.headers)) is None:
         return
     await call.permit.guarded(conditions)
@@ -137,34 +134,32 @@ async def _check_conditions(call: S3Call) -> None:
         raise refusal
 
 
-async def _encrypted(call: S3Call) -> dict[str, str]:
-    """The headers that say how an upload is encrypted; {} if it is not. Ask before a part is stored: it stays plain
-    until the completion if the bucket is encrypted meanwhile."""
+async def _encryption_headers(call: S3Call) -> dict[str, str]:
+    """Call this before storing a part: if the bucket is encrypted meanwhile, the part stays plain until completion."""
     bucket, _ = await call.context.gate.look(call.bucket, fresh=False)
-    return customer.told(call, bucket)
+    return customer.response_headers(call, bucket)
 
 
 async def _upload_of(call: S3Call, key: CustomerKey | None) -> UploadRecord:
     """Read the record of the request's upload, and check the headers against it. Raises NotFound (NoSuchUpload)."""
     upload = await call.objects.multipart.find(call.bucket, call.key, call.query["uploadId"])
-    await encryption.confirm(call)
+    await encryption.check_requested(call)
     check(envelope_in(upload.more), key)
     _check_repeated(call, upload)
     return upload
 
 
 def _check_repeated(call: S3Call, upload: UploadRecord) -> None:
-    """Raise S3Error if a header asks for other tags, or another ACL, class or lock than the upload began with. MinIO's
-    clients repeat these headers in later requests."""
-    headers, lock, asked = call.headers, Lock.of(upload.more), locks.lock_in(call)
+    """Raise S3Error if tags, ACL, class or lock differ from the upload's. MinIO's clients repeat these headers."""
+    headers, lock, requested = call.headers, Lock.of(upload.more), locks.lock_in(call)
     same = {
         tagging.HEADER: tagging.tags_of(headers) == upload.tags,
         acls.HEADER: headers.get(acls.HEADER) in ("private", *SAME)
-        or acls.canned(call) == fields.ACL.of(upload.more),
+        or acls.canned_acl(call) == fields.ACL.of(upload.more),
         classes.HEADER: classes.class_in(call) == class_of(upload.more),
-        locks.MODE: asked.mode == lock.mode,
-        locks.UNTIL: asked.until_us == lock.until_us,
-        locks.HOLD: asked.held == lock.held,
+        locks.MODE: requested.mode == lock.mode,
+        locks.UNTIL: requested.until_us == lock.until_us,
+        locks.HOLD: requested.held == lock.held,
     }
     for name, is_same in same.items():
         if name in headers and not is_same:
@@ -178,8 +173,8 @@ def _check_repeated(call: S3Call, upload: UploadRecord) -> None:
 async def put_part(call: S3Call) -> web.StreamResponse:
     """UploadPart: store the body as a part, replacing an earlier one of that number."""
     number, key = part_number(call), customer.key_of(call)
-    found = await _upload_of(call, key)
-    checksum, encrypted = Checksum.of(found), await _encrypted(call)
+    upload = await _upload_of(call, key)
+    checksum, encrypted = Checksum.of(upload), await _encryption_headers(call)
     body = body_of(call, None if checksum is None else checksum.algorithm)
     try:
         part = await call.objects.multipart.put_part(
@@ -192,7 +187,7 @@ async def put_part(call: S3Call) -> web.StreamResponse:
             seal=body.seal,
             hash_chunk=None if key else body.hash_in_buffers(call.objects.chunk_bytes),
             customer=key,
-            found=found,
+            found=upload,
         )
     finally:
         body.done()
@@ -200,22 +195,21 @@ async def put_part(call: S3Call) -> web.StreamResponse:
 
 
 async def copy_part(call: S3Call) -> web.StreamResponse:
-    """UploadPartCopy: store an object, or a range of it, as a part. As a rule, only the chunks that the range cuts are
-    stored again, but the whole range may be read for its checksum (`_digests`). With a key of the client on either side,
-    all of it is stored again."""
+    """UploadPartCopy: store an object, or a range of it, as a part. Normally only the chunks that the range cuts are
+    rewritten, though all of it may be read for a checksum. With SSE-C on either side, all is rewritten."""
     number, key = part_number(call), customer.key_of(call)
-    named = source_of(call)
-    found = await find_source(call, named)
-    span = _span(call, found.head.size)
-    checksum, encrypted = Checksum.of(await _upload_of(call, key)), await _encrypted(call)
-    multipart, place = call.objects.multipart, (call.bucket, call.key, call.query["uploadId"], number)
+    source = source_of(call)
+    found = await find_source(call, source)
+    span = _copy_range(call, found.head.size)
+    checksum, encrypted = Checksum.of(await _upload_of(call, key)), await _encryption_headers(call)
+    multipart, target = call.objects.multipart, (call.bucket, call.key, call.query["uploadId"], number)
     if key is None and found.customer is None:
-        told = await _digests(call, found, span, checksum)
-        part = await multipart.copy_part(found, span.start, span.stop, *place, told.sums, told.etag)
+        digests = await _copied_part_digests(call, found, span, checksum)
+        part = await multipart.copy_part(found, span.start, span.stop, *target, digests.sums, digests.etag)
     else:
         async with aclosing(SourceBody(call, found, span, checksum and checksum.algorithm)) as body:
             part = await multipart.put_part(
-                *place, body, size=span.stop - span.start, seal=body.seal, customer=key
+                *target, body, size=span.stop - span.start, seal=body.seal, customer=key
             )
     answer = xml_answer(
         "CopyPartResult",
@@ -223,25 +217,25 @@ async def copy_part(call: S3Call) -> web.StreamResponse:
         element("ETag", f'"{part.etag}"'),
         *part_sums(part),
     )
-    answer.headers.update(await source_version(call, named, found) | encrypted)
+    answer.headers.update(await source_version(call, source, found) | encrypted)
     return answer
 
 
-async def _digests(call: S3Call, found: Found, span: Span, checksum: Checksum | None) -> Sealed:
-    """Return the ETag and the checksum of a copied part. The ETag is its MD5 if the source tells that, if the range is
-    read for a checksum, or if it is smaller than LEAST_PART. Otherwise it is None, so that large copies read nothing."""
+async def _copied_part_digests(call: S3Call, found: Found, span: Span, checksum: Checksum | None) -> Sealed:
+    """Return the ETag and checksum of a copied part. The ETag is its MD5 if the source has that, if the range is
+    read for a checksum, or if it is smaller than MIN_PART_BYTES. Otherwise it is None, so that large copies read nothing."""
     head = found.head
     known: dict[str, str] = {}
     if span.stop - span.start == head.size:
         known = {name: value for name, value in sums_of(head).items() if sum_type(value) == FULL_OBJECT}
         if re.fullmatch("[0-9a-f]{32}", head.etag):
             known["md5"] = base64.b64encode(bytes.fromhex(head.etag)).decode()
-    due = set() if checksum is None else {checksum.algorithm.name}
-    if due - known.keys() or ("md5" not in known and span.stop - span.start < LEAST_PART):
-        lacking = (due | {"md5"}) - known.keys()
-        known |= await sums_of_span(call, found, span, map(algorithm, lacking))
+    required = set() if checksum is None else {checksum.algorithm.name}
+    if required - known.keys() or ("md5" not in known and span.stop - span.start < MIN_PART_BYTES):
+        missing = (required | {"md5"}) - known.keys()
+        known |= await sums_of_span(call, found, span, map(algorithm, missing))
     return Sealed(
-        base64.b64decode(known.get("md5", "")).hex() or None, {name: known[name] for name in due} or None
+        base64.b64decode(known.get("md5", "")).hex() or None, {name: known[name] for name in required} or None
     )
 
 
@@ -250,9 +244,8 @@ def part_number(call: S3Call) -> int:
     return call.number("partNumber", None, 1, MAX_PARTS)
 
 
-def _span(call: S3Call, size: int) -> Span:
-    """Return the range to copy from a source of `size` bytes; all of it without the RANGE header. Raises S3Error if the
-    range is malformed or ends beyond the source."""
+def _copy_range(call: S3Call, size: int) -> Span:
+    """Return the range to copy, by default everything. Raises S3Error if it is malformed or exceeds `size`."""
     given = call.headers.get(RANGE)
     if given is None:
         return Span(0, size, False)
@@ -273,7 +266,7 @@ def _span(call: S3Call, size: int) -> Span:
 async def list_parts(call: S3Call) -> web.StreamResponse:
     """ListParts. Only the checksums of parts need the client's key."""
     upload, key = call.query["uploadId"], customer.key_of(call)
-    after, limit = call.number("part-number-marker", 0, 0, MOST), limit_of(call, "max-parts")
+    after, limit = call.number("part-number-marker", 0, 0, MAX_INT32), limit_of(call, "max-parts")
     page = await call.objects.multipart.parts(
         call.bucket, call.key, upload, after=min(after, MAX_PARTS), limit=limit
     )
@@ -306,7 +299,7 @@ async def list_parts(call: S3Call) -> web.StreamResponse:
         *listed,
         *(checksum.elements() if checksum is not None else ()),
     )
-    answer.headers.update(abortion(call, upload))
+    answer.headers.update(abort_headers(call, upload))
     return answer
 
 
@@ -352,29 +345,29 @@ async def list_uploads(call: S3Call) -> web.StreamResponse:
         element("EncodingType", names.encoding),
         element("IsTruncated", page.next is not None),
         *listed,
-        *prefixes(names, page.prefixes),
+        *prefix_elements(names, page.prefixes),
     )
 
 
-# --- the end
+# --- completion and abort
 
 
 async def complete(call: S3Call) -> web.StreamResponse:
     """CompleteMultipartUpload: make the object. A retry succeeds as long as the object of this upload can be found."""
-    asked = await call.read_xml("CompleteMultipartUpload", checked=False)
-    asked.only("Part")
-    wanted = [_wanted(part) for part in asked.all("Part")]
-    if not wanted:
+    root = await call.read_xml("CompleteMultipartUpload", checked=False)
+    root.only("Part")
+    parts = [_parse_part(part) for part in root.all("Part")]
+    if not parts:
         raise S3Error("MalformedXML")
     key = customer.key_of(call)
-    await encryption.confirm(call)
+    await encryption.check_requested(call)
     head = await call.objects.multipart.complete(
         call.bucket,
         call.key,
         call.query["uploadId"],
-        wanted,
+        parts,
         conditions=await call.permit.guarded(write_conditions(call.headers)),
-        least_bytes=LEAST_PART,
+        least_bytes=MIN_PART_BYTES,
         seal=_seal(call, key),
         customer=key,
     )
@@ -386,13 +379,12 @@ async def complete(call: S3Call) -> web.StreamResponse:
         element("ETag", f'"{shown_etag(head.etag)}"'),
         *sum_elements(customer.with_sums(head, key)),
     )
-    answer.headers.update(new_version(head) | customer.told(call, head) | expiration(call, head))
+    answer.headers.update(new_version(head) | customer.response_headers(call, head) | expiration(call, head))
     return answer
 
 
-def _wanted(part: Node) -> RequestedPart:
-    """Return one entry in the list of parts that make the object. Raises S3Error, Invalid."""
-    names = {found.element: found.name for found in ALGORITHMS.values()}
+def _parse_part(part: Node) -> RequestedPart:
+    names = {checksum.element: checksum.name for checksum in ALGORITHMS.values()}
     part.only("PartNumber", "ETag", *names)
     number = part.need("PartNumber").strip()
     if not re.fullmatch("[0-9]{1,9}", number):
@@ -402,17 +394,14 @@ def _wanted(part: Node) -> RequestedPart:
 
 
 def _seal(call: S3Call, key: CustomerKey | None) -> UploadSeal:
-    """Return the function that checks an upload's parts against the request's headers and computes the object's
-    checksum. Raises S3Error if the headers have a malformed size or checksum, or an unknown algorithm."""
+    """Return the callback that checks the parts against the request's headers, and computes the object's checksum."""
     size = call.number(SIZE, -1, 0, 2**63 - 1)
     kind = call.headers.get(f"{HEADER_PREFIX}type")
-    given = {one.name: call.headers[one.header] for one in named_by(call.headers)}
+    given = {checksum.name: call.headers[checksum.header] for checksum in named_by(call.headers)}
     for name, value in given.items():
         algorithm(name).check_form(value)
 
     def seal(upload: UploadRecord, parts: Sequence[Part]) -> Sealed:
-        """Compute the object's checksum (`_sums_of_object`). Raises S3Error if the request's headers give another size,
-        another checksum, or a checksum of another algorithm or type."""
         _check_repeated(call, upload)
         if given or Checksum.of(upload):  # as in S3, only a checksum needs the client's key
             check(envelope_in(upload.more), key)
@@ -426,8 +415,8 @@ def _seal(call: S3Call, key: CustomerKey | None) -> UploadSeal:
         if kind and any(sum_type(value) != kind for value in sums.values()):
             raise S3Error("BadDigest", f"The checksum of this upload is not of the type {kind[:80]}.")
         for name, value in given.items():
-            found = sums.get(name)
-            if found is None or value not in (found, found.partition("-")[0]):
+            computed = sums.get(name)
+            if computed is None or value not in (computed, computed.partition("-")[0]):
                 raise S3Error(
                     "BadDigest", f"The {name.upper()} you specified did not match the calculated checksum."
                 )
@@ -437,16 +426,14 @@ def _seal(call: S3Call, key: CustomerKey | None) -> UploadSeal:
 
 
 def _sums_of_object(parts: Sequence[Part], checksum: Checksum | None) -> dict[str, str]:
-    """Return {algorithm: checksum} for an object in parts; {} unless all parts have a checksum of that algorithm.
-    Without `checksum`, take an algorithm that all parts have, preferably USUAL. The type is then FULL_OBJECT for a CRC,
-    and COMPOSITE otherwise."""
+    """Return {algorithm: checksum}; {} if a part lacks the algorithm. Without `checksum`, pick one common to all parts."""
     common = set(ALGORITHMS).intersection(*(part.sums or {} for part in parts))
     if checksum is None:
-        usual = next((name for name in (USUAL, *sorted(common)) if name in common), None)
-        if usual is None:
+        preferred = next((name for name in (DEFAULT_ALGORITHM, *sorted(common)) if name in common), None)
+        if preferred is None:
             return {}
-        found = ALGORITHMS[usual]
-        checksum = Checksum(found, COMPOSITE if found.combine is None else FULL_OBJECT)
+        chosen = ALGORITHMS[preferred]
+        checksum = Checksum(chosen, COMPOSITE if chosen.combine is None else FULL_OBJECT)
     name = checksum.algorithm.name
     if name not in common:
         return {}

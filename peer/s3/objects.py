@@ -11,7 +11,7 @@ from peer.http.conditions import failed_condition, read_status
 from peer.http.errors import RangeNotSatisfiable
 from peer.http.headers import header_of, http_time, object_headers, sendable
 from peer.http.ranges import Span, parse_range
-from peer.http.sending import NOT_MODIFIED_HEADERS, send_object
+from peer.http.sending import HEADERS_304, send_object
 from peer.objects import fields
 from peer.objects.classes import STANDARD, class_of, labelled
 from peer.objects.encryption.customer import CustomerKey, check
@@ -26,18 +26,18 @@ from peer.s3.answers import NO_CONTENT
 from peer.s3.checksums import HEADER_PREFIX, Algorithm
 from peer.s3.context import S3Call
 from peer.s3.errors import REQUEST_ID, S3Error, bad_argument, error_response
-from peer.s3.headers import METADATA, checksums, described, sum_headers, write_conditions
+from peer.s3.headers import METADATA, checksums, sum_headers, type_and_metadata, write_conditions
 from peer.s3.payload import S3Body
 from peer.s3.retries import operation_id
 from peer.s3.subresources import encryption
-from peer.s3.subresources.acls import canned
+from peer.s3.subresources.acls import canned_acl
 from peer.s3.subresources.lifecycle import EXPIRATION, expiration
 from peer.s3.subresources.locks import headers_of, lock_in, may_bypass
 from peer.s3.subresources.tagging import tags_of
 from peer.s3.subresources.versions import DELETE_MARKER, VERSION_ID, new_version, version_of
 
-LARGEST_PUT = 5 << 30
-"""The most bytes that one request may store. Larger objects are uploaded in parts."""
+MAX_PUT_BYTES = 5 << 30
+"""Larger objects must be uploaded in parts."""
 UNPACK = "x-amz-meta-snowball-auto-extract"
 OVERRIDES = {
     "response-content-type": "Content-Type",
@@ -48,13 +48,13 @@ OVERRIDES = {
     "response-content-encoding": "Content-Encoding",
 }
 """Query parameter of a GET -> the header of its answer that it replaces."""
-SHOWN_BY = {
+RESTRICTED_HEADERS = {
     "x-amz-object-lock-mode": Action.GetObjectRetention,
     "x-amz-object-lock-retain-until-date": Action.GetObjectRetention,
     "x-amz-object-lock-legal-hold": Action.GetObjectLegalHold,
     "x-amz-tagging-count": Action.GetObjectTagging,
 }
-"""Header of the answer to a read -> the action without which it is left out."""
+"""Response header of a read -> the action that the sender needs to see it."""
 
 
 async def put(call: S3Call) -> web.StreamResponse:
@@ -77,8 +77,8 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
     `body.done`. Raises S3Error, Invalid, and what `Objects.write` raises."""
     headers = call.headers
     try:
-        key = await customer.key_of_new(call)
-        content_type, metadata = described(headers)
+        key = await customer.key_for_write(call)
+        content_type, metadata = type_and_metadata(headers)
         if (lock := lock_in(call)) != UNLOCKED:
             await need_locks(call)
         put = ObjectPut(
@@ -96,20 +96,20 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
         head = await call.objects.write(call.bucket, call.key, body, put)
     finally:
         body.done()
-    told = (
+    result = (
         {"ETag": f'"{shown_etag(head.etag)}"'} | checksums(customer.with_sums(head, key)) | new_version(head)
     )
-    return web.Response(headers=told | customer.told(call, head) | expiration(call, head))
+    return web.Response(headers=result | customer.response_headers(call, head) | expiration(call, head))
 
 
 def requested_fields(call: S3Call) -> More | None:
     """The optional fields, besides the lock, that the headers of a put, form, copy or upload in parts ask for."""
-    acl = canned(call)
+    acl = canned_acl(call)
     return fields.ACL.into(labelled(classes.class_in(call)), acl)
 
 
 async def need_locks(call: S3Call) -> None:
-    """Raise Invalid unless the bucket has object lock, so that a client learns it before it sends the object."""
+    """Raise Invalid unless the bucket has object lock. This spares the client from sending the body in vain."""
     buckets = call.objects.buckets
     for fresh in (False, True):
         if Default.of(await buckets.find(call.bucket, fresh=fresh)) is not None:
@@ -117,109 +117,108 @@ async def need_locks(call: S3Call) -> None:
     raise no_locks()
 
 
-def body_of(call: S3Call, due: Algorithm | None = None) -> S3Body:
+def body_of(call: S3Call, required: Algorithm | None = None) -> S3Body:
     """Return the unread body of PutObject or UploadPart; the caller must call its `done`. Raises S3Error if the request
-    has neither Content-Length nor Transfer-Encoding, if it announces more than LARGEST_PUT, and as `S3Body`."""
+    has neither Content-Length nor Transfer-Encoding, if it announces more than MAX_PUT_BYTES, or if `S3Body` does."""
     headers = call.request.headers
     if "Content-Length" not in headers and "Transfer-Encoding" not in headers:
         raise S3Error("MissingContentLength")
-    body = S3Body(call, call.signed, LARGEST_PUT, due=due)
-    if body.size is not None and body.size > LARGEST_PUT:
+    body = S3Body(call, call.signed, MAX_PUT_BYTES, required=required)
+    if body.size is not None and body.size > MAX_PUT_BYTES:
         body.done()
-        raise S3Error("EntityTooLarge", ProposedSize=body.size, MaxSizeAllowed=LARGEST_PUT)
+        raise S3Error("EntityTooLarge", ProposedSize=body.size, MaxSizeAllowed=MAX_PUT_BYTES)
     return body
 
 
 async def get(call: S3Call) -> web.StreamResponse:
     """GetObject and HeadObject."""
     headers, query = call.headers, call.query
-    reads = call.method == "GET"
+    is_get = call.method == "GET"
     if encryption.HEADER in headers:
         raise S3Error("InvalidRequest", f"{encryption.HEADER} is only for writes.")
     version = version_of(call) if query else None
     key = customer.key_of(call)
     try:
-        found = await call.objects.find(call.bucket, call.key, inline=reads, version=version, customer=key)
+        found = await call.objects.find(call.bucket, call.key, inline=is_get, version=version, customer=key)
     except DeleteMarker as marker:
         return marker_answer(call, marker)
     except KeyNeeded:
         if "partNumber" in query:  # S3 reports a missing part first
             found = await call.objects.find(call.bucket, call.key, inline=False, version=version)
-            await _part(call, found.head, None)
+            await _requested_part(call, found.head, None)
         raise
     head = found.head
-    if head.more and not reads:
+    if head.more and not is_get:
         check(head.envelope, key)
     head = customer.with_sums(head, key)
     etag = shown_etag(head.etag)
-    told = _describing(call, head, etag)
+    out_headers = _response_headers(call, head, etag)
     if (head.tags or head.more) and not call.permit.allows_all:
-        for header in SHOWN_BY.keys() & told.keys():
-            if not await call.permit.allows(SHOWN_BY[header], head=head):
-                del told[header]
-    if version is not None and EXPIRATION in told and not await _is_current(call, head):
-        del told[EXPIRATION]
+        for header in RESTRICTED_HEADERS.keys() & out_headers.keys():
+            if not await call.permit.allows(RESTRICTED_HEADERS[header], head=head):
+                del out_headers[header]
+    if version is not None and EXPIRATION in out_headers and not await _is_current(call, head):
+        del out_headers[EXPIRATION]
     status = read_status(headers, etag, head.modified_us)
     if status == 304:
         return web.Response(
-            status=304, headers={name: told[name] for name in NOT_MODIFIED_HEADERS if name in told}
+            status=304, headers={name: out_headers[name] for name in HEADERS_304 if name in out_headers}
         )
     if status == 412:
         raise S3Error("PreconditionFailed", Condition=failed_condition(headers, status))
     start, stop, partial = 0, head.size, False
     if "partNumber" in query:
-        (start, stop, partial), of_part = await _part(call, head, key)
-        told |= of_part
+        (start, stop, partial), part_headers = await _requested_part(call, head, key)
+        out_headers |= part_headers
     elif hdrs.RANGE in headers:
-        start, stop, partial = _span(call, head.size, told["ETag"])
+        start, stop, partial = _requested_range(call, head.size, out_headers["ETag"])
     if query:
-        told |= {header: _override(call, name) for name, header in OVERRIDES.items() if name in query}
+        out_headers |= {
+            header: _checked_override(call, name) for name, header in OVERRIDES.items() if name in query
+        }
     if partial:
-        status, told["Content-Range"] = 206, f"bytes {start}-{stop - 1}/{head.size}"
+        status, out_headers["Content-Range"] = 206, f"bytes {start}-{stop - 1}/{head.size}"
     elif head.more and headers.get("x-amz-checksum-mode", "").upper() == "ENABLED":
-        told |= checksums(head)
-    if not reads:
-        told["Content-Length"] = str(stop - start)
-        return web.Response(status=status, headers=told)
+        out_headers |= checksums(head)
+    if not is_get:
+        out_headers["Content-Length"] = str(stop - start)
+        return web.Response(status=status, headers=out_headers)
     if found.inline is not None:
-        return web.Response(status=status, body=found.inline[start:stop], headers=told)
-    told[REQUEST_ID] = call.id  # the server cannot add it to an answer that has begun
-    return await send_object(call, found, start, stop, status, told)
+        return web.Response(status=status, body=found.inline[start:stop], headers=out_headers)
+    out_headers[REQUEST_ID] = call.id  # the server cannot add it once streaming has begun
+    return await send_object(call, found, start, stop, status, out_headers)
 
 
 async def _is_current(call: S3Call, head: Head) -> bool:
-    """Read the request's key again, and return whether `head` is its current version."""
     objects = call.objects
-    now = await objects.in_bucket(call.bucket, lambda known: objects.current(known, call.key))
-    return now is not None and now.attempt == head.attempt
+    current = await objects.in_bucket(call.bucket, lambda bucket: objects.current(bucket, call.key))
+    return current is not None and current.attempt == head.attempt
 
 
-def _describing(call: S3Call, head: Head, etag: str) -> dict[str, str]:
-    """The headers of an answer that describe an object. `etag`: as S3 shows it."""
+def _response_headers(call: S3Call, head: Head, etag: str) -> dict[str, str]:
+    """Return the response headers that describe an object. `etag` is in the form that S3 shows."""
     permit = call.permit
     assert permit.bucket is not None, "the operation has a bucket"
-    told = object_headers(head, METADATA)
-    told["ETag"] = f'"{etag}"'
+    headers = object_headers(head, METADATA)
+    headers["ETag"] = f'"{etag}"'
     if head.tags:
-        told["x-amz-tagging-count"] = str(len(head.tags))
-    # Most objects have none of the following. The conditions spare every read three calls.
+        headers["x-amz-tagging-count"] = str(len(head.tags))
+    # Most objects have none of the following, so these checks save three calls per read.
     if head.key_number or head.more:
-        told |= customer.told(call, head)
+        headers |= customer.response_headers(call, head)
     if head.more:
-        told |= headers_of(head)
+        headers |= headers_of(head)
         if (storage_class := class_of(head.more)) != STANDARD:
-            told[classes.HEADER] = storage_class
+            headers[classes.HEADER] = storage_class
     if permit.rights:  # they include a copy of the lifecycle rules
-        told |= expiration(call, head)
+        headers |= expiration(call, head)
     # The record in the permit may be outdated. If it is, reading the head has cached a newer one.
     if (permit.objects.buckets.known(call.bucket) or permit.bucket).versioning != NEVER:
-        told[VERSION_ID] = head.version
-    return told
+        headers[VERSION_ID] = head.version
+    return headers
 
 
-def _override(call: S3Call, name: str) -> str:
-    """Return the query parameter `name`, a key of OVERRIDES. Raises S3Error if it has characters that no header may
-    have."""
+def _checked_override(call: S3Call, name: str) -> str:
     value = call.query[name]
     if value != sendable(value):
         raise bad_argument(name, value[:80], "Header value has characters that no header may have")
@@ -228,19 +227,18 @@ def _override(call: S3Call, name: str) -> str:
 
 def marker_answer(call: S3Call, marker: DeleteMarker) -> web.StreamResponse:
     """Return the answer to a read that found a delete marker: 404 NoSuchKey, or 405 if the request names a version."""
-    told = {DELETE_MARKER: "true", VERSION_ID: marker.head.version}
+    headers = {DELETE_MARKER: "true", VERSION_ID: marker.head.version}
     error = S3Error("NoSuchKey", Key=call.key.decode())
     if "versionId" in call.query:
         error = S3Error("MethodNotAllowed", Method=call.method, ResourceType="DeleteMarker")
-        told |= {"Allow": "DELETE", "Last-Modified": http_time(marker.head.modified_us)}
+        headers |= {"Allow": "DELETE", "Last-Modified": http_time(marker.head.modified_us)}
     answer = error_response(error, call.id, call.method)
-    answer.headers.update(told)
+    answer.headers.update(headers)
     return answer
 
 
-def _span(call: S3Call, size: int, etag: str) -> Span:
-    """Return the requested range of an object. Return all of it if Range is missing, malformed or has several ranges,
-    or if If-Range differs from the quoted `etag`. Raises RangeNotSatisfiable."""
+def _requested_range(call: S3Call, size: int, etag: str) -> Span:
+    """Return the requested range. A malformed Range selects the whole object, as does a stale If-Range."""
     header = header_of(call.headers, "Range")
     if header is None or call.headers.get("If-Range", etag) != etag:
         return Span(0, size, False)
@@ -252,10 +250,8 @@ def _span(call: S3Call, size: int, etag: str) -> Span:
         return Span(0, size, False)
 
 
-async def _part(call: S3Call, head: Head, key: CustomerKey | None) -> tuple[Span, dict[str, str]]:
-    """Return the byte range of the part that `partNumber` selects, and headers about it. The number is the part's
-    position in the object, from 1; an object that was not uploaded in parts has one part. Raises S3Error if there is no
-    such part, or if the request also has a Range."""
+async def _requested_part(call: S3Call, head: Head, key: CustomerKey | None) -> tuple[Span, dict[str, str]]:
+    """Return the byte range and headers for `partNumber`, which counts positions from 1. A plain object has one part."""
     number = call.number("partNumber", None, 1, MAX_PARTS)
     if "Range" in call.headers:
         raise S3Error("InvalidRequest", "Cannot specify both Range header and partNumber query parameter")

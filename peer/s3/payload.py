@@ -29,17 +29,25 @@ from peer.http.headers import header_of
 from peer.objects import upload
 from peer.objects.upload import HashChunk, Sealed
 from peer.s3.auth.signature import Headers, Seed, Signed, is_same_signature
-from peer.s3.checksums import HEADER_PREFIX, USUAL, Algorithm, Hasher, algorithm, encoded, named_by
+from peer.s3.checksums import (
+    DEFAULT_ALGORITHM,
+    HEADER_PREFIX,
+    Algorithm,
+    Hasher,
+    algorithm,
+    encoded,
+    named_by,
+)
 from peer.s3.errors import S3Error, bad_argument
 
 BATCH_BYTES = 512 * 1024
 """This much is hashed at a time, in a thread, while the next bytes are received."""
 INLINE_BYTES = 128 * 1024
-"""The rest at the end is hashed on the event loop if it is not larger than this, because a thread would cost more."""
+"""A final remainder up to this size is hashed on the event loop, because a thread would cost more."""
 INLINE_ITEMS = 1000
-"""The same for pieces and signatures: a chunk may have a single byte."""
+"""The same limit for the number of pieces and signatures, because a chunk may have a single byte."""
 MAX_LINE_BYTES = 1024
-"""The longest line before a chunk."""
+"""The limit for a chunk's header line."""
 MAX_TRAILER_BYTES = 16 * 1024
 
 _threads = ThreadPoolExecutor(max(2, os.cpu_count() or 1), "digest")
@@ -48,8 +56,8 @@ _threads = ThreadPoolExecutor(max(2, os.cpu_count() or 1), "digest")
 # --- chunks
 
 
-class _At(Enum):
-    """What comes next in a body of chunks."""
+class _State(Enum):
+    """What the decoder of aws-chunked expects next."""
 
     LINE = "the line before a chunk"
     PAYLOAD = "payload"
@@ -67,7 +75,7 @@ class Trailer(NamedTuple):
 
 
 class Chunks:
-    """Decodes a body of chunks. It does no I/O, and does not check signatures."""
+    """Decodes an aws-chunked body. It does no I/O, and does not verify signatures."""
 
     _LINE = re.compile(rb"([0-9a-fA-F]{1,16})(?:;chunk-signature=([0-9a-f]{64}))?[ \t]*(?:;[^\r\n]*)?")
 
@@ -75,32 +83,31 @@ class Chunks:
         """`signed`: whether each chunk must have a signature."""
         self.begun = False
         self._signed = signed
-        self._at = _At.LINE
-        self._left = 0  # bytes of payload that are still due of this chunk
+        self._state = _State.LINE
+        self._left = 0  # payload bytes remaining in this chunk
         self._signature = ""
-        self._rest = b""  # the beginning of a line, or of the trailer
+        self._rest = b""  # an incomplete line, or the trailer so far
 
     def feed(self, piece: bytes) -> list[memoryview | str]:
-        """Decode the next bytes of the body. Return pieces of payload, and after each signed chunk its signature. Raises
-        S3Error."""
+        """Return the payload slices in `piece`, with each signed chunk followed by its signature. Raises S3Error."""
         self.begun = True
         if self._rest:
             piece, self._rest = self._rest + piece, b""
         view = memoryview(piece)
-        found: list[memoryview | str] = []
+        items: list[memoryview | str] = []
         at = 0
         while at < len(piece):
-            if self._at is _At.PAYLOAD:
+            if self._state is _State.PAYLOAD:
                 taken = view[at : at + self._left]
-                found.append(taken)
+                items.append(taken)
                 at += len(taken)
                 self._left -= len(taken)
                 if not self._left:
-                    self._at = _At.GAP
+                    self._state = _State.GAP
                     if self._signed:
-                        found.append(self._signature)
+                        items.append(self._signature)
                 continue
-            if self._at is _At.TRAILER:
+            if self._state is _State.TRAILER:
                 if len(piece) - at > MAX_TRAILER_BYTES:
                     raise S3Error("MalformedTrailerError")
                 self._rest = piece[at:]
@@ -111,19 +118,17 @@ class Chunks:
                     raise _malformed("the line before a chunk does not end")
                 self._rest = piece[at:]
                 break
-            if self._at is _At.GAP:
+            if self._state is _State.GAP:
                 if end != at:
                     raise _malformed("a chunk is longer than the line before it says")
-                self._at = _At.LINE
+                self._state = _State.LINE
             else:
-                self._begin(piece[at:end], found)
+                self._begin(piece[at:end], items)
             at = end + 2
-        return found
+        return items
 
-    def _begin(self, line: bytes, found: list[memoryview | str]) -> None:
-        """Begin a chunk with the size and signature in `line`. The last chunk has no payload, so its signature, if
-        chunks are signed, is added to `found` at once. Raises S3Error if the line is malformed or lacks a required
-        signature."""
+    def _begin(self, line: bytes, items: list[memoryview | str]) -> None:
+        """Parse a chunk's header line. The last chunk has no payload, so its signature goes to `items` at once."""
         match = self._LINE.fullmatch(line)
         if match is None:
             raise _malformed(f"{line[:80]!r} is no line before a chunk")
@@ -131,14 +136,13 @@ class Chunks:
             raise _malformed("a chunk has no signature")
         self._left = int(match[1], 16)
         self._signature = (match[2] or b"").decode()
-        self._at = _At.PAYLOAD if self._left else _At.TRAILER
+        self._state = _State.PAYLOAD if self._left else _State.TRAILER
         if not self._left and self._signed:
-            found.append(self._signature)
+            items.append(self._signature)
 
     def end(self) -> Trailer:
-        """Return the trailer, at the end of the body. Raises S3Error if the last chunk is missing or incomplete, or if
-        the trailer is malformed."""
-        if self._at is not _At.TRAILER:
+        """Return the trailer at the end of the body. Raises S3Error if the body is truncated or the trailer malformed."""
+        if self._state is not _State.TRAILER:
             raise S3Error("IncompleteBody")
         headers: dict[str, str] = {}
         signed = b""
@@ -159,9 +163,8 @@ class Chunks:
         return Trailer(headers, signed, signature)
 
 
-def _malformed(why: str) -> S3Error:
-    """The error (IncompleteBody) for a body that is not valid aws-chunked."""
-    return S3Error("IncompleteBody", f"The request body is not in the format aws-chunked: {why}.")
+def _malformed(reason: str) -> S3Error:
+    return S3Error("IncompleteBody", f"The request body is not in the format aws-chunked: {reason}.")
 
 
 # --- hashes
@@ -171,7 +174,7 @@ class _Digests:
     """Hashes a body in the order of its bytes, large pieces in threads, and checks the signatures of its chunks."""
 
     def __init__(self, hashers: Sequence[Hasher], seed: Seed | None) -> None:
-        """`seed`: what the signatures of chunks are computed from; None if they are not signed."""
+        """`seed` is None unless the chunks are signed."""
         self.hashers = hashers
         self._seed = seed
         self._signature = seed.signature if seed is not None else ""
@@ -183,54 +186,46 @@ class _Digests:
         self._failed = False
 
     async def add(self, items: Sequence[bytes | memoryview | str], count: int) -> None:
-        """Queue `items`: pieces of payload, `count` bytes in all, and the signature of each chunk that ends among them.
-        Once BATCH_BYTES are queued, wait for the previous batch and start this one. Raises S3Error then if an earlier
-        chunk had a wrong signature."""
+        """Queue payload (`count` bytes) and chunk signatures. Raises S3Error if an earlier batch had a bad signature."""
         if not self.hashers and self._seed is None:
             return
         self._queue += items
         self._queued_bytes += count
         if self._queued_bytes >= BATCH_BYTES:
-            await self._settle()
-            self._start()
+            await self._wait_for_batch()
+            self._start_if_idle()
 
     def flush(self) -> None:
-        """Have the queued bytes hashed as soon as possible, so that they are not kept longer than necessary. Returns at
-        once."""
-        self._start()
+        """Start hashing the queue as soon as possible, to free its memory. Does not wait."""
+        self._start_if_idle()
         if self._queue and self._running is not None:
-            self._running.add_done_callback(lambda _: self._start())
+            self._running.add_done_callback(lambda _: self._start_if_idle())
 
-    def _start(self) -> None:
-        """Begin to hash what is queued, unless something is being hashed."""
+    def _start_if_idle(self) -> None:
         if self._queue and (self._running is None or self._running.done()):
-            self._running = asyncio.get_running_loop().run_in_executor(_threads, self._hash, self._take())
+            self._running = asyncio.get_running_loop().run_in_executor(_threads, self._hash, self._dequeue())
 
-    def _take(self) -> list[bytes | memoryview | str]:
-        """Empty the queue, and return its items."""
+    def _dequeue(self) -> list[bytes | memoryview | str]:
         queue, self._queue, self._queued_bytes = self._queue, [], 0
         return queue
 
-    async def _settle(self) -> None:
-        """Wait for the thread that is hashing. Raises S3Error if the signature of a chunk was wrong."""
+    async def _wait_for_batch(self) -> None:
         while self._running is not None and not self._running.done():
             await self._running
         if self._failed:
             raise _wrong_signature()
 
     async def end(self) -> None:
-        """Hash what is still queued, and wait until all is hashed. Raises S3Error if the signature of a chunk was
-        wrong."""
-        await self._settle()
+        """Finish hashing. Raises S3Error if a chunk's signature was wrong."""
+        await self._wait_for_batch()
         if self._queued_bytes > INLINE_BYTES or len(self._queue) > INLINE_ITEMS:
-            self._start()
+            self._start_if_idle()
         else:
-            self._hash(self._take())
-        await self._settle()
+            self._hash(self._dequeue())
+        await self._wait_for_batch()
 
     def _hash(self, queue: list[bytes | memoryview | str]) -> None:
-        """Hash queued items, and compare signatures; a wrong one is recorded for `_settle` to raise. It runs in a
-        thread or on the event loop, but never twice at once."""
+        """Runs in a thread or on the event loop, never concurrently. `_wait_for_batch` raises for a bad signature."""
         for item in queue:
             if isinstance(item, str):
                 assert self._seed is not None and self._chunk is not None, (
@@ -246,8 +241,7 @@ class _Digests:
                 self._chunk.update(item)
 
     def check(self, trailer: Trailer) -> None:
-        """Raise S3Error if the trailer's signature is wrong. Does nothing for unsigned chunks or an empty trailer. Call
-        it after `end`."""
+        """Verify the trailer's signature, if chunks are signed and there is a trailer. Call it after `end`."""
         if self._seed is not None and (trailer.headers or trailer.signature):
             expected = self._seed.of_trailer(self._signature, hashlib.sha256(trailer.signed).hexdigest())
             if not is_same_signature(expected, trailer.signature):
@@ -255,31 +249,28 @@ class _Digests:
 
 
 class _BufferDigests:
-    """Hashes the buffers of an upload in threads, one after the other. `count`: the bytes hashed so far."""
+    """Hashes an upload's buffers in threads, in order. `count` is the number of bytes hashed."""
 
     def __init__(self, hashers: Sequence[Hasher]) -> None:
         self.count = 0
         self._hashers = hashers
-        self._turn = asyncio.Lock()  # it is fair, so it keeps the order
+        self._lock = asyncio.Lock()  # asyncio locks are FIFO, so the order is kept
 
     def add(self, view: memoryview) -> asyncio.Future[None]:
         """Begin to hash the next bytes (`HashChunk`). `view` must not change until the returned future is done."""
-        return asyncio.create_task(self._in_turn(view), name="digest")
+        return asyncio.create_task(self._hash_in_order(view), name="digest")
 
-    async def _in_turn(self, view: memoryview) -> None:
-        """Hash `view` in a thread, after the buffers that were added before it."""
-        async with self._turn:
+    async def _hash_in_order(self, view: memoryview) -> None:
+        async with self._lock:
             await asyncio.get_running_loop().run_in_executor(_threads, self._hash, view)
 
     def _hash(self, view: memoryview) -> None:
-        """Feed `view` to all hashers, and add its length to `count`. Runs in a thread."""
         for hasher in self._hashers:
             hasher.update(view)
         self.count += len(view)
 
 
 def _wrong_signature() -> S3Error:
-    """The error for a wrong signature of a chunk or of the trailer."""
     return S3Error("SignatureDoesNotMatch")
 
 
@@ -290,7 +281,7 @@ class Source(upload.Body, Protocol):
     """Where the bytes of a body come from. `done` is always called at the end."""
 
     def done(self) -> None:
-        """Note that the body is complete or given up."""
+        """Called when the body is complete or abandoned."""
 
 
 class S3Body:
@@ -300,29 +291,29 @@ class S3Body:
         self,
         call: Call[Any],
         signed: Signed,
-        most: int | None = None,
+        max_bytes: int | None = None,
         source: Source | None = None,
-        due: Algorithm | None = None,
+        required: Algorithm | None = None,
     ) -> None:
-        """`most`: the largest payload, in bytes. `source`: where the payload comes from, if it is only a part of the
-        request's body. `due`: the algorithm by which the payload must be summed; by default the client's, or USUAL. Raises
-        S3Error if the headers about checksums and length are malformed or contradictory, or name another algorithm."""
+        """Raises S3Error if the checksum and length headers are malformed, contradictory, or conflict with `required`.
+
+        `max_bytes` limits the payload. `source` supplies it if it is only part of the request's body, as in a form.
+        """
         headers, self._payload = signed.headers, signed.payload
         chunked = self._payload.chunked
-        self._wanted_md5 = _md5_of(headers.get("Content-MD5"))
-        self._promised, self._wanted_sum = _checksum_of(headers, self._payload.trailer)
-        """The algorithm of the checksum that the client sends, None if it sends none. And the checksum itself, None while it
-        may still follow the body."""
-        self._algorithm = self._promised or due or algorithm(USUAL)
-        if due is not None and self._algorithm is not due:
+        self._expected_md5 = _parse_content_md5(headers.get("Content-MD5"))
+        self._client_algorithm, self._expected_sum = _checksum_of(headers, self._payload.trailer)
+        """Both are None if the client sends no checksum. The sum is also None until its trailer has been read."""
+        self._algorithm = self._client_algorithm or required or algorithm(DEFAULT_ALGORITHM)
+        if required is not None and self._algorithm is not required:
             raise S3Error(
                 "InvalidRequest",
-                f"Checksum Type mismatch occurred, expected checksum Type: {due.name}, actual checksum Type:"
+                f"Checksum Type mismatch occurred, expected checksum Type: {required.name}, actual checksum Type:"
                 f" {self._algorithm.name}",
             )
-        whole = call.request.content_length if source is None else None
-        self._left = _decoded_length(headers) if chunked else whole
-        """Bytes of payload that are still missing; None if the client did not say how many there are."""
+        content_length = call.request.content_length if source is None else None
+        self._left = _decoded_length(headers) if chunked else content_length
+        """Payload bytes remaining; None if the length is unknown."""
         self.size = None if chunked and not self._left else self._left
         """Bytes of payload; None if unknown, and for an empty body in chunks: callers do not read a body of size 0,
         which would leave its trailer unchecked."""
@@ -335,10 +326,10 @@ class S3Body:
         if self._sha256 is not None and not chunked:
             hashers.append(self._sha256)
         self._digests = _Digests(hashers, self._payload.seed)
-        self._of_buffers: _BufferDigests | None = None
+        self._buffer_digests: _BufferDigests | None = None
         self._ended = False
-        self._most = most
-        self._got = 0
+        self._max_bytes = max_bytes
+        self._read_bytes = 0
         self._raw: Source = source or Body(call.request, call.context.transfers)
 
     def hash_in_buffers(self, chunk_bytes: int) -> HashChunk | None:
@@ -347,21 +338,21 @@ class S3Body:
 
         Returns None and changes nothing if the buffers are smaller than BATCH_BYTES, or if the body may fit into one.
         """
-        assert self._of_buffers is None and not self._got, "called once, before `read`"
+        assert self._buffer_digests is None and not self._read_bytes, "called once, before `read`"
         if self.size is None or not BATCH_BYTES <= chunk_bytes < self.size:
             return None
-        self._of_buffers = _BufferDigests(self._digests.hashers)
+        self._buffer_digests = _BufferDigests(self._digests.hashers)
         self._digests.hashers = ()
-        return self._of_buffers.add
+        return self._buffer_digests.add
 
     def holds_buffer(self, yes: bool) -> None:
-        """Note whether the upload is filling a buffer from now on. If not, also begin to hash the queued bytes."""
+        """Record whether the upload is filling a buffer. When it stops, start hashing the queued bytes."""
         self._raw.holds_buffer(yes)
         if not yes:
             self._digests.flush()
 
     def done(self) -> None:
-        """Tell the source that the body is complete or given up. Checks nothing."""
+        """Tell the source that the body is complete or abandoned. Checks nothing."""
         self._raw.done()
 
     async def read(self, *, few: bool = False) -> bytes:
@@ -369,7 +360,7 @@ class S3Body:
 
         Raises S3Error for a wrong length, signature or checksum. If `size` is known, that happens before the last bytes
         are returned; otherwise at the latest in place of the final b"". After `hash_in_buffers`, only `seal` compares
-        the checksums. Raises S3Error (EntityTooLarge) beyond `most` bytes, and Invalid if the client disconnected or
+        the checksums. Raises S3Error (EntityTooLarge) beyond `max_bytes`, and Invalid if the client disconnected or
         stalled.
         """
         while not self._ended:
@@ -381,9 +372,9 @@ class S3Body:
                 await self._digests.add((piece,), len(piece))
             else:
                 piece = await self._decode(self._chunks, piece)
-            self._got += len(piece)
-            if self._most is not None and self._got > self._most:
-                raise S3Error("EntityTooLarge", ProposedSize=self._got, MaxSizeAllowed=self._most)
+            self._read_bytes += len(piece)
+            if self._max_bytes is not None and self._read_bytes > self._max_bytes:
+                raise S3Error("EntityTooLarge", ProposedSize=self._read_bytes, MaxSizeAllowed=self._max_bytes)
             if self._left is not None:
                 self._left -= len(piece)
                 if self._left < 0:
@@ -394,10 +385,10 @@ class S3Body:
                 return piece
         return b""
 
-    async def whole(self, most: int) -> bytes:
-        """Return all of a small body. Raises as `read`, and S3Error if it has more than `most` bytes."""
+    async def read_all(self, max_bytes: int) -> bytes:
+        """Read a small body completely. Raises whatever `read` raises, and S3Error beyond `max_bytes`."""
         pieces = []
-        left = most
+        left = max_bytes
         while piece := await self.read():
             pieces.append(piece)
             left -= len(piece)
@@ -413,25 +404,23 @@ class S3Body:
             if self.size != 0:
                 raise S3Error("IncompleteBody")
             self._ended = True
-            self._compare()
-        elif self._of_buffers is not None:
-            assert self._of_buffers.count == self._got, "the upload has waited for all hashes"
-            self._compare()
+            self._compare_digests()
+        elif self._buffer_digests is not None:
+            assert self._buffer_digests.count == self._read_bytes, "the upload has waited for all hashes"
+            self._compare_digests()
         return Sealed(self._md5.hexdigest(), {self._algorithm.name: encoded(self._sum)})
 
     async def _decode(self, chunks: Chunks, piece: bytes) -> bytes:
-        """Return the payload in a piece of an aws-chunked body, perhaps b"", and queue it for hashing. Raises S3Error
-        for malformed chunks or a wrong signature."""
+        """Return the payload in a piece of an aws-chunked body, possibly b"", and queue it for hashing."""
         if self._sha256 is not None:
             self._sha256.update(piece)
-        found = chunks.feed(piece)
-        payload = b"".join(item for item in found if not isinstance(item, str))
-        await self._digests.add(found, len(payload))
+        items = chunks.feed(piece)
+        payload = b"".join(item for item in items if not isinstance(item, str))
+        await self._digests.add(items, len(payload))
         return payload
 
     async def _end(self) -> None:
-        """Read what follows the payload, check length, signatures and trailer, and mark the body as ended. Compare the
-        checksums, too, unless `hash_in_buffers` left that to `seal`. Raises S3Error."""
+        """Check length, signatures and trailer. Also compare checksums, unless `hash_in_buffers` left that to `seal`."""
         if self._chunks is not None:
             while piece := await self._raw.read():
                 if await self._decode(self._chunks, piece):
@@ -441,48 +430,45 @@ class S3Body:
         await self._digests.end()
         if self._chunks is not None and (self._chunks.begun or self._left is None):
             self._read_trailer(self._chunks.end())
-        if self._of_buffers is None:
-            self._compare()
+        if self._buffer_digests is None:
+            self._compare_digests()
         self._ended = True
 
     def _read_trailer(self, trailer: Trailer) -> None:
-        """Check the trailer, and take the checksum from it. Raises S3Error."""
         if not self._payload.trailer:
             if trailer.headers or trailer.signature:
                 raise S3Error("MalformedTrailerError")
             return
         self._digests.check(trailer)
-        due = self._promised if self._wanted_sum is None else None
+        awaited = self._client_algorithm if self._expected_sum is None else None
         checksums = [name for name in trailer.headers if name.startswith(HEADER_PREFIX)]
-        if checksums != ([due.header] if due is not None else []):
+        if checksums != ([awaited.header] if awaited is not None else []):
             raise S3Error("MalformedTrailerError")
-        if due is not None:
-            self._wanted_sum = due.check(trailer.headers[due.header])
+        if awaited is not None:
+            self._expected_sum = awaited.check(trailer.headers[awaited.header])
 
-    def _compare(self) -> None:
-        """Raise S3Error for the first digest that differs from what the client said."""
+    def _compare_digests(self) -> None:
         if self._sha256 is not None and self._sha256.hexdigest() != self._payload.sha256:
             raise S3Error(
                 "XAmzContentSHA256Mismatch",
                 ClientComputedContentSHA256=self._payload.sha256,
                 S3ComputedContentSHA256=self._sha256.hexdigest(),
             )
-        if self._wanted_md5 and self._md5.digest() != self._wanted_md5:
+        if self._expected_md5 and self._md5.digest() != self._expected_md5:
             raise S3Error(
                 "BadDigest",
                 "The Content-MD5 you specified did not match what we received.",
-                ExpectedDigest=self._wanted_md5.hex(),
+                ExpectedDigest=self._expected_md5.hex(),
                 CalculatedDigest=self._md5.hexdigest(),
             )
-        if self._promised is not None and encoded(self._sum) != self._wanted_sum:
+        if self._client_algorithm is not None and encoded(self._sum) != self._expected_sum:
             raise S3Error(
                 "BadDigest",
                 f"The {self._algorithm.label} you specified did not match the calculated checksum.",
             )
 
 
-def _md5_of(header: str | None) -> bytes:
-    """The digest in Content-MD5, b"" without one. Raises S3Error (InvalidDigest) if it is malformed."""
+def _parse_content_md5(header: str | None) -> bytes:
     if header is None:
         return b""
     digest = from_base64(header)
@@ -491,33 +477,30 @@ def _md5_of(header: str | None) -> bytes:
     return digest
 
 
-def _checksum_of(headers: Headers, trailer: bool) -> tuple[Algorithm | None, str | None]:
-    """Return the algorithm and the value of the client's checksum; (None, None) if it sends none. The value is None if
-    it comes in the trailer. `trailer`: whether the body can have one. Raises S3Error for several checksums, a malformed
-    or unknown one, or an `x-amz-trailer` that names a header other than a checksum."""
+def _checksum_of(headers: Headers, has_trailer: bool) -> tuple[Algorithm | None, str | None]:
+    """Return the algorithm and value of the client's checksum, if any. The value is None if it comes in the trailer."""
     names = list(headers)
     announced = header_of(headers, "x-amz-trailer")
     if announced is not None:
-        behind = [name for part in announced.split(",") if (name := part.strip())]
-        if not all(name.lower().startswith(HEADER_PREFIX) for name in behind):
+        in_trailer = [name for part in announced.split(",") if (name := part.strip())]
+        if not all(name.lower().startswith(HEADER_PREFIX) for name in in_trailer):
             raise S3Error(
                 "InvalidRequest", "The value specified in the x-amz-trailer header is not supported"
             )
-        names += behind if trailer else ()
-    found = named_by(names)
-    if not found:
+        names += in_trailer if has_trailer else ()
+    algorithms = named_by(names)
+    if not algorithms:
         return None, None
-    if len(found) > 1:
+    if len(algorithms) > 1:
         raise S3Error(
             "InvalidRequest",
             "Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed.",
         )
-    value = headers.get(found[0].header)
-    return found[0], None if value is None else found[0].check(value)
+    value = headers.get(algorithms[0].header)
+    return algorithms[0], None if value is None else algorithms[0].check(value)
 
 
 def _decoded_length(headers: Headers) -> int | None:
-    """Bytes of payload in a body of chunks; None if the client did not say. Raises S3Error for a malformed number."""
     given = headers.get("x-amz-decoded-content-length")
     if given is None:
         return None

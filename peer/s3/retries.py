@@ -1,11 +1,10 @@
-"""Recognises requests that a client sends again because it got no answer.
+"""Makes writes idempotent for clients that retry after a lost response.
 
-The SDKs of AWS give each call of their user an id, in `amz-sdk-invocation-id`, and send the same id when they retry. From
-it, Atoll computes the id under which it remembers the change. So a change that was made already, through any peer, is not
-made again. For example, if the answer to a conditional put is lost, the retry succeeds, although it finds the object that
-the first try has stored.
+The AWS SDKs send the same `amz-sdk-invocation-id` with every attempt of a call. Atoll derives an operation id from it, and
+records the change under that id, so that no peer applies it twice. For example, the retry of a conditional put succeeds
+even though it finds the object that the first attempt stored.
 
-Other clients send no such id. Two equal requests from them may be one change or two, so both are carried out.
+Other clients send no such id. Two identical requests from them may be one change or two, so both are executed.
 """
 
 from __future__ import annotations
@@ -29,13 +28,13 @@ def operation_id(call: S3Call, key: CustomerKey | None = None) -> bytes:
 
     The id also covers the access key, the method, the object, the query and the headers in COVERED. So if a client uses
     one invocation id for changes that differ in these, all of them are made. The body counts only through its length
-    and its hashes in these headers. `key`: the client's key for the new object, which hides those hashes (SSEC-2).
+    and its hashes in these headers. An SSE-C `key` is mixed in, so that the stored id reveals no plaintext hash (SSEC-2).
     """
     invocation = call.headers.get(INVOCATION)
     if not invocation:
         return b""
-    told = [invocation, call.signed.access_key or "", call.method, call.bucket, call.key.hex()]
-    told += [f"{name}={value}" for name, value in sorted(call.query.items())]
-    told += [f"{name}:{call.headers.get(name, '')}" for name in COVERED]
-    text = "\n".join(told).encode("utf-8", "surrogateescape")
+    fields = [invocation, call.signed.access_key or "", call.method, call.bucket, call.key.hex()]
+    fields += [f"{name}={value}" for name, value in sorted(call.query.items())]
+    fields += [f"{name}:{call.headers.get(name, '')}" for name in COVERED]
+    text = "\n".join(fields).encode("utf-8", "surrogateescape")
     return blake3(text if key is None else key.derive(b"once", text)).digest(OPERATION_BYTES)

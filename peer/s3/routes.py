@@ -1,13 +1,13 @@
-"""The table of operations, and the way from a request to its handler.
+"""The table of operations, and the routing of a request to its handler.
 
 A request is an operation of the service, of a bucket or of an object. Its method and the names of its query parameters
 say which. An entry of the table has the names that it `needs`, and those that it also `takes`. Of the entries whose needs
-are met, the one that needs most is the operation.
+are met, the one with the most needs wins.
 
 `harmless` says which other parameters and headers are ignored. Of the rest, what S3 has and Atoll lacks gets 501; what S3
 does not have either gets 400 or 405.
 
-A new operation is an entry here and a handler in the module of its subject. Those of settings come from `settings.FORMS`.
+A new operation is an entry here and a handler in the module of its subject. Bucket settings come from `settings.FORMS`.
 """
 
 from __future__ import annotations
@@ -39,40 +39,40 @@ class Operation(NamedTuple):
     method: str
     needs: frozenset[str]
     action: Action | None
-    """What the gate is asked for; None if the handler asks, because the keys are in the body."""
-    counted: str
-    """The name under which its requests are counted."""
+    """The action to authorize; None if the handler does that, because the keys are in the body."""
+    metric_name: str
+    """The operation's name in the metrics."""
     handler: Handler
     takes: frozenset[str]
     traits: frozenset[str] = frozenset()
     """`takes`, and the other traits by which `harmless` tells operations apart."""
 
 
-def _on(method: str, needs: str, action: str, counted: str, handler: Handler, takes: str = "") -> Operation:
-    """Make an entry of the table. `needs`: the parameters and headers that select the operation; `takes`: those that it
-    accepts besides. Both are names, separated by blanks. `action`: the name of an Action; `counted`: the operation's name in
-    the metrics."""
-    asked = Action[action] if action else None
+def _on(
+    method: str, needs: str, action: str, metric_name: str, handler: Handler, takes: str = ""
+) -> Operation:
+    """Make a table entry. `needs` and `takes` are separated by spaces, and `action` is the name of an Action."""
+    gate_action = Action[action] if action else None
     traits = taken = frozenset(f"{needs} {takes}".split())
     if method not in READS:
-        traits |= {WRITES, STORES} if asked is Action.PutObject or handler is forms.post else {WRITES}
+        traits |= {WRITES, STORES} if gate_action is Action.PutObject or handler is forms.post else {WRITES}
         # Clients repeat the condition of an upload in all its requests. Its start and its completion obey it.
         if action not in ("PutObject", "AbortMultipartUpload", "DeleteObject", "CreateBucket"):
             traits |= {UNCONDITIONAL}
-    return Operation(method, frozenset(needs.split()), asked, counted, handler, taken, traits)
+    return Operation(method, frozenset(needs.split()), gate_action, metric_name, handler, taken, traits)
 
 
-def _of_setting(form: settings.Form[Any]) -> Iterator[Operation]:
+def _setting_operations(form: settings.Form[Any]) -> Iterator[Operation]:
     setting, parameter = form.setting, form.parameter
-    counted = "bucket" if parameter == "versioning" else "settings"
-    yield _on("GET", parameter, setting.get.name, counted, form.get)
-    yield _on("PUT", parameter, setting.put.name, counted, form.put, form.takes)
+    metric_name = "bucket" if parameter == "versioning" else "settings"
+    yield _on("GET", parameter, setting.get.name, metric_name, form.get)
+    yield _on("PUT", parameter, setting.put.name, metric_name, form.put, form.takes)
     if setting.delete is not None:
-        yield _on("DELETE", parameter, setting.delete.name, counted, form.delete)
+        yield _on("DELETE", parameter, setting.delete.name, metric_name, form.delete)
 
 
 def _table(*operations: Operation) -> tuple[Operation, ...]:
-    """Sort operations by the number of their `needs`, most first, so that the most specific one matches first."""
+    """Sort operations so that the most specific one matches first."""
     return tuple(sorted(operations, key=lambda operation: -len(operation.needs)))
 
 
@@ -87,7 +87,7 @@ WRITE = (
 )
 COPY = " ".join((*copies.HEADERS, "x-amz-metadata-directive", "x-amz-tagging-directive", WRITE))
 COPY_PART = " ".join((*copies.HEADERS, multipart.RANGE, WRITE))
-ATTRIBUTES = f"versionId {KEY} {attributes.ASKED} {attributes.LIMIT} {attributes.MARKER}"
+ATTRIBUTES = f"versionId {KEY} {attributes.HEADER} {attributes.LIMIT} {attributes.MARKER}"
 ANNOTATIONS_PAGE = "versionId annotation-prefix max-annotation-results continuation-token"
 UPLOADS_PAGE = "prefix delimiter max-uploads encoding-type key-marker upload-id-marker"
 
@@ -111,7 +111,7 @@ BUCKET = _table(
     _on("GET", "uploads", "ListBucketMultipartUploads", "multipart", multipart.list_uploads, UPLOADS_PAGE),
     _on("POST", "", "", "put_object", forms.post),
     _on("POST", "delete", "", "delete_objects", bulk.delete_objects),
-    *(operation for form in settings.FORMS for operation in _of_setting(form)),
+    *(operation for form in settings.FORMS for operation in _setting_operations(form)),
     _on("GET", "acl", "GetBucketAcl", "settings", acls.get),
     _on("PUT", "acl", "PutBucketAcl", "settings", acls.put, acls.HEADER),
     _on("GET", "policyStatus", "GetBucketPolicyStatus", "settings", policies.status),
@@ -119,14 +119,17 @@ BUCKET = _table(
     _on("PUT", "encryption", "PutEncryptionConfiguration", "settings", encryption.put),
     _on("DELETE", "encryption", "PutEncryptionConfiguration", "settings", encryption.delete),
     *(
-        _on("GET", name, f"Get{one.action}", "settings", one.get, "id")
-        for name, one in unset.OF_BUCKET.items()
+        _on("GET", name, f"Get{setting.action}", "settings", setting.get, "id")
+        for name, setting in unset.OF_BUCKET.items()
     ),
     *(
-        _on("DELETE", name, f"Put{one.action}", "settings", unset.remove, "id")
-        for name, one in unset.REMOVABLE.items()
+        _on("DELETE", name, f"Put{setting.action}", "settings", unset.remove, "id")
+        for name, setting in unset.REMOVABLE.items()
     ),
-    *(_on("PUT", name, f"Put{one.action}", "settings", one.put) for name, one in unset.SETTABLE.items()),
+    *(
+        _on("PUT", name, f"Put{entry.action}", "settings", entry.put)
+        for name, entry in unset.SETTABLE.items()
+    ),
 )
 
 OBJECT = _table(
@@ -165,16 +168,16 @@ OBJECT = _table(
     _on("PUT", "retention", "PutObjectRetention", "settings", locks.put_retention, "versionId"),
     _on("GET", "legal-hold", "GetObjectLegalHold", "settings", locks.get_hold, "versionId"),
     _on("PUT", "legal-hold", "PutObjectLegalHold", "settings", locks.put_hold, "versionId"),
-    # These tell no more than HeadObject, and need the same right.
+    # These reveal no more than HeadObject, and need the same permission.
     _on("GET", "annotation", "GetObject", "settings", unset.list_annotations, ANNOTATIONS_PAGE),
     _on("GET", "annotation annotationName", "GetObject", "settings", unset.get_annotation, "versionId"),
 )
 
-PLAIN = {one.method: one for one in OBJECT if not one.needs}
+PLAIN = {operation.method: operation for operation in OBJECT if not operation.needs}
 """The operations of objects that need no parameter, by method. Most requests ask for one of them."""
 
 MISSING = {
-    ("GET", "SERVICE"): ["events"],  # MinIO's: `mc watch` would take a listing for a stream of events
+    ("GET", "SERVICE"): ["events"],  # MinIO only: `mc watch` would mistake a listing for an event stream
     ("GET", "BUCKET"): [
         "abac",
         "default-storage-class",
@@ -195,9 +198,9 @@ MISSING = {
     ("DELETE", "OBJECT"): ["annotation"],
 }
 """Method and kind of resource -> the sub-resources that select an operation that Atoll does not have."""
-SELECTORS = frozenset(("versionId",)).union(*MISSING.values(), *(one.needs for one in (*BUCKET, *OBJECT)))
+SELECTORS = frozenset(("versionId",)).union(*MISSING.values(), *(op.needs for op in (*BUCKET, *OBJECT)))
 """The sub-resources of S3: parameters that say what a request is about. None is ever ignored."""
-TAKEN = frozenset[str]().union(*(one.takes for one in (*SERVICE, *BUCKET, *OBJECT)))
+TAKEN = frozenset[str]().union(*(op.takes for op in (*SERVICE, *BUCKET, *OBJECT)))
 """The parameters and headers that any operation takes."""
 
 KINDS = {
@@ -220,8 +223,7 @@ KINDS = {
 
 
 def query_of(method: str, raw: str) -> dict[str, str]:
-    """Return the parameters in a query. For a read, leave out those that mean nothing to any operation, so that they may be
-    repeated or badly encoded. Raises Invalid as `parse_query`."""
+    """Parse a query. Reads drop parameters that no operation knows, which may thus be repeated or badly encoded."""
     if method in READS:
         named = ((unquote_plus(part.partition("=")[0]), part) for part in raw.split("&"))
         raw = "&".join([part for name, part in named if name in TAKEN or _is_binding(name)])
@@ -235,13 +237,13 @@ def _is_binding(parameter: str) -> bool:
 
 def operation_of(call: S3Call) -> Operation:
     """Return the operation that a request asks for. Raises S3Error if there is none, or if it refuses a parameter of the
-    request. The parameters that it ignores are removed from `call.query`, so that none meets a condition of a policy."""
+    request. The parameters that it ignores are removed from `call.query`, so that none can satisfy a policy condition."""
     if call.key and not call.query and "x-amz-copy-source" not in call.headers and call.method in PLAIN:
         return PLAIN[call.method]
     table = OBJECT if call.key else BUCKET if call.bucket else SERVICE
     given = {name for name in call.query if is_argument(name, call.signed.presigned)}
     names = given | {"x-amz-copy-source"} if "x-amz-copy-source" in call.headers else given
-    operation = next((one for one in table if one.method == call.method and one.needs <= names), None)
+    operation = next((op for op in table if op.method == call.method and op.needs <= names), None)
     if operation is None:
         raise _refusal(call, given, None)
     # An `x-amz-` parameter counts as its header, but is obeyed only in a presigned URL, where it is not among `given`.
@@ -252,27 +254,26 @@ def operation_of(call: S3Call) -> Operation:
         if is_harmless(name if name in as_headers else f"?{name}", call.query[name], operation.traits)
     }
     writes = call.method not in READS
-    others = given - harmless - (operation.takes - as_headers if writes else operation.takes)
-    if others and (writes or any(map(_is_binding, others))):
-        raise _refusal(call, others, operation)
-    for name in harmless | others:
+    unexpected = given - harmless - (operation.takes - as_headers if writes else operation.takes)
+    if unexpected and (writes or any(map(_is_binding, unexpected))):
+        raise _refusal(call, unexpected, operation)
+    for name in harmless | unexpected:
         del call.query[name]
     return operation
 
 
-def _refusal(call: S3Call, others: set[str], nearest: Operation | None) -> S3Error:
-    """The error for a request with parameters, `others`, that the `nearest` operation does not take; None if no
-    operation has the request's method."""
+def _refusal(call: S3Call, unexpected: set[str], nearest: Operation | None) -> S3Error:
+    """Return the error for parameters that the `nearest` operation does not take. That is None if no operation matched."""
     kind = "OBJECT" if call.key else "BUCKET" if call.bucket else "SERVICE"
-    if missing := others.intersection(MISSING.get((call.method, kind), ())):
+    if missing := unexpected.intersection(MISSING.get((call.method, kind), ())):
         return not_implemented(min(missing))
-    if nearest is None or others & SELECTORS - {"versionId", "partNumber", "uploadId"}:
+    if nearest is None or unexpected & SELECTORS - {"versionId", "partNumber", "uploadId"}:
         return S3Error("MethodNotAllowed", Method=call.method, ResourceType=kind)
-    if misplaced := others & (SELECTORS if call.method in READS else TAKEN):
+    if misplaced := unexpected & (SELECTORS if call.method in READS else TAKEN):
         name = min(misplaced)
         message = f"This operation does not accept {name} in its query."
         return S3Error("InvalidArgument", message, ArgumentName=name)
-    return not_implemented(min(others, key=lambda name: (not _is_binding(name), name)))
+    return not_implemented(min(unexpected, key=lambda name: (not _is_binding(name), name)))
 
 
 def not_implemented(what: str) -> S3Error:

@@ -1,4 +1,4 @@
-"""The server of the S3 port: finds out what a request asks and who sends it, and calls its handler."""
+"""The server of the S3 port: authenticates, routes and authorizes each request, and calls its handler."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from peer.http.server import Server
 from peer.http.urls import decode_name, decode_segment
 from peer.objects.buckets import BucketChanged
 from peer.s3 import minio, site
-from peer.s3.access import enter
+from peer.s3.access import authorize
 from peer.s3.auth import sts
-from peer.s3.auth.senders import known_sender
+from peer.s3.auth.senders import identify_sender
 from peer.s3.auth.signature import authenticate
 from peer.s3.context import S3Call, S3Context
 from peer.s3.errors import REQUEST_ID, S3Error, error_response, locate
@@ -40,20 +40,21 @@ class S3Server(Server[S3Context]):
     id_headers = (*Server.id_headers, istr(REQUEST_ID))
 
     def __init__(self, context: S3Context) -> None:
-        """Prepare the server. Its request ids begin with the start of this peer's id and `-s3`."""
         super().__init__(context, f"{context.replica.me[:8]}-s3")
 
     async def answer(self, call: Call[S3Context]) -> web.StreamResponse:
         """Answer one request: check its signature, find its operation, check the sender's rights, and call the handler.
         OPTIONS is a CORS preflight or a health check and skips all that, as do requests to STS and to websites. After
-        BucketChanged, the request starts again if it can."""
+        BucketChanged, the request restarts if it can."""
         assert isinstance(call, S3Call), "see call_type"
         request, context = call.request, self.context
         if hdrs.EXPECT in request.headers and not request.body_exists:
-            _continue(call)
+            _send_continue(call)
         host = request.headers.get(hdrs.HOST, "")
-        if (of_site := context.sites.bucket_at(host)) is not None:  # SITE-1
-            call.bucket = of_site
+        if (
+            site_bucket := context.sites.bucket_at(host)
+        ) is not None:  # such a host reaches only its website (SITE-1)
+            call.bucket = site_bucket
             return await site.answer(call)
         host_bucket = context.bucket_at(host)
         path, _, query = request.raw_path[1:].partition("?")
@@ -66,7 +67,7 @@ class S3Server(Server[S3Context]):
                 if name == minio.BUCKET and decode_segment(key) in minio.CHECKS:
                     return await minio.health(call, decode_name(key))
             return await cors.preflight(context, call.bucket, request.headers)
-        if not name and not path and sts.is_asked(call, query):
+        if not name and not path and sts.is_sts_request(call, query):
             return await sts.answer(call, query)
         if hdrs.ORIGIN in request.headers:
             with suppress(NotFound):  # the request may be about to create the bucket
@@ -75,7 +76,7 @@ class S3Server(Server[S3Context]):
                 )
         call.arrived_s = call.arrived_s or context.replica.env.wall_us() / SECOND_US
         try:
-            call.signed = await known_sender(
+            call.signed = await identify_sender(
                 call, lambda secret_of: authenticate(call, secret_of, call.arrived_s, host_bucket)
             )
         except AtollError:
@@ -85,16 +86,20 @@ class S3Server(Server[S3Context]):
         if query:
             call.query = query_of(call.method, query)
         call.key = decode_segment(key)
-        if call.bucket == minio.BUCKET and not host_bucket and (own := await minio.answer(call)) is not None:
-            return own
+        if (
+            call.bucket == minio.BUCKET
+            and not host_bucket
+            and (response := await minio.answer(call)) is not None
+        ):
+            return response
         operation = operation_of(call)
-        call.operation, call.action = operation.counted, operation.action
+        call.operation, call.action = operation.metric_name, operation.action
         try:
-            return await _if_allowed(call, operation)
+            return await _authorize_and_run(call, operation)
         except BucketChanged:
             if request.body_exists and not (hasattr(call, "permit") and call.permit.restarts):
-                raise  # a part of an upload may have been read, or some keys deleted
-            return await restarting(partial(_if_allowed, call, operation))
+                raise  # part of an upload may have been read, or some keys deleted
+            return await restarting(partial(_authorize_and_run, call, operation))
 
     def _failed(self, call: Call[S3Context], error: Exception) -> web.Response:
         if isinstance(error, AtollError) and isinstance(call, S3Call) and hasattr(call, "key"):
@@ -102,25 +107,23 @@ class S3Server(Server[S3Context]):
         return super()._failed(call, error)
 
     def render(self, error: AtollError, request_id: str, method: str = "") -> web.Response:
-        """Return the answer that reports an error in S3's form (`error_response`)."""
         return error_response(error, request_id, method)
 
 
-def _continue(call: S3Call) -> None:
+def _send_continue(call: S3Call) -> None:
     """Send `100 Continue` for a request without a body. If the final answer comes in its place, even an error, some
     versions of botocore misread the next answer on the connection and wait for their timeout."""
     with Body(call.request, call.context.transfers) as body:
         body.send_continue()
 
 
-async def _if_allowed(call: S3Call, operation: Operation) -> web.StreamResponse:
-    """Ask the gate, check the headers and the expected bucket owner, and call the handler. Its NotFound or 404 becomes
-    AccessDenied if the sender must not learn that the key is missing (ACCESS-1)."""
-    found, refusal = None, sift_headers(call.signed, operation.traits, TAKEN)
+async def _authorize_and_run(call: S3Call, operation: Operation) -> web.StreamResponse:
+    """Authorize the request and call its handler. A 404 becomes 403 if the sender may not list the key (ACCESS-1)."""
+    bucket, refusal = None, sift_headers(call.signed, operation.traits, TAKEN)
     if operation.action is None:
-        found, _ = await call.context.gate.look(call.bucket, fresh=True)
+        bucket, _ = await call.context.gate.look(call.bucket, fresh=True)
     else:
-        await enter(call, operation.action)
+        await authorize(call, operation.action)
     if call.query and call.signed.access_key is None and not call.query.keys().isdisjoint(OVERRIDES):
         raise S3Error(
             "InvalidRequest", "Request specific response headers cannot be used for anonymous GET requests."
@@ -129,7 +132,7 @@ async def _if_allowed(call: S3Call, operation: Operation) -> web.StreamResponse:
         raise refusal
     headers = call.headers
     if EXPECTED_OWNER in headers and headers[EXPECTED_OWNER] != (
-        call.id_of(found.tenant) if found else call.owner
+        call.id_of(bucket.tenant) if bucket else call.owner
     ):
         raise _denied(f"the bucket has another owner than {EXPECTED_OWNER} says")
     try:
@@ -138,7 +141,7 @@ async def _if_allowed(call: S3Call, operation: Operation) -> web.StreamResponse:
         await _hide_missing(call)
         raise
     except Conflict as error:
-        # If the only condition is that of `Permit.guard`, the client would not expect this error, nor retry it.
+        # The client set no condition, only `Permit.guard` did. It would neither expect nor retry this error.
         if error.code == "ConditionalRequestConflict" and write_conditions(call.headers) is None:
             raise Unavailable(str(error), code="SlowDown") from error
         raise
@@ -153,7 +156,7 @@ async def _hide_missing(call: S3Call) -> None:
 
 
 def _denied(cause: str) -> S3Error:
-    """AccessDenied, with a cause that only the access log tells."""
+    """Return AccessDenied, with a cause that appears only in the access log."""
     error = S3Error("AccessDenied")
     error.add_note(cause)
     return error

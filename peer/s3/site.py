@@ -1,6 +1,6 @@
-"""Serves a bucket's website to browsers. `peer.http.sites` says which requests are for one.
+"""Serves a bucket's website to browsers. `peer.http.sites` decides which requests are for a website.
 
-SITE-3  A visitor is a stranger, whatever credentials the request has. Each object that decides an answer, even a
+SITE-3  A visitor is anonymous, whatever credentials the request has. Each object that decides an answer, even a
     redirect or an error, is read with a permit for an unsigned GetObject.
 SITE-4  What a visitor or a key adds to a redirect is percent-encoded, and never changes its host.
 """
@@ -40,12 +40,12 @@ from peer.s3.subresources import cors
 from ring.levels import CONTENT_LEVEL
 
 _UNSIGNED: Final = Signed(None, Payload(), False, CIMultiDict())
-_IN_URLS: Final = "!#$%&'()*+,/:;=?@[]"
-"""Characters that keep their meaning in text that is a part of a URL already."""
-_OF_CONTENT: Final = ("Content-Type", "Content-Encoding", "Content-Language")
+_URL_SAFE: Final = "!#$%&'()*+,/:;=?@[]"
+"""Characters that are left unescaped in text that is already part of a URL."""
+_ERROR_DOCUMENT_HEADERS: Final = ("Content-Type", "Content-Encoding", "Content-Language")
 """The headers of the error document that are sent. The others would describe the missing object."""
 _NO_CHARSET: Final = re.compile(r"(?i)(?!.*charset=)(text/(?!html|xml|css)|application/javascript)")
-"""Types of text without a charset. HTML, XML and CSS can name their own, which a header would overrule."""
+"""Text types without a charset. HTML, XML and CSS can declare their own, which a header would override."""
 _PAGE: Final = """<!doctype html>
 <meta charset="utf-8"><meta name="viewport" content="width=device-width">
 <title>{title}</title>
@@ -56,14 +56,14 @@ _PAGE: Final = """<!doctype html>
 
 
 class _Absent(Exception):
-    """A key has no object that the visitor may read. `statuses`: the one to send, then the one that S3 sends."""
+    """The key has no object that the visitor may read. `statuses` has the one to send, then S3's if that differs."""
 
     def __init__(self, *statuses: int) -> None:
         self.statuses = statuses
 
 
 async def answer(call: S3Call) -> web.StreamResponse:
-    """Answer a request to the website of `call.bucket`. Errors of the visitor are pages."""
+    """Answer a request to the website of `call.bucket`. Client errors are rendered as HTML."""
     call.signed, call.operation = _UNSIGNED, "head_object" if call.method == "HEAD" else "get_object"
     context, headers = call.context, call.request.headers
     try:
@@ -77,7 +77,7 @@ async def answer(call: S3Call) -> web.StreamResponse:
             raise S3Error("MethodNotAllowed")
         call.key = decode_segment(call.request.raw_path[1:].partition("?")[0])
         call.extra_headers |= await cors.headers_for(context, call.bucket, headers, call.method)
-        return await restarting(lambda: _visit(call))
+        return await restarting(lambda: _serve(call))
     except AtollError as error:
         if error.status >= 500 and not isinstance(error, BucketClosed):
             raise
@@ -85,14 +85,14 @@ async def answer(call: S3Call) -> web.StreamResponse:
         return _error_page(call, error)
 
 
-async def _visit(call: S3Call) -> web.StreamResponse:
-    key, site = call.key, await _site(call, fresh=False)
-    if site is None or site.rule_for(key, None):  # no object is read, whose owners would notice a change
-        site = await _site(call, fresh=True)
+async def _serve(call: S3Call) -> web.StreamResponse:
+    key, site = call.key, await _load_site(call, fresh=False)
+    if site is None or site.rule_for(key, None):  # no object read will detect a stale cache here
+        site = await _load_site(call, fresh=True)
     if site is None:
         raise S3Error("NoSuchWebsiteConfiguration")
     if (rule := site.rule_for(key, None)) is not None:
-        return _routed(call, rule)
+        return _rule_redirect(call, rule)
     index, is_folder = (site.index or "").encode(), key[-1:] in (b"", b"/")
     try:
         found = await _find(call, site, key + index if is_folder else key)
@@ -102,15 +102,15 @@ async def _visit(call: S3Call) -> web.StreamResponse:
                 await _find(call, site, key + b"/" + index)
                 return _redirect(302, _with_query(call, _path(quote(key) + "/")))
         if (rule := site.rule_for(key, *absent.statuses)) is not None:
-            return _routed(call, rule)
+            return _rule_redirect(call, rule)
         call.error = absent.__context__ or S3Error("NoSuchKey")
         return await _error_document(call, site, absent.statuses[0])
-    told = _headers(found)
-    if target := told.get(REDIRECT):
-        target = _in_url(target)
+    headers = _headers(found)
+    if target := headers.get(REDIRECT):
+        target = _encode_target(target)
         return _redirect(301, _path(target[1:]) if target.startswith("/") else target)
-    told.setdefault("Cache-Control", "no-cache")  # otherwise browsers guess, and show a page after its update
-    return await answer_object(call, found, told)
+    headers.setdefault("Cache-Control", "no-cache")  # otherwise browsers guess, and show stale pages
+    return await answer_object(call, found, headers)
 
 
 def _headers(found: Found) -> dict[str, str]:
@@ -120,17 +120,17 @@ def _headers(found: Found) -> dict[str, str]:
     return headers
 
 
-async def _site(call: S3Call, *, fresh: bool) -> Website | None:
+async def _load_site(call: S3Call, *, fresh: bool) -> Website | None:
     bucket, rights = await call.context.gate.look(call.bucket, fresh=fresh)
     if fresh and bucket.is_closed:
         raise BucketClosed
-    # A restore can bring a website into a ring whose page is not yet guarded against it.
+    # A restore can bring a website into an older ring, whose web UI is not yet protected from websites.
     is_served = NAME in rights and call.context.replica.epoch.format_level >= CONTENT_LEVEL
     return load(rights[NAME]) if is_served else None
 
 
 async def _find(call: S3Call, site: Website, key: bytes) -> Found:
-    """Return an object for a stranger (SITE-3). Raises _Absent, and BucketChanged if `site` turns out to be outdated."""
+    """Look up an object anonymously (SITE-3). Raises _Absent, or BucketChanged if `site` is stale."""
     try:
         call.permit = await call.need(Action.GetObject, call.bucket, check_key(key))
         call.permit.restarts = True
@@ -146,19 +146,19 @@ async def _find(call: S3Call, site: Website, key: bytes) -> Found:
     except Invalid:  # no object can have this key
         raise _Absent(404) from None
     finally:
-        if await _site(call, fresh=False) != site:
+        if await _load_site(call, fresh=False) != site:
             raise BucketChanged(f"the website of bucket {call.bucket!r} has just changed; try again")
 
 
 # --- redirects
 
 
-def _routed(call: S3Call, rule: RoutingRule) -> web.Response:
-    """The redirect of a rule. Without host and protocol it is a path, which is right behind any proxy."""
+def _rule_redirect(call: S3Call, rule: RoutingRule) -> web.Response:
+    """Return a rule's redirect. Without host and protocol it is a bare path, which works behind any proxy."""
     if rule.key is not None:
-        rest = _in_url(rule.key.removeprefix("/"))
+        rest = _encode_target(rule.key.removeprefix("/"))
     elif rule.prefix is not None:
-        rest = _in_url(rule.prefix.removeprefix("/")) + quote(
+        rest = _encode_target(rule.prefix.removeprefix("/")) + quote(
             call.key.removeprefix((rule.if_prefix or "").encode())
         )
     else:
@@ -166,18 +166,18 @@ def _routed(call: S3Call, rule: RoutingRule) -> web.Response:
     origin = ""
     if rule.host or rule.protocol:
         request = call.request
-        asked = (forwarded_hosts(request) if call.forwarded else []) or [request.headers[hdrs.HOST]]
-        origin = f"{rule.protocol or request.scheme}://{rule.host or quote(asked[0], ':', errors='replace')}"
+        hosts = (forwarded_hosts(request) if call.forwarded else []) or [request.headers[hdrs.HOST]]
+        origin = f"{rule.protocol or request.scheme}://{rule.host or quote(hosts[0], ':', errors='replace')}"
     return _redirect(rule.status or 301, _with_query(call, origin.removesuffix("/") + _path(rest)))
 
 
-def _in_url(target: str) -> str:
+def _encode_target(target: str) -> str:
     """Encode what is not yet encoded in the target of a redirect."""
-    return re.sub("%(?![0-9A-Fa-f]{2})", "%25", quote(target, _IN_URLS))
+    return re.sub("%(?![0-9A-Fa-f]{2})", "%25", quote(target, _URL_SAFE))
 
 
 def _path(rest: str) -> str:
-    """The path for an encoded key. Browsers would take what follows two slashes for a host (SITE-4)."""
+    """Return the path for an encoded key. After two slashes, browsers would read it as another host (SITE-4)."""
     return f"/%2F{rest[1:]}" if rest.startswith("/") else f"/{rest}"
 
 
@@ -187,7 +187,7 @@ def _with_query(call: S3Call, target: str) -> str:
         return target
     # The router of a single-page application reads the query behind its `#!/` or `#/`. An anchor follows the query.
     path, mark, anchor = (target, "", "") if re.search("#[!/]", target) else target.partition("#")
-    return f"{path}?{quote(query, _IN_URLS, errors='surrogateescape')}{mark}{anchor}"
+    return f"{path}?{quote(query, _URL_SAFE, errors='surrogateescape')}{mark}{anchor}"
 
 
 def _redirect(status: int, target: str) -> web.Response:
@@ -198,25 +198,29 @@ def _redirect(status: int, target: str) -> web.Response:
 
 
 async def _error_document(call: S3Call, site: Website, status: int) -> web.StreamResponse:
-    """The site's own page for 403 or 404. Raises that error if the visitor can read none."""
+    """Serve the site's own page for 403 or 404. Raises that error if there is none that the visitor can read."""
     with suppress(_Absent):
         if site.error is not None:
             found = await _find(call, site, site.error.encode())
-            told = {name: one for name, one in _headers(found).items() if name in _OF_CONTENT}
+            headers = {
+                name: value for name, value in _headers(found).items() if name in _ERROR_DOCUMENT_HEADERS
+            }
             if call.method == "HEAD":
-                return web.Response(status=status, headers=told | {"Content-Length": str(found.head.size)})
+                return web.Response(status=status, headers=headers | {"Content-Length": str(found.head.size)})
             if found.inline is not None:
-                return web.Response(status=status, body=found.inline, headers=told)
-            return await send_object(call, found, 0, found.head.size, status, told)
+                return web.Response(status=status, body=found.inline, headers=headers)
+            return await send_object(call, found, 0, found.head.size, status, headers)
     raise S3Error("NoSuchKey" if status == 404 else "AccessDenied")
 
 
 def _error_page(call: S3Call, error: AtollError) -> web.Response:
-    told = translated(error)
-    title = f"{told.status} {HTTPStatus(told.status).phrase}"
-    page = _PAGE.format(title=title, message=html.escape(str(told)), code=told.code, id=html.escape(call.id))
+    s3_error = translated(error)
+    title = f"{s3_error.status} {HTTPStatus(s3_error.status).phrase}"
+    page = _PAGE.format(
+        title=title, message=html.escape(str(s3_error)), code=s3_error.code, id=html.escape(call.id)
+    )
     headers = error_headers(error) | {
         "Content-Type": "text/html; charset=utf-8",
-        "x-amz-error-code": told.code,
+        "x-amz-error-code": s3_error.code,
     }
-    return web.Response(status=told.status, body=page.encode(errors="replace"), headers=headers)
+    return web.Response(status=s3_error.status, body=page.encode(errors="replace"), headers=headers)

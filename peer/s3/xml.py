@@ -1,4 +1,4 @@
-"""The XML of S3: what answers write, and what request bodies may say.
+"""Writes the XML of S3 responses, and parses that of requests.
 
 An answer is written like this:
 
@@ -27,10 +27,9 @@ NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
 MAX_BYTES = 2 << 20
 """The longest XML in a request. A thousand keys to delete fit, each escaped to twice its 1,024 bytes."""
 MAX_TAGS = 200_000
-"""The most tags in it. Ten thousand parts with their checksums have half as many. Reading this many takes a tenth of a
-second."""
+"""The limit on tags in a request. Ten thousand parts with checksums have half as many. Parsing this many takes 0.1 s."""
 MAX_CHILDREN = 10_000
-"""The most elements directly within another: the parts of an upload."""
+"""The limit on an element's direct children: enough for the parts of an upload."""
 
 # --- writing
 
@@ -46,7 +45,6 @@ _ESCAPED = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "\r": "&#13;"
 
 
 def _escape(match: re.Match[str]) -> str:
-    """The XML escape of the matched character; U+FFFD if XML cannot contain it."""
     return _ESCAPED.get(match[0], "\ufffd")
 
 
@@ -62,23 +60,22 @@ def element(name: str, *content: str | int | bool | None, attributes: Mapping[st
     """Return an element with this content. `Xml` is inserted as it is, other text is escaped, and None is skipped. If
     the only content is None, return "" instead of an element."""
     if len(content) == 1:
-        one = content[0]
-        if one is None:
+        item = content[0]
+        if item is None:
             return Xml()
-        inner = one if type(one) is Xml else escaped(one) if type(one) is str else _text(one)
+        inner = item if type(item) is Xml else escaped(item) if type(item) is str else _text(item)
     else:
-        inner = "".join([one if type(one) is Xml else _text(one) for one in content if one is not None])
+        inner = "".join([item if type(item) is Xml else _text(item) for item in content if item is not None])
     if attributes is None:
         return Xml(f"<{name}>{inner}</{name}>")
     listed = "".join(f' {key}="{escaped(value)}"' for key, value in attributes.items())
     return Xml(f"<{name}{listed}>{inner}</{name}>")
 
 
-def _text(one: str | int | bool) -> str:
-    """A value that is not `Xml` as XML content. Text is escaped; a boolean becomes `true` or `false`."""
-    if isinstance(one, str):
-        return escaped(one)
-    return str(one).lower()  # true and false
+def _text(value: str | int | bool) -> str:
+    if isinstance(value, str):
+        return escaped(value)
+    return str(value).lower()  # true and false
 
 
 def document(name: str, *content: str | int | bool | None, namespace: str = NAMESPACE) -> bytes:
@@ -107,10 +104,10 @@ def read(body: bytes, root: str) -> Node:
         raise malformed("it must not have a document type")
     if len(body) > MAX_BYTES or text.count("<") > MAX_TAGS:
         raise malformed(f"it is too long; {MAX_BYTES} bytes and {MAX_TAGS} tags are read")
-    found = Node(_tree(text))
-    if ROOTS.get(found.name, found.name) != root:
-        raise malformed(f"its root must be {root}, not {found.name[:80]}")
-    return found
+    node = Node(_tree(text))
+    if ROOTS.get(node.name, node.name) != root:
+        raise malformed(f"its root must be {root}, not {node.name[:80]}")
+    return node
 
 
 def _tree(text: str) -> ElementTree.Element:
@@ -126,36 +123,34 @@ def _tree(text: str) -> ElementTree.Element:
     level = [root := builder.close()]
     for _ in range(MAX_DEPTH):
         if len(widest := max(level, key=len)) > MAX_CHILDREN:
-            raise malformed(f"{_local(widest)[:80]} has more than {MAX_CHILDREN} elements")
+            raise malformed(f"{_local_name(widest)[:80]} has more than {MAX_CHILDREN} elements")
         if not (level := [child for parent in level for child in parent]):
             return root
     raise malformed(f"it is nested too deeply; it may have {MAX_DEPTH} levels")
 
 
-def malformed(why: str) -> Invalid:
-    """The error (MalformedXML) for a request's XML. `why` ends its message."""
-    return Invalid(f"the XML of the request is not what S3 expects: {why}", code="MalformedXML")
+def malformed(reason: str) -> Invalid:
+    return Invalid(f"the XML of the request is not what S3 expects: {reason}", code="MalformedXML")
 
 
 class Node:
-    """An element of a request's XML, without its harmless members (HARMLESS-1). Its methods raise Invalid (MalformedXML) if
-    the element is not as they expect."""
+    """An element of a request's XML, without its ignored members (HARMLESS-1). Methods raise Invalid (MalformedXML)."""
 
     __slots__ = ("_children", "_element")
 
-    def __init__(self, found: ElementTree.Element) -> None:
-        self._element = found
+    def __init__(self, source: ElementTree.Element) -> None:
+        self._element = source
         self._children: dict[str, list[ElementTree.Element]] = {}
-        parent = _local(found) if len(found) else ""
-        for child in found:
-            name, text = _local(child), None if len(child) else (child.text or "").strip()
+        parent = _local_name(source) if len(source) else ""
+        for child in source:
+            name, text = _local_name(child), None if len(child) else (child.text or "").strip()
             if not is_harmless(f"{parent}/{name}", text):
                 self._children.setdefault(name, []).append(child)
 
     @property
     def name(self) -> str:
         """The name without its namespace."""
-        return _local(self._element)
+        return _local_name(self._element)
 
     @property
     def text(self) -> str:
@@ -167,7 +162,9 @@ class Node:
     def only(self, *names: str) -> None:
         """Raise Invalid if the element has a child whose name is not among these, or text beside its children.
         `<Filter>logs/</Filter>` must not pass for an empty filter, which matches everything."""
-        if any(text and text.strip() for text in (self._element.text, *(one.tail for one in self._element))):
+        if any(
+            text and text.strip() for text in (self._element.text, *(child.tail for child in self._element))
+        ):
             raise malformed(f"{self.name[:80]} must not have text; it takes {', '.join(names)}")
         for name in self._children:
             if name not in names:
@@ -181,25 +178,23 @@ class Node:
 
     def one(self, name: str) -> Node | None:
         """The only child with this name; None if there is none. Raises Invalid if there are several."""
-        found = self.all(name)
-        if len(found) > 1:
+        children = self.all(name)
+        if len(children) > 1:
             raise malformed(f"{self.name[:80]} must not have {name} twice")
-        return found[0] if found else None
+        return children[0] if children else None
 
     def get(self, name: str) -> str | None:
-        """The text of the child with this name; None if there is none. Raises Invalid if there are several, or if it
-        has children."""
-        found = self.one(name)
-        return None if found is None else found.text
+        """The text of the only child with this name; None if there is none. Raises Invalid unless it is plain text."""
+        child = self.one(name)
+        return None if child is None else child.text
 
     def need(self, name: str) -> str:
-        """The text of the child with this name. Raises Invalid if there is none or several, or if it has children."""
-        found = self.get(name)
-        if found is None:
+        """Like `get`, but raises Invalid if the child is missing."""
+        text = self.get(name)
+        if text is None:
             raise malformed(f"{self.name[:80]} lacks {name}")
-        return found
+        return text
 
 
-def _local(found: ElementTree.Element) -> str:
-    """The name of an element without its namespace."""
-    return found.tag.rpartition("}")[2].rpartition(":")[2]
+def _local_name(node: ElementTree.Element) -> str:
+    return node.tag.rpartition("}")[2].rpartition(":")[2]

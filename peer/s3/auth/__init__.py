@@ -1,4 +1,4 @@
-"""Who sent a request: signatures and temporary keys.
+"""Authentication: signatures and temporary keys.
 
 signature  checks signatures of versions 4 and 2
 senders    finds the holder of the access key that signed a request

@@ -21,11 +21,12 @@ class _NotCached(Exception):
         self.access_key = access_key
 
 
-async def known_sender(call: Call[Context], check: Callable[[SecretOf], T], token: str | None = None) -> T:
-    """Check a signature, and let the call act for the holder of its access key. `check` gets a function from access
-    keys to secrets, and may be called twice; its result is returned. If it asks for no secret, as for an unsigned
-    request, the call's sender is unchanged. `token`: the session token of a form; None: that of the request. It counts
-    only with a temporary key. Raises what `check` raises, Denied for a temporary key, and Unavailable."""
+async def identify_sender(call: Call[Context], check: Callable[[SecretOf], T], token: str | None = None) -> T:
+    """Run a signature check, make the key's holder the call's sender, and return the check's result.
+
+    `check` gets a lookup from access key to secret, and may run twice. If it looks up nothing, the sender is unchanged.
+    `token` is a form's session token. Raises whatever `check` raises, Denied for a temporary key, and Unavailable.
+    """
     accounts = call.context.accounts
     holder: Holder | None = None
 
@@ -43,14 +44,14 @@ async def known_sender(call: Call[Context], check: Callable[[SecretOf], T], toke
     try:
         result = check(secret_of)
     except _NotCached as unknown:
-        result, holder = await _looked_up(call, check, unknown.access_key, token)
+        result, holder = await _fetch_and_check(call, check, unknown.access_key, token)
     if holder is not None:
         call.act_for(holder.principal)
     return result
 
 
 async def holder_of(call: Call[Context], check: Callable[[SecretOf], None]) -> Holder:
-    """As `known_sender`, for a request that must be signed. Return the holder, whose secret is the one that was checked."""
+    """Like `identify_sender` for a request that must be signed. Returns the holder with the secret that was checked."""
 
     def not_cached(access_key: str) -> str:
         raise _NotCached(access_key)
@@ -58,20 +59,20 @@ async def holder_of(call: Call[Context], check: Callable[[SecretOf], None]) -> H
     try:
         check(not_cached)
     except _NotCached as unknown:
-        _, holder = await _looked_up(call, check, unknown.access_key, None)
+        _, holder = await _fetch_and_check(call, check, unknown.access_key, None)
         call.act_for(holder.principal)
         return holder
     raise AssertionError("`check` asks for a secret")
 
 
-async def _looked_up(
+async def _fetch_and_check(
     call: Call[Context], check: Callable[[SecretOf], T], access_key: str, token: str | None
 ) -> tuple[T, Holder]:
     accounts = call.context.accounts
     if is_temporary(access_key):
         opened = accounts.temporary.open(access_key, session_token(call) if token is None else token)
         call.claimed_key = access_key
-        result = check(lambda _: opened.secret)  # first, see TEMP-3
+        result = check(lambda _: opened.secret)  # first, so that only the signer learns of an expiry (TEMP-3)
         return result, await accounts.temporary.holder(opened)
     holder = await accounts.credentials.of_key(access_key)
     call.claimed_key = "" if holder is None else access_key

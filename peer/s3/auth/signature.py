@@ -1,4 +1,4 @@
-"""Checks the signatures of AWS, versions 4 and 2, which say who sends a request.
+"""Verifies AWS signatures of versions 4 and 2.
 
 `authenticate` checks the signature in a request's Authorization header, or in the query of a presigned URL, and returns
 how the request's body has to be checked. `authenticate_form` checks the signature in the fields of an HTML form,
@@ -48,7 +48,7 @@ USUAL_HEADERS = frozenset(
 )  # fmt: skip
 """Headers that clients often send, and that need no signature. The set only saves time: a request with other headers is
 checked name by name."""
-_CONSUMED = {"content-length": "0", "expect": "100-continue", "transfer-encoding": "chunked"}
+_REMOVED_BY_PROXIES = {"content-length": "0", "expect": "100-continue", "transfer-encoding": "chunked"}
 """Headers that proxies remove, each with the only value that it can have had."""
 # multidict finds names of this type without converting them to lower case.
 _AMZ_DATE, _CONTENT_SHA256 = istr("x-amz-date"), istr("x-amz-content-sha256")
@@ -57,12 +57,11 @@ _SSE_C = "x-amz-server-side-encryption-customer-"
 _TOKEN_IN_QUERY = re.compile(r"(?:^|&)(?i:x-amz-security-token)=([^&]*)")
 
 
-# --- what a signature says
+# --- results
 
 
 class Seed(NamedTuple):
-    """What the signatures of a body's chunks are computed from: the signing key, and the date, scope and signature of the
-    request."""
+    """The inputs for chunk signatures: the signing key, and the request's date, scope and signature."""
 
     key: hmac.HMAC
     date: str
@@ -71,15 +70,13 @@ class Seed(NamedTuple):
 
     def of_chunk(self, previous: str, sha256: str) -> str:
         """The signature of a chunk with this hash. `previous`: that of the chunk before it, or of the request."""
-        return self._of("PAYLOAD", f"{previous}\n{EMPTY_SHA256}\n{sha256}")
+        return self._sign("PAYLOAD", f"{previous}\n{EMPTY_SHA256}\n{sha256}")
 
     def of_trailer(self, previous: str, sha256: str) -> str:
         """The signature of the trailer with this hash. `previous`: that of the last chunk."""
-        return self._of("TRAILER", f"{previous}\n{sha256}")
+        return self._sign("TRAILER", f"{previous}\n{sha256}")
 
-    def _of(self, kind: str, rest: str) -> str:
-        """Sign a chunk or trailer. `kind`: PAYLOAD or TRAILER. `rest`: the lines after the scope in the string to
-        sign."""
+    def _sign(self, kind: str, rest: str) -> str:
         return signature_of(self.key, f"{V4}-{kind}\n{self.date}\n{self.scope}\n{rest}")
 
 
@@ -93,7 +90,7 @@ class Payload(NamedTuple):
     trailer: bool = False
     """Whether headers may follow the last chunk."""
     seed: Seed | None = None
-    """For signed chunks and trailers: what their signatures are computed from."""
+    """Set if chunks and trailer are signed."""
 
 
 _PLAIN_PAYLOADS = {"": Payload(), UNSIGNED: Payload(), EMPTY_SHA256: Payload(EMPTY_SHA256)}
@@ -108,7 +105,7 @@ class Signed:
     """None: the request is not signed."""
     payload: Payload
     presigned: bool
-    """Whether the signature is in the URL. Anybody may have got such a URL."""
+    """Whether the signature is in the URL, which may have been passed on to anybody."""
     headers: Headers
     """The headers of the request, and those in the query of a presigned URL. Read headers here, not in the request."""
     version: str = V4
@@ -138,28 +135,28 @@ def authenticate(call: Call[Any], secret_of: SecretOf, now: float, host_bucket: 
                 " or the Authorization header should be specified",
             )
         if "X-Amz-Algorithm" in given:
-            return _by_url(signed, given, secret_of, now)
-        return _by_old_url(signed, given, secret_of, now, host_bucket)
+            return _verify_v4_url(signed, given, secret_of, now)
+        return _verify_v2_url(signed, given, secret_of, now, host_bucket)
     if authorization[:4] == "AWS ":
-        return _by_old_header(signed, authorization, secret_of, now, host_bucket)
+        return _verify_v2_header(signed, authorization, secret_of, now, host_bucket)
     if authorization.strip():
-        return _by_header(signed, authorization, secret_of, now)
+        return _verify_v4_header(signed, authorization, secret_of, now)
     return Signed(None, _payload(headers, headers.get(_CONTENT_SHA256, "")), False, headers)
 
 
 def authenticate_sts(call: Call[Any], secret_of: SecretOf, now: float, sha256: str) -> None:
-    """Check the Authorization header of a request to STS. It must cover `sha256`, the hash of the body that came."""
+    """Check the Authorization header of a request to STS. It must cover `sha256`, the hash of the received body."""
     path, _, query = call.request.raw_path.partition("?")
     signed = _SignedRequest(call.method, path, _arguments(query), call.request.headers)
-    _by_header(signed, signed.headers.get(hdrs.AUTHORIZATION, ""), secret_of, now, "sts", sha256)
+    _verify_v4_header(signed, signed.headers.get(hdrs.AUTHORIZATION, ""), secret_of, now, "sts", sha256)
 
 
 def session_token(call: Call[Any]) -> str:
     """The session token in a request's header, or else in its query; "" if there is none."""
     if token := call.request.headers.get(_TOKEN):
         return token
-    found = _TOKEN_IN_QUERY.search(call.request.raw_path.partition("?")[2])
-    return _unquoted(found[1]) if found else ""
+    match = _TOKEN_IN_QUERY.search(call.request.raw_path.partition("?")[2])
+    return _unquoted(match[1]) if match else ""
 
 
 # --- version 4
@@ -167,7 +164,7 @@ def session_token(call: Call[Any]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class _Claim:
-    """What a signature of version 4 says about itself."""
+    """The Credential and SignedHeaders fields of a version 4 signature."""
 
     access_key: str
     day: str
@@ -175,15 +172,14 @@ class _Claim:
     service: str
     signed_headers: str
     names: tuple[str, ...]
-    """The signed headers one by one."""
+    """`signed_headers`, split."""
     scope: str
     accepted: frozenset[str]
     """The signed headers and USUAL_HEADERS."""
 
     @staticmethod
-    def of(credential: str, signed_headers: str, wanted: str = "s3") -> _Claim:
-        """Parse the Credential and SignedHeaders fields. Raises ValueError for a malformed credential; callers append
-        its text to S3's error message."""
+    def of(credential: str, signed_headers: str, expected_service: str = "s3") -> _Claim:
+        """Raises ValueError for malformed fields. Callers append its text to S3's error message."""
         parts = credential.rsplit("/", 4)
         if len(parts) != 5 or not parts[0]:
             raise ValueError(
@@ -194,8 +190,8 @@ class _Claim:
             raise ValueError(
                 f'incorrect date format "{day}". This date in the credential must be in the format "yyyyMMdd".'
             )
-        if service != wanted:
-            raise ValueError(f'incorrect service "{service}". This endpoint belongs to "{wanted}".')
+        if service != expected_service:
+            raise ValueError(f'incorrect service "{service}". This endpoint belongs to "{expected_service}".')
         if end != "aws4_request":
             raise ValueError(f'incorrect terminal "{end}". This endpoint uses "aws4_request".')
         names = tuple(signed_headers.split(";"))
@@ -217,11 +213,12 @@ class _SignedRequest:
     headers: Headers
 
     def check(self, claim: _Claim, signature: str, secret_of: SecretOf, date: str, payload: str) -> Payload:
-        """Compare the signature with the expected one. `payload`: the value of x-amz-content-sha256. Return how the
-        body has to be checked. Raises S3Error for a wrong signature, an unknown access key, an unsigned Host or
-        `x-amz-` header, or an invalid `payload`. The age of `date` is not checked here."""
+        """Verify the signature, but not the age of `date`. Return how to check the body. Raises S3Error.
+
+        `payload` is the value of x-amz-content-sha256. Host and the `x-amz-` headers must be signed.
+        """
         if not claim.accepted.issuperset(map(str.lower, self.headers)):
-            self._all_signed((*claim.names, *self._exempt(claim, payload)))
+            self._check_all_signed((*claim.names, *self._exempt_headers(claim, payload)))
         secret = secret_of(claim.access_key)
         if secret is None:
             raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=claim.access_key)
@@ -229,22 +226,22 @@ class _SignedRequest:
         text, canonical = self._texts(self.path, claim, date, payload)
         if not is_same_signature(signature_of(key, text), signature) and not any(
             is_same_signature(signature_of(key, other), signature)
-            for other in self._other_texts(claim, date, payload)
+            for other in self._alternative_texts(claim, date, payload)
         ):
             raise _mismatch(claim.access_key, signature, text, canonical)
         seed = Seed(key, date, claim.scope, signature) if payload in SIGNED_CHUNKS else None
         return _payload(self.headers, payload, seed)
 
-    def _other_texts(self, claim: _Claim, date: str, payload: str) -> Iterator[str]:
-        """The strings to sign of requests that mean the same as this one."""
+    def _alternative_texts(self, claim: _Claim, date: str, payload: str) -> Iterator[str]:
+        """Yield the strings to sign of equivalent requests: with the path re-encoded, or with headers a proxy removed."""
         # Some clients, such as curl, sign a path that is encoded further than the one they send.
         encoded = quote(unquote_to_bytes(_bytes(self.path)), safe="/")
         yield self._texts(encoded, claim, date, payload)[0]
         headers = CIMultiDict(self.headers)
-        for name in _CONSUMED.keys() & claim.names:
+        for name in _REMOVED_BY_PROXIES.keys() & claim.names:
             # A body in chunks may have any length, whatever was signed.
             if name != "content-length" or hdrs.TRANSFER_ENCODING not in self.headers:
-                headers.setdefault(name, _CONSUMED[name])
+                headers.setdefault(name, _REMOVED_BY_PROXIES[name])
         if len(headers) > len(self.headers):
             for path in {self.path, encoded}:
                 yield replace(self, headers=headers)._texts(path, claim, date, payload)[0]
@@ -266,7 +263,7 @@ class _SignedRequest:
         canonical = f"{self.method}\n{path}\n{query}\n{lines}\n{claim.signed_headers}\n{payload}"
         return text_to_sign(date, claim.scope, canonical), canonical
 
-    def _exempt(self, claim: _Claim, payload: str) -> Iterator[str]:
+    def _exempt_headers(self, claim: _Claim, payload: str) -> Iterator[str]:
         """The `x-amz-` headers that SignedHeaders may leave out."""
         if claim.service == "sts":  # GDAL signs only Host. The date is in the string to sign anyway.
             yield "x-amz-date"
@@ -277,8 +274,7 @@ class _SignedRequest:
             # A URL that is signed for SSE-C may leave the key to its holder.
             yield from {f"{_SSE_C}key", f"{_SSE_C}key-md5"} - in_query
 
-    def _all_signed(self, names: Sequence[str]) -> None:
-        """Raise S3Error if the signature does not cover the Host header and all `x-amz-` headers."""
+    def _check_all_signed(self, names: Sequence[str]) -> None:
         missing = [
             name
             for given in self.headers
@@ -293,10 +289,10 @@ class _SignedRequest:
 
 
 _SIGNATURE_FIELD = re.compile(r"(^\S+ +|,\s*)Signature=")
-"""Where the field begins. A region or a key's id may contain its name, too."""
+"""Finds the Signature field. A region or an access key may contain "Signature=", too."""
 
 
-def _by_header(
+def _verify_v4_header(
     signed: _SignedRequest,
     authorization: str,
     secret_of: SecretOf,
@@ -304,21 +300,20 @@ def _by_header(
     service: str = "s3",
     sha256: str = "",
 ) -> Signed:
-    """Check a request with an Authorization header, which must be of version 4. Raises S3Error, also if its date is
-    more than MAX_SKEW_S from `now`. `sha256` takes the place of x-amz-content-sha256."""
-    said, _, rest = authorization.partition("Signature=")
-    if not said.endswith((", ", ",")) and (field := _SIGNATURE_FIELD.search(authorization)):
-        said, rest = authorization[: field.end(1)], authorization[field.end() :]
-    signature, _, more = rest.partition(",")
-    claim = _claim(said + more, service)
+    """Verify a version 4 Authorization header and its date. `sha256` overrides x-amz-content-sha256."""
+    before, _, remainder = authorization.partition("Signature=")
+    if not before.endswith((", ", ",")) and (field := _SIGNATURE_FIELD.search(authorization)):
+        before, remainder = authorization[: field.end(1)], authorization[field.end() :]
+    signature, _, after = remainder.partition(",")
+    claim = _parse_authorization(before + after, service)
     if not signature:
-        raise _incomplete("Signature")
+        raise _missing_component("Signature")
     headers = signed.headers
     date, sent_s = _date_of(headers.get(_AMZ_DATE) or headers.get("Date") or "")
     if abs(now - sent_s) > MAX_SKEW_S:
         raise _skewed(date, now)
     if date[:8] != claim.day:
-        raise _other_day(claim, date, "AuthorizationHeaderMalformed")
+        raise _day_mismatch(claim, date, "AuthorizationHeaderMalformed")
     payload = sha256 or headers.get(_CONTENT_SHA256)
     if payload is None:
         raise S3Error("InvalidRequest", "Missing required header for this request: x-amz-content-sha256")
@@ -327,9 +322,8 @@ def _by_header(
 
 
 @lru_cache(256)
-def _claim(authorization: str, service: str) -> _Claim:
-    """Read an Authorization header without its signature. The result is cached, because that part is the same in many
-    requests. Raises S3Error if it is malformed or not of version 4."""
+def _parse_authorization(authorization: str, service: str) -> _Claim:
+    """Parse an Authorization header without its signature. Cached, because many requests share that part."""
     scheme, _, rest = authorization.strip().partition(" ")
     if scheme != V4:
         if scheme.startswith("AWS4-"):
@@ -344,7 +338,7 @@ def _claim(authorization: str, service: str) -> _Claim:
         fields[name] = value
     for name in ("Credential", "SignedHeaders"):
         if not fields.get(name):
-            raise _incomplete(name)
+            raise _missing_component(name)
     try:
         return _Claim.of(fields["Credential"], fields["SignedHeaders"], service)
     except ValueError as error:
@@ -353,8 +347,7 @@ def _claim(authorization: str, service: str) -> _Claim:
         ) from None
 
 
-def _incomplete(missing: str) -> S3Error:
-    """The error for an Authorization header that lacks the component `missing`."""
+def _missing_component(missing: str) -> S3Error:
     return S3Error(
         "AuthorizationHeaderMalformed",
         "The authorization header is malformed; the authorization header requires three components: Credential,"
@@ -362,71 +355,70 @@ def _incomplete(missing: str) -> S3Error:
     )
 
 
-def _by_url(signed: _SignedRequest, given: Mapping[str, str], secret_of: SecretOf, now: float) -> Signed:
-    """Check the signature and the period of validity of a URL that was presigned with version 4. `given`: its query
-    parameters. Raises S3Error."""
-    wrong = "AuthorizationQueryParametersError"
+def _verify_v4_url(
+    signed: _SignedRequest, query: Mapping[str, str], secret_of: SecretOf, now: float
+) -> Signed:
+    """Verify the signature and validity period of a version 4 presigned URL."""
+    code = "AuthorizationQueryParametersError"
     needed = ("X-Amz-Credential", "X-Amz-Signature", "X-Amz-Date", "X-Amz-SignedHeaders", "X-Amz-Expires")
-    if not all(given.get(name) for name in needed):
+    if not all(query.get(name) for name in needed):
         raise S3Error(
-            wrong,
+            code,
             "Query-string authentication version 4 requires the X-Amz-Algorithm, X-Amz-Credential, X-Amz-Signature,"
             " X-Amz-Date, X-Amz-SignedHeaders, and X-Amz-Expires parameters.",
         )
-    if given["X-Amz-Algorithm"] != V4:
-        raise S3Error(wrong, f'X-Amz-Algorithm only supports "{V4}"')
+    if query["X-Amz-Algorithm"] != V4:
+        raise S3Error(code, f'X-Amz-Algorithm only supports "{V4}"')
     try:
-        claim = _Claim.of(given["X-Amz-Credential"], given["X-Amz-SignedHeaders"])
+        claim = _Claim.of(query["X-Amz-Credential"], query["X-Amz-SignedHeaders"])
     except ValueError as error:
-        raise S3Error(wrong, f"Error parsing the X-Amz-Credential parameter; {error}") from None
-    date, expires = given["X-Amz-Date"], given["X-Amz-Expires"]
+        raise S3Error(code, f"Error parsing the X-Amz-Credential parameter; {error}") from None
+    date, expires = query["X-Amz-Date"], query["X-Amz-Expires"]
     if not _DATE.fullmatch(date):
-        raise S3Error(wrong, "X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\"")
+        raise S3Error(code, "X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\"")
     if not re.fullmatch(r"[0-9]{1,18}", expires):
-        raise S3Error(wrong, "X-Amz-Expires should be a number of seconds, and not negative")
+        raise S3Error(code, "X-Amz-Expires should be a number of seconds, and not negative")
     if int(expires) > MAX_EXPIRES_S:
         raise S3Error(
-            wrong,
+            code,
             "X-Amz-Expires must be less than a week (in seconds); that is, the given X-Amz-Expires must be less than"
             f" {MAX_EXPIRES_S} seconds",
         )
     if date[:8] != claim.day:
-        raise _other_day(claim, date, wrong)
+        raise _day_mismatch(claim, date, code)
     sent_s = _seconds(date)
     if now < sent_s - MAX_SKEW_S:
         raise S3Error("AccessDenied", "Request is not yet valid", ServerTime=_iso(now))
     if now > sent_s + int(expires):
         raise _expired(sent_s + int(expires), now)
     headers = signed.headers
-    payload = given.get("X-Amz-Content-Sha256") or headers.get(_CONTENT_SHA256) or UNSIGNED
-    body = signed.check(claim, given["X-Amz-Signature"], secret_of, date, payload)
+    payload = query.get("X-Amz-Content-Sha256") or headers.get(_CONTENT_SHA256) or UNSIGNED
+    body = signed.check(claim, query["X-Amz-Signature"], secret_of, date, payload)
     return Signed(claim.access_key, body, True, _with_query(headers, signed.arguments), signed_s=sent_s)
 
 
-def _other_day(claim: _Claim, date: str, code: str) -> S3Error:
-    """The error for a credential that is not for the day of the request's date."""
+def _day_mismatch(claim: _Claim, date: str, code: str) -> S3Error:
     return S3Error(
         code, f'Invalid credential date "{claim.day}". This date is not the same as X-Amz-Date: "{date[:8]}".'
     )
 
 
-def _payload(headers: Headers, said: str, seed: Seed | None = None) -> Payload:
-    """Return how a body has to be checked. `said` is the value of x-amz-content-sha256, "" if there is none. Raises
-    S3Error for an unknown value, and for signed chunks without a `seed`."""
+def _payload(headers: Headers, declared: str, seed: Seed | None = None) -> Payload:
+    """Return how to check a body, given its x-amz-content-sha256 or "". Signed chunks require a `seed`."""
     chunked = _DECODED_LENGTH in headers
-    if said in _PLAIN_PAYLOADS:
-        return _PLAIN_PAYLOADS[said]._replace(chunked=True) if chunked else _PLAIN_PAYLOADS[said]
-    if said == "STREAMING-UNSIGNED-PAYLOAD-TRAILER":
+    if declared in _PLAIN_PAYLOADS:
+        return _PLAIN_PAYLOADS[declared]._replace(chunked=True) if chunked else _PLAIN_PAYLOADS[declared]
+    if declared == "STREAMING-UNSIGNED-PAYLOAD-TRAILER":
         return Payload(chunked=True, trailer=True)
-    if said in SIGNED_CHUNKS:
+    if declared in SIGNED_CHUNKS:
         if seed is None:
             raise S3Error("AccessDenied", "Signed chunks need a request that is signed by the same key.")
-        return Payload(chunked=True, trailer=said.endswith("-TRAILER"), seed=seed)
-    if _SHA256.fullmatch(said):
-        return Payload(said.lower(), chunked)
+        return Payload(chunked=True, trailer=declared.endswith("-TRAILER"), seed=seed)
+    if _SHA256.fullmatch(declared):
+        return Payload(declared.lower(), chunked)
     raise bad_argument(
         "x-amz-content-sha256",
-        said,
+        declared,
         "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, STREAMING-UNSIGNED-PAYLOAD-TRAILER,"
         " STREAMING-AWS4-HMAC-SHA256-PAYLOAD, STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER or a valid sha256 value.",
     )
@@ -483,13 +475,14 @@ SUBRESOURCES = frozenset(
 the holder of a link could append it, and do something else in the name of the signer."""
 
 
-def _by_old_url(
-    signed: _SignedRequest, given: Mapping[str, str], secret_of: SecretOf, now: float, host_bucket: str
+def _verify_v2_url(
+    signed: _SignedRequest, query: Mapping[str, str], secret_of: SecretOf, now: float, host_bucket: str
 ) -> Signed:
-    """Check the signature and the expiry of a URL that was presigned with version 2, which is boto3's default. `given`:
-    its query parameters. Of these, the signature covers only Expires, SUBRESOURCES and some that stand for headers.
-    MAX_EXPIRES_S does not apply. Raises S3Error."""
-    access_key, expires = given.get("AWSAccessKeyId"), given.get("Expires")
+    """Verify a version 2 presigned URL, which is boto3's default. MAX_EXPIRES_S does not apply.
+
+    Of the query, the signature covers only Expires, SUBRESOURCES and some parameters that stand for headers.
+    """
+    access_key, expires = query.get("AWSAccessKeyId"), query.get("Expires")
     if not access_key or not expires:
         raise S3Error(
             "AccessDenied",
@@ -500,15 +493,16 @@ def _by_old_url(
     if now > int(expires):
         raise _expired(int(expires), now)
     signed.headers = headers = _with_query(signed.headers, signed.arguments)
-    _check_old(signed, access_key, given["Signature"].replace(" ", "+"), secret_of, expires, host_bucket)
+    _check_v2_signature(
+        signed, access_key, query["Signature"].replace(" ", "+"), secret_of, expires, host_bucket
+    )
     return Signed(access_key, _payload(headers, headers.get(_CONTENT_SHA256, "")), True, headers, V2)
 
 
-def _by_old_header(
+def _verify_v2_header(
     signed: _SignedRequest, authorization: str, secret_of: SecretOf, now: float, host_bucket: str
 ) -> Signed:
-    """Check a request with an Authorization header of version 2: `AWS KEY:SIGNATURE`. Raises S3Error, also if its date
-    is more than MAX_SKEW_S from `now`."""
+    """Verify a version 2 Authorization header (`AWS KEY:SIGNATURE`) and its date."""
     access_key, _, signature = authorization[4:].strip().rpartition(":")
     if not access_key or not signature:
         raise bad_argument(
@@ -523,28 +517,28 @@ def _by_old_header(
         raise _no_date()
     if abs(now - sent_s) > MAX_SKEW_S:
         raise _skewed(date, now)
-    _check_old(signed, access_key, signature, secret_of, plain_date, host_bucket)
+    _check_v2_signature(signed, access_key, signature, secret_of, plain_date, host_bucket)
     return Signed(access_key, _payload(headers, headers.get(_CONTENT_SHA256, "")), False, headers, V2)
 
 
-def _check_old(
+def _check_v2_signature(
     signed: _SignedRequest, access_key: str, signature: str, secret_of: SecretOf, time: str, host_bucket: str
 ) -> None:
-    """Raise S3Error unless a signature of version 2 is right. `time`: the line with the date or the expiry."""
+    """Verify a version 2 signature. `time` is the date or expiry line of the string to sign."""
     secret = secret_of(access_key)
     if secret is None:
         raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=access_key)
     headers = signed.headers
     covered = sorted({name.lower() for name in headers if name.lower().startswith("x-amz-")})
     lines = "".join(f"{name}:{','.join(map(str.strip, headers.getall(name)))}\n" for name in covered)
-    described = f"{headers.get('Content-MD5', '')}\n{headers.get('Content-Type', '')}\n{time}"
+    fixed_lines = f"{headers.get('Content-MD5', '')}\n{headers.get('Content-Type', '')}\n{time}"
     path = f"/{host_bucket}{signed.path}" if host_bucket else signed.path
     texts = [
-        f"{signed.method}\n{described}\n{lines}{resource}{_subresources(signed.arguments)}"
+        f"{signed.method}\n{fixed_lines}\n{lines}{resource}{_subresources(signed.arguments)}"
         # A URL of a bucket is signed with a slash at its end, and sent without.
         for resource in ((path, path + "/") if path.count("/") == 1 else (path,))
     ]
-    if not any(is_same_signature(_old_signature(secret, text), signature) for text in texts):
+    if not any(is_same_signature(_v2_signature(secret, text), signature) for text in texts):
         raise _mismatch(access_key, signature, texts[0])
 
 
@@ -554,8 +548,7 @@ def _subresources(arguments: Arguments) -> str:
     return "?" * bool(covered) + "&".join(f"{name}={value}" if value else name for name, value in covered)
 
 
-def _old_signature(secret: str, text: str) -> str:
-    """The signature of version 2: HMAC-SHA1 in base64."""
+def _v2_signature(secret: str, text: str) -> str:
     return base64.b64encode(hmac.digest(_bytes(secret), _bytes(text), "sha1")).decode()
 
 
@@ -591,7 +584,7 @@ def authenticate_form(fields: Mapping[str, str], secret_of: SecretOf) -> str | N
     if claim is not None:
         expected = signature_of(signing_key(secret, claim.day, claim.region), policy)
     else:
-        expected = _old_signature(secret, policy)
+        expected = _v2_signature(secret, policy)
     if not is_same_signature(expected, given):
         raise _mismatch(access_key, given, policy)
     return access_key
@@ -613,11 +606,11 @@ HEADERS_IN_QUERY = frozenset(
     ("cache-control", "content-disposition", "content-encoding", "content-language", "content-md5", "content-type")
 )  # fmt: skip
 """Headers that a presigned URL may have in its query, besides those that begin with `x-amz-`."""
-NO_HEADERS = frozenset(
+SIGNATURE_PARAMETERS = frozenset(
     f"x-amz-{name}"
     for name in ("algorithm", "content-sha256", "credential", "date", "expires", "signature", "signedheaders")
 )
-"""Parameters of a presigned URL that describe its signature."""
+"""Parameters of a presigned URL that belong to its signature, and do not stand for headers."""
 
 
 def _with_query(headers: Headers, arguments: Arguments) -> Headers:
@@ -625,20 +618,22 @@ def _with_query(headers: Headers, arguments: Arguments) -> Headers:
 
     Checksums in the query are ignored: the SDK for JavaScript signs that of an empty body into every URL for uploads.
     """
-    found = [
+    from_query = [
         (lower, value)
         for name, value in arguments
         if (lower := name.lower()) in HEADERS_IN_QUERY
         or (
-            lower.startswith("x-amz-") and lower not in NO_HEADERS and not lower.startswith("x-amz-checksum-")
+            lower.startswith("x-amz-")
+            and lower not in SIGNATURE_PARAMETERS
+            and not lower.startswith("x-amz-checksum-")
         )
     ]
-    if not found:
+    if not from_query:
         return headers
     merged = CIMultiDict(headers)
-    for name in {name for name, _ in found}:
+    for name in {name for name, _ in from_query}:
         merged.popall(name, None)
-    merged.extend(found)
+    merged.extend(from_query)
     return merged
 
 
@@ -649,20 +644,16 @@ def _arguments(query: str) -> Arguments:
 
 
 def _unquoted(text: str) -> str:
-    """Decode a percent-encoded text, in which `+` is a space."""
     if "+" in text:
         text = text.replace("+", " ")
     return unquote(text, errors="surrogateescape") if "%" in text else text
 
 
 def _quoted(text: str) -> str:
-    """Percent-encode a name or value for the canonical query, slashes included."""
     return text if text.isalnum() and text.isascii() else quote(text, safe="", errors="surrogateescape")
 
 
 def _canonical_value(lines: Sequence[str]) -> str:
-    """A header's value as it is signed: its lines trimmed and joined by commas, with one space for each run of spaces
-    and tabs."""
     return _SPACES.sub(" ", ",".join([line.strip(" \t") for line in lines]))
 
 
@@ -695,7 +686,6 @@ def _seconds(date: str) -> float:
 
 
 def _iso(seconds: float) -> str:
-    """Seconds since 1970 as 2026-11-21T01:02:03Z."""
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
@@ -704,7 +694,6 @@ def _no_date() -> S3Error:
 
 
 def _skewed(date: str, now: float) -> S3Error:
-    """The error for a request whose `date` is more than MAX_SKEW_S from `now`."""
     return S3Error(
         "RequestTimeTooSkewed",
         RequestTime=date,
@@ -713,13 +702,12 @@ def _skewed(date: str, now: float) -> S3Error:
     )
 
 
-def _expired(since: float, now: float) -> S3Error:
-    """The error for a presigned URL that expired at `since`. Both times are seconds since 1970."""
-    return S3Error("AccessDenied", "Request has expired", Expires=_iso(since), ServerTime=_iso(now))
+def _expired(expired_at: float, now: float) -> S3Error:
+    return S3Error("AccessDenied", "Request has expired", Expires=_iso(expired_at), ServerTime=_iso(now))
 
 
 def is_same_signature(expected: str, given: str) -> bool:
-    """Compare two signatures. The time does not reveal how much of a guess is right."""
+    """Compare in constant time."""
     return given.isascii() and hmac.compare_digest(expected, given)
 
 
@@ -729,8 +717,7 @@ def _bytes(text: str) -> bytes:
 
 
 def _mismatch(access_key: str, given: str, text: str, canonical: str = "") -> S3Error:
-    """The error for a wrong signature. It contains the text that should have been signed, so that developers of clients
-    can compare, unless that has a key of the client."""
+    """Return SignatureDoesNotMatch with the string to sign, for debugging clients, unless that holds an SSE-C key."""
     if "-customer-key" in (text + canonical).lower():
         text = canonical = ""
     fields = {"StringToSign": text, "StringToSignBytes": _bytes(text).hex(" ")}

@@ -1,7 +1,7 @@
 """STS at `POST /` and `GET /`: AssumeRole, AssumeRoleWithWebIdentity and GetCallerIdentity.
 
-Parameters come in a form or in the query. One that is neither obeyed nor known to limit nothing is refused, so a key never
-allows more than its caller has asked for. Errors have the XML and the codes of STS, not those of S3.
+Parameters come in a form or in the query. Unsupported ones are refused unless they are known to restrict nothing, so a key
+never allows more than its caller asked for. Errors have the XML and the codes of STS, not those of S3.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ from ring.levels import IDENTITY_LEVEL
 VERSION: Final = "2011-06-15"
 NAMESPACE: Final = f"https://sts.amazonaws.com/doc/{VERSION}/"
 FORM: Final = "application/x-www-form-urlencoded"
-BODY_BYTES: Final = 48 << 10
+MAX_BODY_BYTES: Final = 48 << 10
 """Room for the longest policy with every byte escaped, and a provider's token."""
-PARAMETERS_MOST: Final = 200
-TOKEN_MOST: Final = 20_000
-"""Characters of a provider's token, as at AWS."""
-VERIFYING_MOST: Final = 256
-"""Unsigned requests that may wait for a provider at a time."""
+MAX_PARAMETERS: Final = 200
+MAX_TOKEN_LENGTH: Final = 20_000
+"""The limit for a provider's token, as at AWS."""
+MAX_VERIFYING: Final = 256
+"""The limit on unsigned requests that wait for a provider at the same time."""
 IGNORED: Final = re.compile(
     r"RoleArn|ExternalId|SourceIdentity|ProviderId|(Tags|TransitiveTagKeys)(\.member\..+)?"
 )
@@ -56,66 +56,66 @@ Parameters = Mapping[str, str]
 Content = tuple[Xml, ...]
 
 
-def is_asked(call: S3Call, query: str) -> bool:
-    """Whether a request that names no bucket is meant for STS."""
+def is_sts_request(call: S3Call, query: str) -> bool:
+    """Whether a request without a bucket is meant for STS."""
     kind = call.request.headers.get(hdrs.CONTENT_TYPE, "")
     is_form = call.method == "POST" and kind.lower().startswith(FORM)
     return is_form or (call.method in ("GET", "POST") and "&Action=" in f"&{query}")
 
 
 async def answer(call: S3Call, query: str) -> web.Response:
-    """Answer a request to STS, also with its error."""
+    """Answer a request to STS. Errors are rendered here, in the format of STS."""
     try:
         call.signed = Signed(None, Payload(), False, call.request.headers)
-        body = await call.read_text(BODY_BYTES)
-        given = _parameters(f"{query}&{body}")
-        action = given.get("Action", "")
-        if action not in ACTIONS or given.get("Version", VERSION) != VERSION:
+        body = await call.read_text(MAX_BODY_BYTES)
+        parameters = _parameters(f"{query}&{body}")
+        action = parameters.get("Action", "")
+        if action not in ACTIONS or parameters.get("Version", VERSION) != VERSION:
             raise Invalid(f"Atoll has {', '.join(ACTIONS)}, of version {VERSION}", code="InvalidAction")
         handler, takes = ACTIONS[action]
         call.action = action
-        _check_names(given, takes)
-        result = element(f"{action}Result", *await handler(call, given, body))
+        _check_names(parameters, takes)
+        result = element(f"{action}Result", *await handler(call, parameters, body))
     except AtollError as error:
         call.error = error
-        return _failed(call, error)
-    about = element("ResponseMetadata", element("RequestId", call.id))
-    return _response(call, 200, document(f"{action}Response", result, about, namespace=NAMESPACE))
+        return _error_response(call, error)
+    metadata = element("ResponseMetadata", element("RequestId", call.id))
+    return _response(call, 200, document(f"{action}Response", result, metadata, namespace=NAMESPACE))
 
 
 # --- the actions
 
 
-async def _assume_role(call: S3Call, given: Parameters, body: str) -> Content:
+async def _assume_role(call: S3Call, parameters: Parameters, body: str) -> Content:
     parent = await _sender(call, body)
-    life_s, session = _life_s(given, MAX_LIFE_S), _session_name(given)
+    life_s, session = _life_s(parameters, MAX_LIFE_S), _session_name(parameters)
     call.context.gate.need_undenied(parent.principal, ASSUME, call, Params(life_s=life_s))
-    issued = call.context.accounts.temporary.for_key(parent, life_s, _policy(call, given))
-    return _described(call, issued, session)
+    issued = call.context.accounts.temporary.for_key(parent, life_s, _policy(call, parameters))
+    return _credential_elements(call, issued, session)
 
 
-async def _assume_role_with_web_identity(call: S3Call, given: Parameters, body: str) -> Content:
-    token = given.get("WebIdentityToken", "").strip().removeprefix("\ufeff")  # SDKs send a file as it is
-    if not 0 < len(token) <= TOKEN_MOST:
-        raise _invalid(f"WebIdentityToken must be a provider's token of up to {TOKEN_MOST} characters")
+async def _assume_role_with_web_identity(call: S3Call, parameters: Parameters, body: str) -> Content:
+    token = parameters.get("WebIdentityToken", "").strip().removeprefix("\ufeff")  # SDKs send a file as it is
+    if not 0 < len(token) <= MAX_TOKEN_LENGTH:
+        raise _invalid(f"WebIdentityToken must be a provider's token of up to {MAX_TOKEN_LENGTH} characters")
     # MinIO's clients ask for the life of the provider's token, however long that is.
-    life_s, session = min(_life_s(given, None), MAX_LIFE_S), _session_name(given)
-    identity = await _identity(call, token)  # first, so that no policy of a stranger is parsed
-    issued = await call.context.accounts.temporary.for_identity(identity, life_s, _policy(call, given))
+    life_s, session = min(_life_s(parameters, None), MAX_LIFE_S), _session_name(parameters)
+    identity = await _identity(call, token)  # first, so that no unauthenticated policy is parsed
+    issued = await call.context.accounts.temporary.for_identity(identity, life_s, _policy(call, parameters))
     call.signed_in = issued.principal.name
     call.context.gate.need_undenied(issued.principal, ASSUME_BY_TOKEN, call, Params(life_s=life_s))
     return (
-        *_described(call, issued, session),
+        *_credential_elements(call, issued, session),
         element("SubjectFromWebIdentityToken", identity.subject),
         element("Provider", identity.provider),
     )
 
 
-async def _get_caller_identity(call: S3Call, given: Parameters, body: str) -> Content:
+async def _get_caller_identity(call: S3Call, parameters: Parameters, body: str) -> Content:
     principal = (await _sender(call, body)).principal
     account, user = call.id_of(principal.caller.tenant), principal.caller.user.hex()
     tenant = await call.context.accounts.tenants.get(principal.caller.tenant)
-    # With the tenant's name, a bucket's policy takes it as a principal.
+    # With the tenant's name in it, the ARN can be used as a principal in bucket policies.
     arn = f"arn:aws:iam::{tenant.name if tenant else account}:{f'user/{principal.name}' if user else 'root'}"
     return element("Arn", arn), element("UserId", user or account), element("Account", account)
 
@@ -146,7 +146,7 @@ async def _sender(call: S3Call, body: str) -> Holder:
 async def _identity(call: S3Call, token: str) -> WebIdentity:
     context = call.context
     need(context.replica.epoch, IDENTITY_LEVEL)
-    if context.verifying >= VERIFYING_MOST:
+    if context.verifying >= MAX_VERIFYING:
         raise Refused("too many tokens wait for their provider; try again")
     context.verifying += 1
     try:
@@ -161,41 +161,41 @@ async def _identity(call: S3Call, token: str) -> WebIdentity:
 
 def _parameters(text: str) -> dict[str, str]:
     try:
-        pairs = parse_qsl(text, keep_blank_values=True, errors="strict", max_num_fields=PARAMETERS_MOST)
+        pairs = parse_qsl(text, keep_blank_values=True, errors="strict", max_num_fields=MAX_PARAMETERS)
     except ValueError:
-        raise _invalid(f"send up to {PARAMETERS_MOST} parameters, as percent-encoded UTF-8") from None
-    given: dict[str, str] = {}
+        raise _invalid(f"send up to {MAX_PARAMETERS} parameters, as percent-encoded UTF-8") from None
+    parameters: dict[str, str] = {}
     for name, value in pairs:
-        if given.setdefault(name, value) != value:
+        if parameters.setdefault(name, value) != value:
             raise _invalid(f"{name[:80]} is given twice, with different values")
-    return given
+    return parameters
 
 
-def _check_names(given: Parameters, takes: tuple[str, ...]) -> None:
-    for name, value in given.items():
+def _check_names(parameters: Parameters, takes: tuple[str, ...]) -> None:
+    for name, value in parameters.items():
         if name in ("Action", "Version", *takes) or IGNORED.fullmatch(name) or (name in LISTS and not value):
             continue
         if name.startswith("PolicyArns"):
             raise _invalid("Atoll does not take PolicyArns; send the policy's text as Policy")
-        raise _invalid(f"Atoll does not take {name[:80]!r} with {given['Action']}; leave it out")
+        raise _invalid(f"Atoll does not take {name[:80]!r} with {parameters['Action']}; leave it out")
 
 
-def _life_s(given: Parameters, most_s: int | None) -> int:
-    text = given.get("DurationSeconds", str(DEFAULT_LIFE_S))
-    if not re.fullmatch("[0-9]{1,10}", text) or not MIN_LIFE_S <= int(text) <= (most_s or int(text)):
+def _life_s(parameters: Parameters, max_s: int | None) -> int:
+    text = parameters.get("DurationSeconds", str(DEFAULT_LIFE_S))
+    if not re.fullmatch("[0-9]{1,10}", text) or not MIN_LIFE_S <= int(text) <= (max_s or int(text)):
         raise _invalid(f"DurationSeconds must be from {MIN_LIFE_S} to {MAX_LIFE_S}, and is {text[:20]!r}")
     return int(text)
 
 
-def _session_name(given: Parameters) -> str:
-    return given.get("RoleSessionName", "")[:64] or "session"
+def _session_name(parameters: Parameters) -> str:
+    return parameters.get("RoleSessionName", "")[:64] or "session"
 
 
-def _policy(call: S3Call, given: Parameters) -> str | None:
+def _policy(call: S3Call, parameters: Parameters) -> str | None:
     """The session policy, checked; None only if the request has no such parameter."""
-    if "Policy" not in given:
+    if "Policy" not in parameters:
         return None
-    text = given["Policy"].removeprefix("\ufeff")
+    text = parameters["Policy"].removeprefix("\ufeff")
     try:
         if not text.strip():
             raise Invalid("Policy is empty; leave it out for a key with all rights of its caller")
@@ -206,14 +206,14 @@ def _policy(call: S3Call, given: Parameters) -> str | None:
     return text
 
 
-def _invalid(why: str) -> Invalid:
-    return Invalid(why, code="ValidationError")
+def _invalid(reason: str) -> Invalid:
+    return Invalid(reason, code="ValidationError")
 
 
 # --- answers
 
 
-def _described(call: S3Call, issued: Issued, session: str) -> Content:
+def _credential_elements(call: S3Call, issued: Issued, session: str) -> Content:
     principal = issued.principal
     account = call.id_of(principal.caller.tenant)
     return (
@@ -232,18 +232,18 @@ def _described(call: S3Call, issued: Issued, session: str) -> Content:
     )
 
 
-def _failed(call: S3Call, error: AtollError) -> web.Response:
+def _error_response(call: S3Call, error: AtollError) -> web.Response:
     status, code = CODES.get(error.code, (error.status, error.code))
     if status == 503 and code != "IDPCommunicationError":
         code = "ServiceUnavailable"
-    told = element(
+    error_xml = element(
         "Error",
         element("Type", "Sender" if status < 500 else "Receiver"),
         element("Code", code),
         element("Message", str(error)),
     )
     response = _response(
-        call, status, document("ErrorResponse", told, element("RequestId", call.id), namespace=NAMESPACE)
+        call, status, document("ErrorResponse", error_xml, element("RequestId", call.id), namespace=NAMESPACE)
     )
     if status == 503:
         response.headers["Retry-After"] = "1"

@@ -33,17 +33,17 @@ HEADER = "x-amz-acl"
 OWNERSHIP_HEADER = "x-amz-object-ownership"
 OWNERSHIPS = ("BucketOwnerPreferred", "ObjectWriter", ENFORCED)
 FOR_SERVICES = ("log-delivery-write", "aws-exec-read")
-"""ACLs that admit only services of AWS, and so nobody here."""
+"""ACLs that grant access only to AWS services, and so count as private here."""
 _INSTANCE = "http://www.w3.org/2001/XMLSchema-instance"
 _CANONICAL = re.compile("[0-9a-f]{64}")
 _GROUPS = "http://acs.amazonaws.com/groups/global/"
 EVERYBODY, SIGNED = f"{_GROUPS}AllUsers", f"{_GROUPS}AuthenticatedUsers"
 
 
-# --- what requests say
+# --- parsing
 
 
-def canned(call: S3Call) -> str:
+def canned_acl(call: S3Call) -> str:
     """Return the canned ACL in `x-amz-acl`; "" if there is none or a private one (SAME included), which is not stored.
     Raises S3Error if the ACL is unknown, or if the bucket's object ownership or public access block forbids it.
     Under BucketOwnerEnforced a new object may name a private ACL, but `?acl` takes only OWNER_ALONE."""
@@ -59,8 +59,7 @@ def canned(call: S3Call) -> str:
 
 
 def _allowed(call: S3Call, acl: str) -> str:
-    """Return "" for `private`, otherwise `acl`. Raises S3Error if it is not private and the bucket has
-    BucketOwnerEnforced or BlockPublicAcls."""
+    """Return "" for `private`, else `acl`. Raises S3Error if the bucket forbids public ACLs."""
     if acl == "private":
         return ""
     _need_public_acls(call.permit.rights)
@@ -77,37 +76,36 @@ def _need_public_acls(rights: Mapping[str, str]) -> None:
         )
 
 
-async def _asked(call: S3Call) -> str:
-    """Return the canned ACL in the headers of a request, or else in its XML; "" for a private one. Raises as `canned`,
-    S3Error (NotImplemented) for grants that equal no canned ACL, and Invalid for malformed XML. The policy judges
-    an ACL in XML as it would the header."""
+async def _requested_acl(call: S3Call) -> str:
+    """Return the canned ACL in the headers or the XML; "" if private. Policies see an XML ACL as if it were the header."""
     if HEADER not in call.headers:
-        asked = await call.read_xml("AccessControlPolicy")
+        root = await call.read_xml("AccessControlPolicy")
     elif call.request.body_exists and (text := await call.read_text(MAX_BYTES)):
-        asked = read(text.encode(), "AccessControlPolicy")
+        root = read(text.encode(), "AccessControlPolicy")
     else:
-        return canned(call)
-    asked.only("Owner", "AccessControlList")
-    asked.one("Owner")  # ignored, but not twice
-    listed = asked.one("AccessControlList")
+        return canned_acl(call)
+    root.only("Owner", "AccessControlList")
+    root.one("Owner")  # ignored, but not twice
+    listed = root.one("AccessControlList")
     if listed is None:
         raise malformed("AccessControlPolicy lacks AccessControlList")
     listed.only("Grant")
-    given = {_grant(grant) for grant in listed.all("Grant")}
+    grants = {_parse_grant(grant) for grant in listed.all("Grant")}
     for acl in CANNED:
-        if given == {(_group(acl), one) for one in CANNED[acl]} | {(call.owner, "FULL_CONTROL")}:
-            if HEADER in call.headers and (canned(call) or "private") != acl:
+        if grants == {(_group(acl), permission) for permission in CANNED[acl]} | {
+            (call.owner, "FULL_CONTROL")
+        }:
+            if HEADER in call.headers and (canned_acl(call) or "private") != acl:
                 raise S3Error("InvalidRequest", f"{HEADER} and the body name different ACLs; send only one.")
-            await call.stores(acl=acl)
+            await call.authorize_storing(acl=acl)
             return _allowed(call, acl)
     raise S3Error(
         "NotImplemented", "Atoll implements only canned ACLs; use a bucket policy for other grants."
     )
 
 
-def _grant(grant: Node) -> tuple[str | None, str | None]:
-    """Return the grantee (canonical id or group URI) and the permission in a Grant; None for a missing one. Raises
-    S3Error for an email address or a malformed id."""
+def _parse_grant(grant: Node) -> tuple[str | None, str | None]:
+    """Return a Grant's grantee (canonical id or group URI) and permission. E-mail addresses are refused."""
     grant.only("Grantee", "Permission")
     grantee = grant.one("Grantee")
     if grantee is None:
@@ -121,7 +119,7 @@ def _grant(grant: Node) -> tuple[str | None, str | None]:
     return identity or grantee.get("URI"), grant.get("Permission")
 
 
-# --- what answers say
+# --- responses
 
 
 def _group(acl: str) -> str:
@@ -130,19 +128,17 @@ def _group(acl: str) -> str:
 
 
 async def _acl_answer(call: S3Call, acl: str) -> web.Response:
-    """Return the answer that lists the grants of a canned ACL. Unlike other answers, it has the owner's DisplayName,
-    which clients show."""
+    """List the grants of a canned ACL. Unlike other responses, this has the owner's DisplayName, which clients show."""
     tenant = None
     if call.permit.bucket is not None:
         tenant = await call.context.accounts.tenants.fresh.get(call.permit.bucket.tenant)
-    known = element("ID", call.owner), element("DisplayName", "" if tenant is None else tenant.name)
-    grants = [_granted("Group", element("URI", _group(acl)), permission) for permission in CANNED[acl]]
-    grants.append(_granted("CanonicalUser", Xml("".join(known)), "FULL_CONTROL"))
-    return xml_answer("AccessControlPolicy", element("Owner", *known), element("AccessControlList", *grants))
+    owner = element("ID", call.owner), element("DisplayName", "" if tenant is None else tenant.name)
+    grants = [_grant_element("Group", element("URI", _group(acl)), permission) for permission in CANNED[acl]]
+    grants.append(_grant_element("CanonicalUser", Xml("".join(owner)), "FULL_CONTROL"))
+    return xml_answer("AccessControlPolicy", element("Owner", *owner), element("AccessControlList", *grants))
 
 
-def _granted(kind: str, grantee: Xml, permission: str) -> Xml:
-    """A Grant element. `kind`: the type of the grantee, Group or CanonicalUser."""
+def _grant_element(kind: str, grantee: Xml, permission: str) -> Xml:
     attributes = {"xmlns:xsi": _INSTANCE, "xsi:type": kind}
     return element(
         "Grant", element("Grantee", grantee, attributes=attributes), element("Permission", permission)
@@ -159,7 +155,7 @@ async def get(call: S3Call) -> web.StreamResponse:
 
 async def put(call: S3Call) -> web.StreamResponse:
     """PutBucketAcl, only for grants that equal a canned ACL."""
-    await ACL.change(call.objects, call.context, call.bucket, await _asked(call) or None)
+    await ACL.change(call.objects, call.context, call.bucket, await _requested_acl(call) or None)
     return web.Response()
 
 
@@ -173,7 +169,7 @@ async def get_of_object(call: S3Call) -> web.StreamResponse:
 
 async def put_of_object(call: S3Call) -> web.StreamResponse:
     """PutObjectAcl, only for grants that equal a canned ACL."""
-    acl = await _asked(call)
+    acl = await _requested_acl(call)
     head = await call.objects.set_acl(call.bucket, call.key, acl, version_of(call))
     return web.Response(headers=await version_header(call, head.version))
 
@@ -185,15 +181,14 @@ def answer_ownership(ownership: str) -> web.Response:
 
 async def read_ownership(call: S3Call) -> str:
     """PutBucketOwnershipControls."""
-    asked = await call.read_xml("OwnershipControls")
-    asked.only("Rule")
-    if (rule := asked.one("Rule")) is not None:
+    root = await call.read_xml("OwnershipControls")
+    root.only("Rule")
+    if (rule := root.one("Rule")) is not None:
         rule.only("ObjectOwnership")
     return checked_ownership(None if rule is None else rule.get("ObjectOwnership"))
 
 
 def checked_ownership(name: str | None) -> str:
-    """Return `name`. Raises Invalid unless it is one of OWNERSHIPS."""
     if name not in OWNERSHIPS:
         raise malformed(f"ObjectOwnership is one of {', '.join(OWNERSHIPS)}")
     return name

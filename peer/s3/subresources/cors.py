@@ -1,6 +1,6 @@
 """CORS: which pages of other sites may use a bucket through a browser.
 
-A browser sends the origin of the page in `Origin`, and asks first (OPTIONS) before a request that is not a simple one.
+A browser sends the origin of the page in `Origin`, and precedes all but simple requests with a preflight (OPTIONS).
 The first rule that matches decides what the answer allows. The rules give no rights: the request still needs a signature,
 or a bucket that others may use.
 """
@@ -19,36 +19,37 @@ from peer.s3.context import S3Call, S3Context
 from peer.s3.errors import S3Error
 from peer.s3.xml import Node, element, malformed
 
-WISHED_METHOD, WISHED_HEADERS = "Access-Control-Request-Method", "Access-Control-Request-Headers"
+REQUEST_METHOD, REQUEST_HEADERS = "Access-Control-Request-Method", "Access-Control-Request-Headers"
 _VISIBLE = re.compile(r"[ -~]*")
 """Text that may be sent back to a browser."""
-VARY = f"Origin, {WISHED_HEADERS}, {WISHED_METHOD}"
+VARY = f"Origin, {REQUEST_HEADERS}, {REQUEST_METHOD}"
 
 
-# --- what browsers are told
+# --- responses to browsers
 
 
 async def headers_for(
-    context: S3Context, bucket: str, headers: Headers, method: str, *, asks: bool = False
+    context: S3Context, bucket: str, headers: Headers, method: str, *, is_preflight: bool = False
 ) -> dict[str, str]:
     """Return the CORS headers of an answer; {} without an Origin or a bucket, if no rule of the bucket matches, or if
     the origin or the requested headers are not printable ASCII. Access-Control-Request-Method, if present, replaces
-    `method`. `asks`: whether this is a preflight request (OPTIONS), which never uses cached rules. Raises NotFound,
-    Unavailable."""
-    origin, asked = headers.get("Origin", ""), headers.get(WISHED_HEADERS, "")
-    if not origin or not bucket or not _VISIBLE.fullmatch(origin + asked):
+    `method`. A preflight never uses cached rules. Raises NotFound or Unavailable."""
+    origin, requested = headers.get("Origin", ""), headers.get(REQUEST_HEADERS, "")
+    if not origin or not bucket or not _VISIBLE.fullmatch(origin + requested):
         return {}
-    names = [name for part in asked.split(",") if (name := part.strip())]
-    method = headers.get(WISHED_METHOD, method)
-    for fresh in (True,) if asks else (False, True):  # cached rules may be outdated
+    names = [name for part in requested.split(",") if (name := part.strip())]
+    method = headers.get(REQUEST_METHOD, method)
+    for fresh in (True,) if is_preflight else (False, True):  # cached rules may be outdated
         _, rights = await context.gate.look(bucket, fresh=fresh)
-        fitting = (one for one in load(rights.get(NAME, "[]")).rules if one.fits(origin, method, names))
-        if (rule := next(fitting, None)) is not None:
+        matching = (
+            entry for entry in load(rights.get(NAME, "[]")).rules if entry.fits(origin, method, names)
+        )
+        if (rule := next(matching, None)) is not None:
             break
     else:
         return {}
     everybody = "*" in rule.origins
-    told = {
+    cors_headers = {
         "Access-Control-Allow-Origin": "*" if everybody else origin,
         "Access-Control-Allow-Methods": ", ".join(rule.methods),
         "Access-Control-Allow-Credentials": "" if everybody else "true",
@@ -57,20 +58,20 @@ async def headers_for(
         "Access-Control-Max-Age": "" if rule.max_age_s is None else str(rule.max_age_s),
         "Vary": VARY,
     }
-    return {name: value for name, value in told.items() if value}
+    return {name: value for name, value in cors_headers.items() if value}
 
 
 async def preflight(context: S3Context, bucket: str, headers: Headers) -> web.Response:
     """Answer a preflight request (OPTIONS), which is never signed. Raises S3Error if it is incomplete or no rule allows
     it; NotFound, Unavailable."""
-    if not headers.get("Origin") or headers.get(WISHED_METHOD) not in METHODS:
+    if not headers.get("Origin") or headers.get(REQUEST_METHOD) not in METHODS:
         raise S3Error(
-            "BadRequest", f"Insufficient information. Origin and {WISHED_METHOD} request headers needed."
+            "BadRequest", f"Insufficient information. Origin and {REQUEST_METHOD} request headers needed."
         )
-    told = await headers_for(context, bucket, headers, "", asks=True)
-    if not told:
+    cors_headers = await headers_for(context, bucket, headers, "", is_preflight=True)
+    if not cors_headers:
         raise S3Error("AccessForbidden")
-    return web.Response(headers=told)
+    return web.Response(headers=cors_headers)
 
 
 # --- the setting
@@ -84,10 +85,10 @@ def answer(cors: Cors) -> web.Response:
             element(
                 "CORSRule",
                 element("ID", rule.id or None),
-                *(element("AllowedOrigin", one) for one in rule.origins),
-                *(element("AllowedMethod", one) for one in rule.methods),
-                *(element("AllowedHeader", one) for one in rule.headers),
-                *(element("ExposeHeader", one) for one in rule.exposed),
+                *(element("AllowedOrigin", value) for value in rule.origins),
+                *(element("AllowedMethod", value) for value in rule.methods),
+                *(element("AllowedHeader", value) for value in rule.headers),
+                *(element("ExposeHeader", value) for value in rule.exposed),
                 element("MaxAgeSeconds", rule.max_age_s),
             )
             for rule in cors.rules
@@ -97,15 +98,15 @@ def answer(cors: Cors) -> web.Response:
 
 async def read(call: S3Call) -> Cors:
     """PutBucketCors."""
-    asked = await call.read_xml("CORSConfiguration")
-    asked.only("CORSRule")
-    return Cors(read_each("Rule", asked.all("CORSRule"), _rule))
+    root = await call.read_xml("CORSConfiguration")
+    root.only("CORSRule")
+    return Cors(read_each("Rule", root.all("CORSRule"), _rule))
 
 
 def _rule(node: Node) -> CorsRule:
     node.only("ID", "AllowedOrigin", "AllowedMethod", "AllowedHeader", "ExposeHeader", "MaxAgeSeconds")
     origins, methods, headers, exposed = (
-        [one.text for one in node.all(name)]
+        [child.text for child in node.all(name)]
         for name in ("AllowedOrigin", "AllowedMethod", "AllowedHeader", "ExposeHeader")
     )
     age = node.get("MaxAgeSeconds")

@@ -1,7 +1,7 @@
 """Encryption at rest (SSE-S3) as S3 clients see it. Here it is a setting of the bucket.
 
-PutBucketEncryption switches it on for good. A write that asks for it never does, and succeeds only if the bucket is
-encrypted. The same operations show and change whether the bucket blocks SSE-C.
+PutBucketEncryption enables it permanently. A write that asks for encryption does not enable it, and fails unless the
+bucket is encrypted. The same operations show and change whether the bucket blocks SSE-C.
 """
 
 from __future__ import annotations
@@ -25,21 +25,21 @@ from peer.s3.xml import Node, element, malformed
 HEADER = "x-amz-server-side-encryption"
 ALGORITHM = "AES256"
 MISSING = "ServerSideEncryptionConfigurationNotFoundError"
-OF_AWS = "aws:"
-"""The beginning of S3's other algorithms, which need services of AWS."""
+AWS_PREFIX = "aws:"
+"""The prefix of S3's other algorithms, which need AWS services."""
 
 
 async def get(call: S3Call) -> web.StreamResponse:
     """GetBucketEncryption. It names blocked types only if they were set, because Terraform compares them."""
-    bucket = await _bucket(call)
+    bucket = await _fresh_bucket(call)
     blocked = await SSE_C.place.read(call.objects, bucket)
     if not bucket.key_number and blocked is None:
         raise S3Error(MISSING, BucketName=call.bucket)
-    usual = element("ApplyServerSideEncryptionByDefault", element("SSEAlgorithm", ALGORITHM))
+    default = element("ApplyServerSideEncryptionByDefault", element("SSEAlgorithm", ALGORITHM))
     types = element("BlockedEncryptionTypes", element("EncryptionType", "SSE-C" if blocked else "NONE"))
     rule = element(
         "Rule",
-        usual if bucket.key_number else None,
+        default if bucket.key_number else None,
         element("BucketKeyEnabled", False),
         None if blocked is None else types,
     )
@@ -48,22 +48,22 @@ async def get(call: S3Call) -> web.StreamResponse:
 
 async def put(call: S3Call) -> web.StreamResponse:
     """PutBucketEncryption. As in S3, a rule without blocked types leaves them as they are."""
-    asked = await call.read_xml("ServerSideEncryptionConfiguration")
-    asked.only("Rule")
-    if (rule := asked.one("Rule")) is None:
+    root = await call.read_xml("ServerSideEncryptionConfiguration")
+    root.only("Rule")
+    if (rule := root.one("Rule")) is None:
         raise malformed("it has one Rule")
     rule.only("ApplyServerSideEncryptionByDefault", "BucketKeyEnabled", "BlockedEncryptionTypes")
     rule.one("BucketKeyEnabled")  # ignored, but not twice
-    usual, blocked = rule.one("ApplyServerSideEncryptionByDefault"), _blocked_in(rule)
-    if usual is None and blocked is None:
+    default, blocked = rule.one("ApplyServerSideEncryptionByDefault"), _blocked_in(rule)
+    if default is None and blocked is None:
         raise malformed("its Rule has ApplyServerSideEncryptionByDefault or BlockedEncryptionTypes")
-    bucket = await _bucket(call)
+    bucket = await _fresh_bucket(call)
     if blocked:
         need(call.context.replica.epoch, SSE_C.level)  # before anything changes
-    if usual is not None:
-        usual.only("SSEAlgorithm", "KMSMasterKeyID")
-        _check_algorithm(usual.need("SSEAlgorithm"), "SSEAlgorithm")
-        if usual.get("KMSMasterKeyID"):
+    if default is not None:
+        default.only("SSEAlgorithm", "KMSMasterKeyID")
+        _check_algorithm(default.need("SSEAlgorithm"), "SSEAlgorithm")
+        if default.get("KMSMasterKeyID"):
             message = f"{ALGORITHM} takes no key of a KMS."
             raise S3Error("InvalidArgument", message, ArgumentName="KMSMasterKeyID")
         if not bucket.key_number:
@@ -78,7 +78,7 @@ async def _switch_on(call: S3Call) -> None:
     call.audit("bucket.encrypt", call.bucket)
     try:
         await call.context.encrypt(call.objects, call.bucket)
-    except Conflict as error:  # `translated` would drop its steps
+    except Conflict as error:  # `translated` would drop the instructions in its message
         raise S3Error("InvalidBucketState", sentence(error), BucketName=call.bucket) from None
     except MissingMaster:
         if call.objects.keys.knows_of_master:
@@ -93,7 +93,7 @@ def _blocked_in(rule: Node) -> bool | None:
     if (types := rule.one("BlockedEncryptionTypes")) is None:
         return None
     types.only("EncryptionType")
-    named = {one.text for one in types.all("EncryptionType")}
+    named = {child.text for child in types.all("EncryptionType")}
     if named not in (set(), {"SSE-C"}, {"NONE"}):
         raise malformed("EncryptionType is either SSE-C or NONE")
     return "SSE-C" in named if named else None
@@ -106,11 +106,11 @@ async def delete(call: S3Call) -> web.StreamResponse:
     return web.Response(status=NO_CONTENT)
 
 
-async def confirm(call: S3Call) -> None:
-    """Raise S3Error (NotImplemented) if a write asks for an encryption that the bucket does not have. The write raises
-    the same if a plain bucket has taken the name by then. Call this again after a further permit."""
-    if (wanted := call.headers.get(HEADER)) is not None:
-        _check_algorithm(wanted, HEADER)
+async def check_requested(call: S3Call) -> None:
+    """Raise S3Error (NotImplemented) if a write asks for an encryption that the bucket does not have. The write fails
+    likewise if an unencrypted bucket takes over the name meanwhile. Call this again after getting another permit."""
+    if (algorithm := call.headers.get(HEADER)) is not None:
+        _check_algorithm(algorithm, HEADER)
         depend_on(call.bucket, partial(_need_encrypted, call.objects.keys))
         await call.objects.buckets.find(call.bucket)
 
@@ -120,19 +120,18 @@ def header_for(source: Head | Bucket) -> dict[str, str]:
     return {HEADER: ALGORITHM} if source.key_number else {}
 
 
-async def _bucket(call: S3Call) -> Bucket:
-    """Read the request's bucket, bypassing the cache."""
+async def _fresh_bucket(call: S3Call) -> Bucket:
     return await call.objects.buckets.find(call.bucket, fresh=True)
 
 
-def _check_algorithm(wanted: str, place: str) -> None:
-    """Raise S3Error unless `wanted` is AES256: 400 if S3 has no such algorithm, else 501."""
-    if wanted != ALGORITHM and not wanted.startswith(OF_AWS):
-        message = f"The encryption method specified is not supported: {place} can be {ALGORITHM}."
+def _check_algorithm(algorithm: str, field: str) -> None:
+    """Raise S3Error unless `algorithm` is AES256: 400 if S3 has no such algorithm, else 501."""
+    if algorithm != ALGORITHM and not algorithm.startswith(AWS_PREFIX):
+        message = f"The encryption method specified is not supported: {field} can be {ALGORITHM}."
         raise S3Error("InvalidArgument", message, ArgumentName=HEADER)
-    if wanted != ALGORITHM:
-        message = f"Atoll has no KMS: {place} can only be {ALGORITHM}."
-        raise S3Error("NotImplemented", message, Header=HEADER, Value=wanted[:80])
+    if algorithm != ALGORITHM:
+        message = f"Atoll has no KMS: {field} can only be {ALGORITHM}."
+        raise S3Error("NotImplemented", message, Header=HEADER, Value=algorithm[:80])
 
 
 def _need_encrypted(keys: BucketKeys, bucket: Bucket) -> None:

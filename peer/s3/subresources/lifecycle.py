@@ -34,13 +34,13 @@ _PERIODS = {
 }
 """Element of a rule -> its field in JSON, and the same for the numbers in it."""
 EXPIRATION = "x-amz-expiration"
-SMALLEST_MOVED = "x-amz-transition-default-minimum-object-size"
+MIN_TRANSITION_SIZE = "x-amz-transition-default-minimum-object-size"
 """A header for rules that move objects to other storage classes. It is kept and returned, because Terraform waits for
 that, but has no effect."""
 BY_SIZE, BY_CLASS = "all_storage_classes_128K", "varies_by_storage_class"
 """Its values; the first is the default."""
 VARIES = "v"
-"""Follows the rules' letters in `Lifecycle.source` if the value is BY_CLASS."""
+"""Appended to `Lifecycle.source` if the header's value is BY_CLASS."""
 OUTSIDE, INSIDE = "p", "f"
 """Where a rule has its prefix: outside a filter, as old clients write it, or in one. `Lifecycle.source` has a letter for
 each rule, so that clients get back the form that they sent."""
@@ -49,23 +49,25 @@ each rule, so that clients get back the form that they sent."""
 def answer(lifecycle: Lifecycle) -> web.Response:
     """GetBucketLifecycleConfiguration."""
     forms = lifecycle.source.ljust(len(lifecycle.rules), INSIDE)
-    rules = [_written(rule, form) for rule, form in zip(lifecycle.to_map()["rules"], forms, strict=False)]
+    rules = [
+        _rule_element(rule, form) for rule, form in zip(lifecycle.to_map()["rules"], forms, strict=False)
+    ]
     return xml_answer("LifecycleConfiguration", *rules)
 
 
 def headers(lifecycle: Lifecycle) -> dict[str, str]:
-    """The header that returns what the client has said in SMALLEST_MOVED."""
-    return {SMALLEST_MOVED: BY_CLASS if lifecycle.source.endswith(VARIES) else BY_SIZE}
+    """Echo the MIN_TRANSITION_SIZE header that the client set."""
+    return {MIN_TRANSITION_SIZE: BY_CLASS if lifecycle.source.endswith(VARIES) else BY_SIZE}
 
 
 async def read(call: S3Call) -> Lifecycle:
     """PutBucketLifecycleConfiguration. A rule with a transition is refused (NotImplemented)."""
-    smallest = call.headers.get(SMALLEST_MOVED) or BY_SIZE
+    smallest = call.headers.get(MIN_TRANSITION_SIZE) or BY_SIZE
     if smallest not in (BY_SIZE, BY_CLASS):
-        raise S3Error("InvalidRequest", f"{SMALLEST_MOVED} is {BY_SIZE} or {BY_CLASS}.")
-    asked = await call.read_xml("LifecycleConfiguration")
-    asked.only("Rule")
-    rules = read_each("Rule", asked.all("Rule"), _read)
+        raise S3Error("InvalidRequest", f"{MIN_TRANSITION_SIZE} is {BY_SIZE} or {BY_CLASS}.")
+    root = await call.read_xml("LifecycleConfiguration")
+    root.only("Rule")
+    rules = read_each("Rule", root.all("Rule"), _read)
     source = "".join(form for _, form in rules) + (VARIES if smallest == BY_CLASS else "")
     with s3_names():
         return Lifecycle.parse({"rules": [rule for rule, _ in rules]}, source)
@@ -73,27 +75,26 @@ async def read(call: S3Call) -> Lifecycle:
 
 def expiration(call: S3Call, head: Head) -> dict[str, str]:
     """The header that says when `head` expires, and by which rule. It assumes that `head` is the current version of the
-    request's key. Returns {} if no rule expires it, or if the bucket's rights have no copy of the rules
-    (`places.ForUpkeep`)."""
-    rules = _rules_shown(call)
+    request's key. Returns {} if no rule applies, or if the bucket's rights lack a copy of the rules (`places.ForUpkeep`)."""
+    rules = _visible_rules(call)
     expiry = _rules(rules).expiry(call.key, head) if rules else None
     if expiry is None:
         return {}
     return {EXPIRATION: f'expiry-date="{http_time(expiry[0])}", rule-id="{quote(expiry[1])}"'}
 
 
-def abortion(call: S3Call, upload: str) -> dict[str, str]:
-    """The headers that say when an unfinished upload of the request's key expires, and by which rule; {} in the same
-    cases as `expiration`."""
-    rules = _rules_shown(call)
-    due = _rules(rules).upload_expiry(call.key, begun_us(upload)) if rules else None
-    if due is None:
+def abort_headers(call: S3Call, upload: str) -> dict[str, str]:
+    """Like `expiration`, for an unfinished upload of the request's key."""
+    rules = _visible_rules(call)
+    expiry = _rules(rules).upload_expiry(call.key, begun_us(upload)) if rules else None
+    if expiry is None:
         return {}
-    return {"x-amz-abort-date": http_time(due[0]), "x-amz-abort-rule-id": quote(due[1], safe=_UNQUOTED)}
+    return {"x-amz-abort-date": http_time(expiry[0]), "x-amz-abort-rule-id": quote(expiry[1], safe=_UNQUOTED)}
 
 
-def _rules_shown(call: S3Call) -> str:
-    return call.permit.rights.get(SETTING, "") if call.permit.share is None else ""  # PEOPLE-5
+def _visible_rules(call: S3Call) -> str:
+    # The recipient of a share must learn nothing from outside it (PEOPLE-5).
+    return call.permit.rights.get(SETTING, "") if call.permit.share is None else ""
 
 
 @lru_cache(1000)
@@ -106,12 +107,11 @@ def _rules(text: str) -> Lifecycle:
 
 
 def _read(node: Node) -> tuple[dict[str, Any], str]:
-    """Return a rule as `Lifecycle.parse` takes it, and its form: OUTSIDE if it has a Prefix in place of a Filter, else
-    INSIDE. Raises S3Error (NotImplemented) for a transition; S3Error or Invalid for a malformed rule."""
+    """Return a rule as `Lifecycle.parse` takes it, and where its prefix is (OUTSIDE or INSIDE). Transitions get 501."""
     for name in ("Transition", "NoncurrentVersionTransition"):
-        if moves := node.all(name):
-            for move in moves:
-                _date(move)
+        if transitions := node.all(name):
+            for transition in transitions:
+                _date(transition)
             message = (
                 f"Atoll does not implement {name}: storage classes are only labels. Remove it from the rule."
             )
@@ -131,34 +131,32 @@ def _read(node: Node) -> tuple[dict[str, Any], str]:
         rule["filter"] = conditions
     if (expiration := node.one("Expiration")) is not None:
         _read_expiration(expiration, rule)
-    for name, (ours, numbers) in _PERIODS.items():
+    for name, (field, numbers) in _PERIODS.items():
         if (period := node.one(name)) is not None:
             period.only(*numbers)
-            rule[ours] = _numbers(period, numbers)
+            rule[field] = _numbers(period, numbers)
     return rule, OUTSIDE if prefix is not None else INSIDE
 
 
 def _conditions(node: Node) -> dict[str, Any]:
-    """The conditions in a Filter, or in the And within it. Raises S3Error for a repeated tag key, Invalid if the
-    element is malformed."""
-    if (several := node.one("And")) is not None:
+    """Return the conditions in a Filter, or in the And within it."""
+    if (conjunction := node.one("And")) is not None:
         node.only("And")
-        node = several
+        node = conjunction
     node.only("Prefix", "Tag", *_SIZES)
-    found: dict[str, Any] = _numbers(node, _SIZES)
+    conditions: dict[str, Any] = _numbers(node, _SIZES)
     if prefix := node.get("Prefix"):
-        found["prefix"] = prefix
+        conditions["prefix"] = prefix
     for tag in node.all("Tag"):
         tag.only("Key", "Value")
     if tags := {tag.need("Key"): tag.need("Value") for tag in node.all("Tag")}:
         if len(tags) < len(node.all("Tag")):
             raise S3Error("InvalidRequest", "each Tag of a Filter needs a different Key.")
-        found["tags"] = tags
-    return found
+        conditions["tags"] = tags
+    return conditions
 
 
 def _read_expiration(node: Node, rule: dict[str, Any]) -> None:
-    """Add the fields of an Expiration element to `rule`, in place. Raises S3Error, Invalid."""
     node.only("Days", "Date", "ExpiredObjectDeleteMarker")
     expire: dict[str, Any] = _numbers(node, {"Days": "days"})
     if (date := _date(node)) is not None:
@@ -181,24 +179,23 @@ def _date(node: Node) -> str | None:
 
 
 def _numbers(node: Node, names: dict[str, str]) -> dict[str, int]:
-    """Return the whole numbers in the children of `node`. `names` maps a child's name to its key in the result; missing
-    children are left out. Raises Invalid if a child's text is not 1 to 18 digits."""
-    found = {}
-    for name, ours in names.items():
+    """Parse the integer children of `node` that are present. `names` maps each child's name to its key in the result."""
+    numbers = {}
+    for name, field in names.items():
         text = node.get(name)
         if text is None:
             continue
         text = text.strip()
         if not (text.isascii() and text.isdigit() and len(text) <= 18):
             raise malformed(f"{node.name}.{name} is a whole number without a sign, not {text[:80]!r}")
-        found[ours] = int(text)
-    return found
+        numbers[field] = int(text)
+    return numbers
 
 
 # --- writing
 
 
-def _written(rule: dict[str, Any], form: str) -> Xml:
+def _rule_element(rule: dict[str, Any], form: str) -> Xml:
     """The XML of a rule. With the `form` INSIDE it has a Filter, with OUTSIDE only a Prefix."""
     conditions = rule.get("filter") or {}
     expire = rule.get("expire") or {}
@@ -211,26 +208,28 @@ def _written(rule: dict[str, Any], form: str) -> Xml:
     return element(
         "Rule",
         element("ID", rule["id"]),
-        _filter(conditions) if form == INSIDE else element("Prefix", conditions.get("prefix", "")),
+        _filter_element(conditions) if form == INSIDE else element("Prefix", conditions.get("prefix", "")),
         element("Status", "Enabled" if rule["enabled"] else "Disabled"),
         element("Expiration", *expiration) if expire or rule.get("expire_markers") else None,
-        *(_period(name, numbers, rule.get(ours) or {}) for name, (ours, numbers) in _PERIODS.items()),
+        *(
+            _period_element(name, numbers, rule.get(field) or {})
+            for name, (field, numbers) in _PERIODS.items()
+        ),
     )
 
 
-def _period(name: str, numbers: dict[str, str], given: dict[str, Any]) -> Xml | None:
-    """An element of _PERIODS with those of its numbers that are given; None if none is."""
-    inner = [element(inner, given[ours]) for inner, ours in numbers.items() if given.get(ours) is not None]
+def _period_element(name: str, numbers: dict[str, str], given: dict[str, Any]) -> Xml | None:
+    """Return an element of _PERIODS; None if it has no numbers."""
+    inner = [element(inner, given[field]) for inner, field in numbers.items() if given.get(field) is not None]
     return element(name, *inner, "") if inner else None
 
 
-def _filter(conditions: dict[str, Any]) -> Xml:
-    """The Filter with these conditions."""
+def _filter_element(conditions: dict[str, Any]) -> Xml:
     parts = [
         element("Tag", element("Key", key), element("Value", value))
         for key, value in conditions.get("tags", {}).items()
     ]
-    parts += [element(name, conditions[ours]) for name, ours in _SIZES.items() if ours in conditions]
+    parts += [element(name, conditions[field]) for name, field in _SIZES.items() if field in conditions]
     if "prefix" in conditions or not parts:
         parts.insert(0, element("Prefix", conditions.get("prefix", "")))
     return element("Filter", element("And", *parts) if len(parts) > 1 else parts[0])

@@ -58,22 +58,21 @@ def answer(default: Retention) -> web.Response:
 
 async def read(call: S3Call) -> Retention:
     """PutObjectLockConfiguration. A request without a Rule removes the default retention."""
-    asked = await call.read_xml("ObjectLockConfiguration")
-    asked.only("ObjectLockEnabled", "Rule")
-    if asked.get("ObjectLockEnabled") != "Enabled":
+    root = await call.read_xml("ObjectLockConfiguration")
+    root.only("ObjectLockEnabled", "Rule")
+    if root.get("ObjectLockEnabled") != "Enabled":
         raise malformed("ObjectLockEnabled is Enabled")
-    rule = asked.one("Rule")
-    return Retention() if rule is None else Retention(*_default(rule))
+    rule = root.one("Rule")
+    return Retention() if rule is None else Retention(*_parse_default(rule))
 
 
-def _default(rule: Node) -> Default:
-    """Return the default retention in a Rule. Raises S3Error, Invalid."""
+def _parse_default(rule: Node) -> Default:
     rule.only("DefaultRetention")
     retention = rule.one("DefaultRetention")
     if retention is None:
         raise malformed("a Rule has a DefaultRetention")
     retention.only("Mode", "Days", "Years")
-    mode, days, years = _mode(retention.need("Mode")), retention.get("Days"), retention.get("Years")
+    mode, days, years = _parse_mode(retention.need("Mode")), retention.get("Days"), retention.get("Years")
     if (days is None) == (years is None):
         raise malformed("DefaultRetention has either Days or Years")
     try:
@@ -85,7 +84,7 @@ def _default(rule: Node) -> Default:
     return default
 
 
-def is_wanted(call: S3Call) -> bool:
+def wants_object_lock(call: S3Call) -> bool:
     """Whether a CreateBucket request asks for object lock. Raises S3Error if its header is neither true nor false."""
     given = call.headers.get(ENABLED, "false").lower()
     if given not in ("true", "false"):
@@ -98,7 +97,7 @@ def is_wanted(call: S3Call) -> bool:
 
 async def get_retention(call: S3Call) -> web.StreamResponse:
     """GetObjectRetention, also of a retention that has ended. Raises S3Error (404) if the version has none."""
-    lock = await _found(call)
+    lock = await _current_lock(call)
     if not lock.mode:
         raise S3Error("NoSuchObjectLockConfiguration")
     until = element("RetainUntilDate", time_of(lock.until_us))
@@ -108,17 +107,16 @@ async def get_retention(call: S3Call) -> web.StreamResponse:
 async def put_retention(call: S3Call) -> web.StreamResponse:
     """PutObjectRetention. An empty Retention asks to remove the retention. A running retention can only be kept or
     extended in the same mode, unless the request bypasses governance (`may_bypass`). A legal hold stays."""
-    asked = await call.read_xml("Retention")
-    asked.only("Mode", "RetainUntilDate")
-    mode, until = asked.get("Mode"), asked.get("RetainUntilDate")
+    root = await call.read_xml("Retention")
+    root.only("Mode", "RetainUntilDate")
+    mode, until = root.get("Mode"), root.get("RetainUntilDate")
     if (mode is None) != (until is None):
         raise malformed("a Retention has a Mode and a RetainUntilDate, or neither")
-    wanted = UNLOCKED if mode is None or until is None else Lock(_mode(mode), _until_us(call, until))
-    await call.stores(lock=wanted)
+    requested = UNLOCKED if mode is None or until is None else Lock(_parse_mode(mode), _until_us(call, until))
+    await call.authorize_storing(lock=requested)
 
     def change(lock: Lock) -> Lock:
-        """Return the requested retention, with the legal hold of the present `lock`."""
-        return wanted._replace(held=lock.held)
+        return requested._replace(held=lock.held)
 
     await call.objects.lock(
         call.bucket,
@@ -132,21 +130,20 @@ async def put_retention(call: S3Call) -> web.StreamResponse:
 
 async def get_hold(call: S3Call) -> web.StreamResponse:
     """GetObjectLegalHold. The status is OFF also if no hold was ever set."""
-    lock = await _found(call)
+    lock = await _current_lock(call)
     return xml_answer("LegalHold", element("Status", "ON" if lock.held else "OFF"))
 
 
 async def put_hold(call: S3Call) -> web.StreamResponse:
     """PutObjectLegalHold. Raises Denied if it would lift a hold, and the sender's access key may not unlock."""
-    asked = await call.read_xml("LegalHold")
-    asked.only("Status")
-    held = _held(asked.need("Status"))
-    await call.stores(lock=Lock(held=held))
-    keeps = not await call.permit.allows(Action.LiftLegalHold)
+    root = await call.read_xml("LegalHold")
+    root.only("Status")
+    held = _parse_hold(root.need("Status"))
+    await call.authorize_storing(lock=Lock(held=held))
+    may_not_lift = not await call.permit.allows(Action.LiftLegalHold)
 
     def change(lock: Lock) -> Lock:
-        """Return `lock` with the requested hold; one that the sender may not lift stays on."""
-        return lock._replace(held=held or (lock.held and keeps))
+        return lock._replace(held=held or (lock.held and may_not_lift))
 
     head = await call.objects.lock(call.bucket, call.key, change, version_of(call))
     if Lock.of(head.more).held != held:
@@ -179,10 +176,10 @@ def lock_in(call: S3Call) -> Lock:
             f"{UNTIL} and {MODE} must both be supplied",
             ArgumentName=UNTIL if mode else MODE,
         )
-    held = False if hold is None else _read_header(call, HOLD, lambda: _held(hold))
+    held = False if hold is None else _read_header(call, HOLD, lambda: _parse_hold(hold))
     if mode is None or until is None:
         return Lock(held=held)
-    return Lock(_read_header(call, MODE, lambda: _mode(mode)), _until_us(call, until), held)
+    return Lock(_read_header(call, MODE, lambda: _parse_mode(mode)), _until_us(call, until), held)
 
 
 def headers_of(head: Head) -> dict[str, str]:
@@ -190,13 +187,12 @@ def headers_of(head: Head) -> dict[str, str]:
     if not head.more or fields.LOCK.name not in head.more:
         return {}
     lock = Lock.of(head.more)
-    told = {MODE: _NAMES[lock.mode], UNTIL: time_of(lock.until_us)} if lock.mode else {}
-    return told | ({HOLD: "ON"} if lock.held else {})
+    headers = {MODE: _NAMES[lock.mode], UNTIL: time_of(lock.until_us)} if lock.mode else {}
+    return headers | ({HOLD: "ON"} if lock.held else {})
 
 
-async def _found(call: S3Call) -> Lock:
-    """Return the lock of the version that a request is about. Raises Invalid if the bucket has no object lock, and
-    NotFound if the version is missing."""
+async def _current_lock(call: S3Call) -> Lock:
+    """Return the lock of the requested version. Raises NotFound, or Invalid if the bucket has no object lock."""
     objects = call.objects
     if Default.of(await objects.buckets.find(call.bucket, fresh=True)) is None:
         raise no_locks()
@@ -205,31 +201,27 @@ async def _found(call: S3Call) -> Lock:
 
 
 def _read_header(call: S3Call, name: str, read: Callable[[], T]) -> T:
-    """Return the result of `read`, which parses the header `name`. Its S3Error or Invalid becomes an S3Error
-    (InvalidArgument) that names the header."""
+    """Call the parser `read`, and turn its error into an InvalidArgument that names the header."""
     try:
         return read()
     except (S3Error, Invalid):
         raise bad_argument(name, call.headers[name][:80]) from None
 
 
-def _mode(text: str) -> str:
-    """Return a retention mode of Atoll for S3's name. Raises Invalid."""
+def _parse_mode(text: str) -> str:
     if text not in _MODES:
         raise malformed(f"a retention's Mode is {' or '.join(_MODES)}")
     return _MODES[text]
 
 
-def _held(text: str) -> bool:
-    """Whether a legal hold is ON. Raises Invalid if it is neither ON nor OFF."""
+def _parse_hold(text: str) -> bool:
     if text not in ("ON", "OFF"):
         raise malformed("the Status of a legal hold is ON or OFF")
     return text == "ON"
 
 
 def _until_us(call: S3Call, text: str) -> int:
-    """Return an ISO 8601 date (UTC unless it has a zone) in µs since 1970, capped at LAST_SECOND. Raises S3Error if it
-    is malformed or not in the future."""
+    """Parse a future ISO 8601 date (by default UTC) to µs since 1970, capped at LAST_SECOND. Raises S3Error."""
     try:
         time = datetime.fromisoformat(text.strip())
     except ValueError:

@@ -32,30 +32,29 @@ UNCHECKED: Final = "x-amz-skip-destination-validation"
 
 def answer(rules: Sequence[Rule]) -> web.Response:
     """GetBucketNotificationConfiguration."""
-    return xml_answer("NotificationConfiguration", *map(_written, rules))
+    return xml_answer("NotificationConfiguration", *map(_rule_element, rules))
 
 
 async def read(call: S3Call) -> Sequence[Rule]:
     """PutBucketNotificationConfiguration. An empty document removes the rules."""
-    asked = await call.read_xml("NotificationConfiguration")
-    asked.only(*KINDS, "EventBridgeConfiguration")
-    if asked.all("EventBridgeConfiguration"):
+    root = await call.read_xml("NotificationConfiguration")
+    root.only(*KINDS, "EventBridgeConfiguration")
+    if root.all("EventBridgeConfiguration"):
         raise S3Error("NotImplemented", "There is no EventBridge here; name a target of Atoll")
-    return [rule for name in KINDS for rule in read_each(name, asked.all(name), _read)]
+    return [rule for name in KINDS for rule in read_each(name, root.all(name), _parse_rule)]
 
 
-def _read(node: Node) -> Rule:
-    """Return the rule in an element whose name is a key of KINDS. A rule without an Id gets one from `id_of`. Raises
-    S3Error, Invalid."""
-    called, service = KINDS[node.name]
-    node.only("Id", called, "Event", "Filter")
-    arn = node.need(called).strip()
+def _parse_rule(node: Node) -> Rule:
+    """Parse one of the KINDS of element. A rule without an Id gets one from `id_of`."""
+    target_tag, service = KINDS[node.name]
+    node.only("Id", target_tag, "Event", "Filter")
+    arn = node.need(target_tag).strip()
     match = _ARN.fullmatch(arn)
     if match is None or match[1] != service:
         raise bad_argument(
-            called,
+            target_tag,
             arn[:200],
-            f"Unable to validate the following destination configurations: a {called} is like"
+            f"Unable to validate the following destination configurations: a {target_tag} is like"
             f" arn:atoll:{service}::NAME:webhook, with the name of a target that an operator has allowed",
         )
     prefix, suffix = _filter(node.one("Filter"))
@@ -66,27 +65,26 @@ def _read(node: Node) -> Rule:
 
 
 def _filter(node: Node | None) -> tuple[str, str]:
-    """The prefix and the suffix that keys must have; "" for any. Raises S3Error or Invalid for a malformed Filter."""
+    """Return the prefix and suffix that keys must have; "" for any."""
     if node is None:
         return "", ""
     node.only("S3Key")
     key = node.one("S3Key")
-    found: dict[str, str] = {}
+    values: dict[str, str] = {}
     if key is not None:
         key.only("FilterRule")
         for rule in key.all("FilterRule"):
             rule.only("Name", "Value")
             name = rule.need("Name").strip().lower()
-            if name not in ("prefix", "suffix") or name in found:
+            if name not in ("prefix", "suffix") or name in values:
                 raise S3Error("InvalidArgument", "FilterRule.Name is prefix or suffix, each once.")
-            found[name] = rule.get("Value") or ""
-    return found.get("prefix", ""), found.get("suffix", "")
+            values[name] = rule.get("Value") or ""
+    return values.get("prefix", ""), values.get("suffix", "")
 
 
-def _written(rule: Rule) -> Xml:
-    """The XML of a rule."""
-    name, called = next(
-        (name, called) for name, (called, service) in KINDS.items() if service == rule.service
+def _rule_element(rule: Rule) -> Xml:
+    name, target_tag = next(
+        (name, target_tag) for name, (target_tag, service) in KINDS.items() if service == rule.service
     )
     parts = (("prefix", rule.prefix), ("suffix", rule.suffix))
     filters = [
@@ -97,7 +95,7 @@ def _written(rule: Rule) -> Xml:
     return element(
         name,
         element("Id", rule.id),
-        element(called, f"arn:atoll:{rule.service}::{rule.target}:webhook"),
+        element(target_tag, f"arn:atoll:{rule.service}::{rule.target}:webhook"),
         *(element("Event", event) for event in rule.events),
         element("Filter", element("S3Key", *filters, "")) if filters else None,
     )

@@ -58,9 +58,9 @@ def answer_block(block: PublicAccessBlock) -> web.Response:
 
 async def read_block(call: S3Call) -> PublicAccessBlock:
     """PutPublicAccessBlock."""
-    asked = await call.read_xml("PublicAccessBlockConfiguration")
-    asked.only(*SWITCHES)
-    given = {name: (asked.get(name) or "false").lower() for name in SWITCHES}
+    root = await call.read_xml("PublicAccessBlockConfiguration")
+    root.only(*SWITCHES)
+    given = {name: (root.get(name) or "false").lower() for name in SWITCHES}
     if not set(given.values()) <= {"true", "false"}:
         raise malformed_xml("each switch is true or false")
     return PublicAccessBlock(*(value == "true" for value in given.values()))

@@ -1,4 +1,4 @@
-"""The settings of buckets (`peer.bucketsettings.table`) as S3 has them: FORMS, and the handlers that serve them all."""
+"""The S3 form of each bucket setting (`peer.bucketsettings.table`), and generic handlers for them."""
 
 from __future__ import annotations
 
@@ -30,18 +30,18 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Form(Generic[T]):
-    """A setting on the S3 port. `parameter` selects its operations; `read` parses a PUT, and `answer` makes a GET's."""
+    """A setting on the S3 port. `parameter` selects its operations, `read` parses a PUT, and `answer` renders a GET."""
 
     setting: Setting[T]
     parameter: str
     read: Callable[[S3Call], Awaitable[T]]
     answer: Callable[[T], web.Response]
     status: int = 200
-    """Of a PUT."""
+    """The status of a successful PUT."""
     takes: str = ""
     """The headers that a PUT accepts."""
     headers: Callable[[T], dict[str, str]] = lambda _: {}
-    """Of the answers to GET and PUT."""
+    """Extra response headers for GET and PUT."""
 
     async def get(self, call: S3Call) -> web.StreamResponse:
         value = await self.setting.read(call.objects, call.bucket)
@@ -59,7 +59,7 @@ class Form(Generic[T]):
         return web.Response(status=self.status, headers=self.headers(value))
 
     async def delete(self, call: S3Call) -> web.StreamResponse:
-        # Peers from before websites answer DeleteBucketWebsite with 204, at any format level.
+        # Releases without websites answer DeleteBucketWebsite with 204, so that must work at any format level.
         if (
             self.setting is not table.WEBSITE
             or await self.setting.read(call.objects, call.bucket) is not None
@@ -73,7 +73,7 @@ FORMS: Final[Sequence[Form[Any]]] = (
     Form(table.LOCK, "object-lock", locks.read, locks.answer),
     Form(
         table.LIFECYCLE, "lifecycle", lifecycle.read, lifecycle.answer,
-        takes=lifecycle.SMALLEST_MOVED, headers=lifecycle.headers,
+        takes=lifecycle.MIN_TRANSITION_SIZE, headers=lifecycle.headers,
     ),
     Form(table.NOTIFICATIONS, "notification", notifications.read, notifications.answer, takes=notifications.UNCHECKED),
     Form(table.POLICY, "policy", policies.read, policies.answer, NO_CONTENT, takes=policies.CONFIRM),

@@ -9,9 +9,7 @@ from aiohttp import web
 from peer.bucketsettings.table import TAGS_MOST, BucketTags
 from peer.errors import Invalid
 from peer.http.urls import parse_query
-from peer.objects.tags import MAX_NAME_LENGTH as KEY_CHARACTERS
-from peer.objects.tags import MAX_TAGS as MOST_OF_OBJECT
-from peer.objects.tags import MAX_VALUE_LENGTH
+from peer.objects.tags import MAX_NAME_LENGTH, MAX_TAGS, MAX_VALUE_LENGTH
 from peer.s3.answers import NO_CONTENT, xml_answer
 from peer.s3.auth.signature import Headers
 from peer.s3.context import S3Call
@@ -32,8 +30,8 @@ async def get(call: S3Call) -> web.StreamResponse:
 
 async def put(call: S3Call) -> web.StreamResponse:
     """PutObjectTagging: replace all tags of the object, or of the version that the request names."""
-    tags = tags_in(await call.read_xml("Tagging"), MOST_OF_OBJECT)
-    await call.stores(tags=tags or {})
+    tags = tags_in(await call.read_xml("Tagging"), MAX_TAGS)
+    await call.authorize_storing(tags=tags or {})
     head = await call.objects.retag(call.bucket, call.key, tags, version_of(call))
     return web.Response(headers=await version_header(call, head.version))
 
@@ -68,47 +66,43 @@ def tags_of(headers: Headers) -> dict[str, str] | None:
             "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters without tag name"
             " duplicates.",
         ) from None
-    return _checked(pairs.items(), MOST_OF_OBJECT)
+    return _validated_tags(pairs.items(), MAX_TAGS)
 
 
-def tags_in(tagging: Node, most: int) -> dict[str, str] | None:
-    """Return the tags in a Tagging element; None if the list is empty. Raises Invalid or S3Error if it is malformed,
-    and S3Error for more than `most` tags or for tags that `_checked` refuses."""
+def tags_in(tagging: Node, max_tags: int) -> dict[str, str] | None:
+    """Parse a Tagging element; None if it has no tags. Raises Invalid or S3Error for bad or too many tags."""
     tagging.only("TagSet")
     listed = tagging.one("TagSet")
     if listed is None:
         raise S3Error("MalformedXML")
-    return listed_tags(listed, most)
+    return listed_tags(listed, max_tags)
 
 
-def listed_tags(listed: Node, most: int) -> dict[str, str] | None:
-    """Return the Tag elements in `listed` as tags; None if there are none. Raises as `tags_in`."""
+def listed_tags(listed: Node, max_tags: int) -> dict[str, str] | None:
+    """Like `tags_in`, for an element that directly contains the Tag elements."""
     listed.only("Tag")
     pairs = []
     for tag in listed.all("Tag"):
         tag.only("Key", "Value")
         pairs.append((tag.need("Key"), tag.need("Value")))
-    return _checked(pairs, most)
+    return _validated_tags(pairs, max_tags)
 
 
 def tag_set(tags: dict[str, str] | None) -> Xml:
-    """Tags as answers list them, in the order of their keys."""
     listed = sorted((tags or {}).items())
     return element("TagSet", *(element("Tag", element("Key", k), element("Value", v)) for k, v in listed))
 
 
-def _checked(pairs: Iterable[tuple[str, str]], most: int) -> dict[str, str] | None:
-    """Return the tags; None if there are none. Raises S3Error for more than `most` tags, a repeated or empty key, or
-    too long a key or value."""
-    found: dict[str, str] = {}
+def _validated_tags(pairs: Iterable[tuple[str, str]], max_tags: int) -> dict[str, str] | None:
+    tags: dict[str, str] = {}
     for key, value in pairs:
-        if key in found:
+        if key in tags:
             raise S3Error("InvalidTag", "Cannot provide multiple Tags with the same key", TagKey=key)
-        if not 1 <= len(key) <= KEY_CHARACTERS:
+        if not 1 <= len(key) <= MAX_NAME_LENGTH:
             raise S3Error("InvalidTag", "The TagKey you have provided is invalid", TagKey=key)
         if len(value) > MAX_VALUE_LENGTH:
             raise S3Error("InvalidTag", "The TagValue you have provided is invalid", TagKey=key)
-        found[key] = value
-    if len(found) > most:
-        raise S3Error("InvalidTag", f"There cannot be more than {most} tags")
-    return found or None
+        tags[key] = value
+    if len(tags) > max_tags:
+        raise S3Error("InvalidTag", f"There cannot be more than {max_tags} tags")
+    return tags or None

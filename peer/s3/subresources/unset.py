@@ -1,7 +1,7 @@
 """Settings of buckets that Atoll does not have, and annotations of objects.
 
-Reading one is answered as S3 does when it is not set, because Terraform and other tools read all of them after they have
-created a bucket. Removing one succeeds, as does setting it to what it is. Any other value is answered with 501.
+A GET returns what S3 returns for an unset setting, because Terraform and other tools read all of them after they have
+created a bucket. Removing one succeeds, as does setting it to its default. Any other value is answered with 501.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class Unset:
     """The name and text of the document's only element."""
     error: str = ""
     several: bool = False
-    """A bucket may have several such settings, each with an id. The document is then an empty list."""
+    """Whether a bucket may have several of these, each with an id. The document is then an empty list."""
 
     async def get(self, call: S3Call) -> web.StreamResponse:
         await call.objects.buckets.find(call.bucket, fresh=True)
@@ -40,19 +40,18 @@ class Unset:
         return xml_answer(self.root, *([content] if content else []))
 
     async def put(self, call: S3Call) -> web.StreamResponse:
-        wanted = await call.read_xml(self.root)
+        root = await call.read_xml(self.root)
         name, text = self.content or ("LoggingEnabled", None)
-        wanted.only(name)
+        root.only(name)
         await call.objects.buckets.find(call.bucket, fresh=True)
-        if wanted.one(name) is not None and (text is None or wanted.get(name) != text):
+        if root.one(name) is not None and (text is None or root.get(name) != text):
             allowed = f"with {name} {text}" if text else f"without {name}"
             raise S3Error("NotImplemented", f"Atoll implements {self.root} only {allowed}.")
         return web.Response()
 
 
 async def remove(call: S3Call) -> web.StreamResponse:
-    """Answer the DELETE of a setting in REMOVABLE with 204, and change nothing. Raises NotFound if the bucket does not
-    exist."""
+    """Answer the DELETE of a REMOVABLE setting with 204, if the bucket exists. Changes nothing."""
     await call.objects.buckets.find(call.bucket, fresh=True)
     return web.Response(status=NO_CONTENT)
 
@@ -93,7 +92,7 @@ OF_BUCKET = {
     "requestPayment": Unset("BucketRequestPayment", "RequestPaymentConfiguration", ("Payer", "BucketOwner")),
 }
 """Query parameter of a GET of a bucket -> its setting."""
-REMOVABLE = {name: one for name, one in OF_BUCKET.items() if one.several or one.error}
+REMOVABLE = {name: setting for name, setting in OF_BUCKET.items() if setting.several or setting.error}
 """Settings of a bucket that a client may remove."""
-SETTABLE = {name: one for name, one in OF_BUCKET.items() if name not in REMOVABLE}
-"""Those that a client switches off with a PUT."""
+SETTABLE = {name: setting for name, setting in OF_BUCKET.items() if name not in REMOVABLE}
+"""Settings that a client switches off with a PUT."""

@@ -26,14 +26,14 @@ def answer(value: Versioning) -> web.Response:
 
 async def read(call: S3Call) -> Versioning:
     """PutBucketVersioning. MFA Delete is refused (NotImplemented)."""
-    wanted = await call.read_xml("VersioningConfiguration")
-    wanted.only("Status", "MfaDelete")
-    mfa = wanted.get("MfaDelete") or "Disabled"
+    root = await call.read_xml("VersioningConfiguration")
+    root.only("Status", "MfaDelete")
+    mfa = root.get("MfaDelete") or "Disabled"
     if mfa == "Enabled":
         raise S3Error("NotImplemented", "Atoll does not implement MFA Delete.")
     if mfa != "Disabled":
         raise malformed("MfaDelete is Enabled or Disabled")
-    status = wanted.get("Status") or ""
+    status = root.get("Status") or ""
     if status not in _STATUS.values():
         raise S3Error("IllegalVersioningConfigurationException")
     return Versioning(status.lower())
@@ -41,10 +41,10 @@ async def read(call: S3Call) -> Versioning:
 
 def version_of(call: S3Call) -> str | None:
     """The version id in a request; None for the current version. Raises S3Error."""
-    return checked(call.query["versionId"]) if "versionId" in call.query else None
+    return checked_version(call.query["versionId"]) if "versionId" in call.query else None
 
 
-def checked(version: str) -> str:
+def checked_version(version: str) -> str:
     """Return a version id from a client. Raises S3Error if it is malformed; the version need not exist."""
     if version != NULL and place_in(version) is None:
         raise bad_argument("versionId", version[:80], "Invalid version id specified")
@@ -54,9 +54,8 @@ def checked(version: str) -> str:
 async def version_header(
     call: S3Call, version: str, name: str = "", header: str = VERSION_ID
 ) -> dict[str, str]:
-    """The `header` with this version; {} if the bucket never kept versions. `name`: the bucket, by
-    default that of the request. Raises NotFound if it is missing."""
-    # Not through the permit: the request has done its work, and new rights must neither refuse nor repeat it.
+    """Return `header` with this version; {} if the bucket (`name`, by default the request's) was never versioned."""
+    # Bypass the permit: the work is done, so a change of rights must neither refuse nor restart the request.
     bucket, _ = await call.context.gate.look(name or call.bucket, fresh=False)
     return {header: version} if bucket.versioning != NEVER else {}
 

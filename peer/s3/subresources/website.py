@@ -13,41 +13,51 @@ from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
 from peer.s3.xml import Node, Xml, element, malformed
 
-_PLACE = {"HostName": "host", "Protocol": "protocol"}
-"""Element -> field, as in the next two."""
+_TARGET = {"HostName": "host", "Protocol": "protocol"}
+"""XML element -> field name. The next two tables have the same form."""
 _CONDITION = {"KeyPrefixEquals": "if_prefix", "HttpErrorCodeReturnedEquals": "if_error"}
-_REDIRECT = _PLACE | {"ReplaceKeyPrefixWith": "prefix", "ReplaceKeyWith": "key", "HttpRedirectCode": "status"}
+_REDIRECT = _TARGET | {
+    "ReplaceKeyPrefixWith": "prefix",
+    "ReplaceKeyWith": "key",
+    "HttpRedirectCode": "status",
+}
 
 
 def answer(site: Website) -> web.Response:
     """GetBucketWebsite."""
     rules = [
-        element("RoutingRule", _written("Condition", rule, _CONDITION), _written("Redirect", rule, _REDIRECT))
+        element(
+            "RoutingRule",
+            _fields_element("Condition", rule, _CONDITION),
+            _fields_element("Redirect", rule, _REDIRECT),
+        )
         for rule in site.rules
     ]
     return xml_answer(
         "WebsiteConfiguration",
-        _written("RedirectAllRequestsTo", site.redirect_all or OtherSite(), _PLACE),
-        _written("IndexDocument", site, {"Suffix": "index"}),
-        _written("ErrorDocument", site, {"Key": "error"}),
+        _fields_element("RedirectAllRequestsTo", site.redirect_all or OtherSite(), _TARGET),
+        _fields_element("IndexDocument", site, {"Suffix": "index"}),
+        _fields_element("ErrorDocument", site, {"Key": "error"}),
         element("RoutingRules", *rules) if rules else None,
     )
 
 
-def _written(name: str, value: object, fields: dict[str, str]) -> Xml | None:
+def _fields_element(name: str, value: object, fields: dict[str, str]) -> Xml | None:
     inner = [element(child, getattr(value, field)) for child, field in fields.items()]
     return element(name, *inner) if any(inner) else None
 
 
 async def read(call: S3Call) -> Website:
     """PutBucketWebsite."""
-    asked = await call.read_xml("WebsiteConfiguration")
-    asked.only("RedirectAllRequestsTo", "IndexDocument", "ErrorDocument", "RoutingRules")
-    site = Website(index=_only(asked, "IndexDocument", "Suffix"), error=_only(asked, "ErrorDocument", "Key"))
-    if (place := asked.one("RedirectAllRequestsTo")) is not None:
-        place.only(*_PLACE)
-        site.redirect_all = OtherSite(host=place.need("HostName"), protocol=place.get("Protocol"))
-    if (rules := asked.one("RoutingRules")) is not None:
+    root = await call.read_xml("WebsiteConfiguration")
+    root.only("RedirectAllRequestsTo", "IndexDocument", "ErrorDocument", "RoutingRules")
+    site = Website(
+        index=_nested_text(root, "IndexDocument", "Suffix"), error=_nested_text(root, "ErrorDocument", "Key")
+    )
+    if (target := root.one("RedirectAllRequestsTo")) is not None:
+        target.only(*_TARGET)
+        site.redirect_all = OtherSite(host=target.need("HostName"), protocol=target.get("Protocol"))
+    if (rules := root.one("RoutingRules")) is not None:
         rules.only("RoutingRule")
         site.rules = read_each("Rule", rules.all("RoutingRule"), _rule)
         if not site.rules:
@@ -55,7 +65,7 @@ async def read(call: S3Call) -> Website:
     return site
 
 
-def _only(parent: Node, name: str, child: str) -> str | None:
+def _nested_text(parent: Node, name: str, child: str) -> str | None:
     if (node := parent.one(name)) is None:
         return None
     node.only(child)

@@ -110,7 +110,7 @@ def call_of(
         transport=None,
         version=HttpVersion11,
     )
-    transfers = SimpleNamespace(moving={}, requests=Requests("s3", {OTHER: ""}))
+    transfers = SimpleNamespace(active={}, requests=Requests("s3", {OTHER: ""}))
     context: Any = SimpleNamespace(transfers=transfers)
     return Call(request, context, "request-1", method, {})
 

@@ -124,7 +124,7 @@ def test_an_object_too_large_for_one_put_is_cut_into_parts(
     """Goal: such an object is read in ranges and stored in parts, once."""
     for name in ("LARGEST_PUT", "IN_MEMORY"):
         monkeypatch.setattr(copying, name, 4)
-    monkeypatch.setattr("peer.s3.multipart.LEAST_PART", 4)
+    monkeypatch.setattr("peer.s3.multipart.MIN_PART_BYTES", 4)
     old.create("box")
     old.put("box", "k", b"0123456789")
     assert moved(old, new, "box") == moved(old, new, "box") == 0 and new.copied == 3

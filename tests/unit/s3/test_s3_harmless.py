@@ -73,7 +73,7 @@ def label(operation: Operation) -> str:
 
 def cases(operations: list[Operation]) -> list[object]:
     """The operations as parameters of a test. Those of settings are slow."""
-    slow = [one for one in operations if one.counted == "settings"]
+    slow = [one for one in operations if one.metric_name == "settings"]
     return [pytest.param(one, id=label(one), marks=[pytest.mark.slow] * (one in slow)) for one in operations]
 
 

@@ -336,7 +336,7 @@ def test_a_body_that_has_not_been_read_cannot_be_sealed() -> None:
         with pytest.raises(S3Error, match="does not have the announced length"):
             body.seal()
         with pytest.raises(S3Error, match="too long for this operation"):
-            await body.whole(4)
+            await body.read_all(4)
 
     run(work)
 
