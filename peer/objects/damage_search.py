@@ -34,7 +34,7 @@ from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import (
     KEYS_END,
     LIVE,
-    ROWS_A_PAGE,
+    ROWS_PER_PAGE,
     RowKey,
     decode_chunk_row,
     decode_reference,
@@ -142,7 +142,7 @@ class _EntryCounter:
             self._advance()
         elif not self._fetching and (self._start or self._sequence != self._rows.sequence):
             self._fetching = True
-            page = partial(self._rows.scan, "rows", self._start or prefix, prefix_end(prefix), ROWS_A_PAGE)
+            page = partial(self._rows.scan, "rows", self._start or prefix, prefix_end(prefix), ROWS_PER_PAGE)
             self._rows.cache.fetch(page, Lane.BACKGROUND, self._fetched)
 
     def _fetched(self, error: AtollError | None) -> None:
@@ -162,12 +162,12 @@ class _EntryCounter:
                 return
             self._sequence, self._start, self._so_far = self._rows.sequence, prefix, 0
         with suppress(AtollError):
-            page = self._rows.scan("rows", self._start, prefix_end(prefix), ROWS_A_PAGE)
+            page = self._rows.scan("rows", self._start, prefix_end(prefix), ROWS_PER_PAGE)
             live = [payload for row in page if (payload := intact_payload(*row)) is not None]
             if live and not self._so_far:
                 self.first = Entry.decode(live[0])
             self._so_far += len(live)
-            self._start = page[-1][0] + b"\0" if len(page) == ROWS_A_PAGE else b""
+            self._start = page[-1][0] + b"\0" if len(page) == ROWS_PER_PAGE else b""
             self.total = max(self.total, self._so_far) if self._start else self._so_far
 
 
@@ -286,7 +286,7 @@ class DamageSearch(Worker):
 
     async def _search_jobs(self) -> AsyncIterator[Iterable[Job]]:
         for store in self._stores:
-            async for page in self._pages(store.tables.chunks, b"", KEYS_END, ROWS_A_PAGE):
+            async for page in self._pages(store.tables.chunks, b"", KEYS_END, ROWS_PER_PAGE):
                 reached = RowKey(store is not self._chunks.store, page[0][0])
                 held = (each.held_bytes for each in self._stores)
                 self._search.fraction = reached.part_before(self._replica.epoch.partition_power, *held)
