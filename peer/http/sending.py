@@ -52,7 +52,7 @@ async def answer_object(
     file_us: int | None = None,
 ) -> web.StreamResponse:
     """Answer a GET or HEAD of an object: check its conditions and range, and answer with its bytes or with 304. The
-    range is ignored for HEAD, and with an If-Range other than the ETag, such as a date. `file_us`: see `read_status`.
+    range is ignored for HEAD, and with an If-Range other than the ETag, such as a date. `read_status` explains `file_us`.
 
     `headers` describe the object; for a range, Content-Range is added to them in place. `before` is awaited only for a
     GET that gets 200 or 206. A streamed response is already sent when this returns (`send_object`). Raises Invalid for a

@@ -230,7 +230,7 @@ class _File:
 
 
 def check_policy(fields: Mapping[str, str], now_s: float) -> Sizes:
-    """Check the policy of a form, and return how large the file may be. `fields`: keyed by lower-case name, including
+    """Check the policy of a form, and return how large the file may be. `fields` has lower-case keys, including
     `policy` and `bucket`. Raises S3Error if the policy is malformed, has expired, or does not allow this form."""
     expiration, conditions = _decode_policy(fields["policy"])
     if expiration < now_s:

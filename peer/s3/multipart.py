@@ -1,7 +1,8 @@
 """Multipart uploads: begin, store and copy parts, complete, abort, and list.
 
 An upload may name a checksum algorithm for its object. The object's checksum is computed from those of the parts, so every
-part uses that algorithm, and a part with another one is refused. Otherwise the object gets an algorithm common to all parts.
+part uses that algorithm, and a part with another one is refused. If the upload names none, an algorithm common to all parts
+is used.
 """
 
 from __future__ import annotations

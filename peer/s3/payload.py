@@ -80,7 +80,7 @@ class Chunks:
     _LINE = re.compile(rb"([0-9a-fA-F]{1,16})(?:;chunk-signature=([0-9a-f]{64}))?[ \t]*(?:;[^\r\n]*)?")
 
     def __init__(self, signed: bool) -> None:
-        """`signed`: whether each chunk must have a signature."""
+        """With `signed`, each chunk must have a signature."""
         self.begun = False
         self._signed = signed
         self._state = _State.LINE

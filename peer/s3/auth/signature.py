@@ -69,11 +69,11 @@ class Seed(NamedTuple):
     signature: str
 
     def of_chunk(self, previous: str, sha256: str) -> str:
-        """The signature of a chunk with this hash. `previous`: that of the chunk before it, or of the request."""
+        """Sign a chunk with this hash. `previous` is the signature of the preceding chunk, or of the request."""
         return self._sign("PAYLOAD", f"{previous}\n{EMPTY_SHA256}\n{sha256}")
 
     def of_trailer(self, previous: str, sha256: str) -> str:
-        """The signature of the trailer with this hash. `previous`: that of the last chunk."""
+        """Sign the trailer with this hash. `previous` is the signature of the last chunk."""
         return self._sign("TRAILER", f"{previous}\n{sha256}")
 
     def _sign(self, kind: str, rest: str) -> str:
@@ -119,7 +119,7 @@ def authenticate(call: Call[Any], secret_of: SecretOf, now: float, host_bucket: 
     """Check a request's signature; for an unsigned request, the result's `access_key` is None. The body is not read
     or checked. Raises S3Error.
 
-    `now`: seconds since 1970. `host_bucket`: the bucket that the Host header names; "" if it names none.
+    `now` is in seconds since 1970. `host_bucket` is the bucket in the Host header, if any.
     """
     request = call.request
     headers = request.headers
@@ -556,8 +556,8 @@ def _v2_signature(secret: str, text: str) -> str:
 
 
 def authenticate_form(fields: Mapping[str, str], secret_of: SecretOf) -> str | None:
-    """Return the access key that signed the policy of a form; None if there is no policy. `fields`: keyed by lower-case
-    name. Whether the policy allows the upload, and has not expired, is not checked here. Raises S3Error."""
+    """Return the access key that signed the policy of a form; None if there is no policy. `fields` has lower-case
+    keys. Whether the policy allows the upload, and has not expired, is not checked here. Raises S3Error."""
     policy = fields.get("policy")
     if policy is None:
         return None
@@ -616,7 +616,7 @@ SIGNATURE_PARAMETERS = frozenset(
 def _with_query(headers: Headers, arguments: Arguments) -> Headers:
     """The headers, together with those in the query of a presigned URL, which take precedence.
 
-    Checksums in the query are ignored: the SDK for JavaScript signs that of an empty body into every URL for uploads.
+    Checksums in the query are ignored: the JavaScript SDK puts an empty body's checksum into every upload URL.
     """
     from_query = [
         (lower, value)
