@@ -1,7 +1,7 @@
-"""Tells browsers from other clients, and this cluster's pages from foreign ones.
+"""Detects browsers, and whether a request comes from this cluster's pages or from another site.
 
 BASIC-1  A browser is never challenged for an access key. It would keep the key, and add it to requests that other sites
-    cause. In case it holds one anyway, the JSON API refuses Basic from foreign origins.
+    cause. In case a browser has a key anyway, the JSON API refuses Basic from other sites.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from peer.errors import Denied
 
 def is_browser(call: Call) -> bool:
     """Browsers send Origin with every method but GET and HEAD. So the User-Agent matters only for these two, and apps
-    that borrow a browser's are still challenged at their first OPTIONS or PROPFIND. Sec-Fetch-Dest alone would miss
-    plain HTTP."""
+    that imitate a browser's are still challenged at their first OPTIONS or PROPFIND. Sec-Fetch-Dest is not enough,
+    because browsers omit it over plain HTTP."""
     headers = call.request.headers
     if "Origin" in headers:
         return True
@@ -25,8 +25,7 @@ def is_browser(call: Call) -> bool:
 
 
 def is_own_page(call: Call) -> bool:
-    """Whether a page of this cluster sends the request: its Origin is the API of a member, or matches its Host. A
-    cookie alone does not prove that (CONSOLE-3)."""
+    """Whether the Origin is a member's API, or matches the Host. Other sites can cause a cookie to be sent (CONSOLE-3)."""
     origin = call.request.headers.get("Origin")
     host = call.request.headers.get("Host", "")
     return origin is not None and (
@@ -35,7 +34,7 @@ def is_own_page(call: Call) -> bool:
 
 
 def refuse_foreign_basic(call: Call) -> None:
-    """Over plain HTTP a browser's GET does not tell who caused it, so it counts as foreign."""
+    """Over plain HTTP, a browser's GET does not show which site caused it, so it counts as cross-site."""
     headers = call.request.headers
     if headers.get("Authorization", "")[:5].lower() != "basic" or not is_browser(call):
         return

@@ -1,4 +1,4 @@
-"""What the API's handlers use of a peer, and the names its requests are counted under."""
+"""The services that the API's handlers use, and the operation names under which requests are counted."""
 
 from __future__ import annotations
 
@@ -74,36 +74,33 @@ OPERATIONS: dict[str, str] = {
     "health": "",
     OTHER: "",
 }
-"""Operation -> the kind under which `atoll status` and the events count it; "" if it is no work for a client."""
+"""Operation -> the kind under which `atoll status` and the events count it; "" if it does not count as client traffic."""
 VIEW: Final = "x-atoll-view"
-"""The header for a viewer's pass, which is sent besides the credentials (PASS-3)."""
+"""The header for a pass that shows the cluster's state while no majority can check a session (PASS-3)."""
 _HOST: Final = re.compile(r"([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{1,5})?")
 
 
 class ArchiveNames:
-    """How many names of files the archives of one peer keep in memory while they are planned and sent."""
+    """Limits the file names that a peer keeps in memory for the archives that it plans and sends."""
 
-    MOST: Final = 100_000
-    GUESTS_MOST: Final = 50_000
-    """The part of MOST that archives for people with only a share link may use."""
+    MAX_NAMES: Final = 100_000
+    MAX_GUEST_NAMES: Final = 50_000
+    """The part of MAX_NAMES that guests of share links may use."""
 
     def __init__(self) -> None:
-        """Begin with no room reserved."""
         self.count = 0
         self._guests = 0
         self.sending: set[Outflow] = set()
         """The connections of the archives that are being sent."""
 
     def take(self, count: int, *, guest: bool) -> None:
-        """Reserve room for `count` names. Raises Unavailable if they do not fit. `guest`: for somebody who has only a
-        share link."""
-        if self.count + count > self.MOST or (guest and self._guests + count > self.GUESTS_MOST):
+        """Reserve room for `count` names. Raises Unavailable if they do not fit."""
+        if self.count + count > self.MAX_NAMES or (guest and self._guests + count > self.MAX_GUEST_NAMES):
             raise Unavailable("this peer is sending too many archives; try again later", code="SlowDown")
         self.count += count
         self._guests += count if guest else 0
 
-    def give(self, count: int, *, guest: bool) -> None:
-        """Release room for `count` names that `take` has reserved with the same `guest`."""
+    def release(self, count: int, *, guest: bool) -> None:
         self.count -= count
         self._guests -= count if guest else 0
 
@@ -148,9 +145,9 @@ Call: TypeAlias = context.Call[ApiContext]
 
 
 def links_url(call: Call) -> str:
-    """The URL with which links in the answer begin: `--public-url`, else the address at which the client has reached a
-    trusted proxy, else this peer's, under a name in its certificate. Not for mails, because
-    the client chooses the Host header."""
+    """The base URL for links: `--public-url`, else a trusted proxy's address, else this peer's name in its certificate.
+    Do not use it for mails, because the client chooses the Host header.
+    """
     host = call.request.headers.get("Host", "")
     if call.forwarded and not call.context.has_public_url and _HOST.fullmatch(host):
         return f"{call.request.scheme}://{host}"
@@ -162,30 +159,32 @@ def links_url(call: Call) -> str:
 
 
 def endpoints_for(call: Call) -> list[Endpoint]:
-    """Where this client can reach the members, this peer first. If it would refuse this peer's address, or is outside the
-    VPN, it gets the name that it has used instead, and no other IP address that the certificate lacks."""
+    """The addresses at which this client can reach the members, this peer first.
+
+    A client that would refuse this peer's address, or is outside the VPN, gets the name that it has used instead. It then
+    gets no IP address that the certificate lacks.
+    """
     named, certificates = _reached_by_name(call), call.context.certificates
     if not named or certificates is None:
         return call.context.endpoints.all
-    own, *others = call.context.endpoints.all
+    this_peer, *others = call.context.endpoints.all
     others = [
-        one for one in others if not is_address(host_of(one.url)) or covers(certificates.names, one.url)
+        peer for peer in others if not is_address(host_of(peer.url)) or covers(certificates.names, peer.url)
     ]
-    return [own._replace(url=named, s3_url=with_host(own.s3_url, host_of(named))), *others]
+    return [this_peer._replace(url=named, s3_url=with_host(this_peer.s3_url, host_of(named))), *others]
 
 
 def _reached_by_name(call: Call) -> str:
-    """`reached_url`, if the certificate is valid for it, and the client cannot use the address that this peer
-    advertises; else ""."""
+    """Return `reached_url` if the certificate covers it and the client cannot use the advertised address; else ""."""
     if call.forwarded or call.context.certificates is None:
         return ""
     names, url = call.context.certificates.names, reached_url(call)
-    is_useless = not covers(names, call.context.endpoints.all[0].url) or is_outside_vpn(call)
-    return url if covers(names, url) and is_useless else ""
+    is_advertised_unusable = not covers(names, call.context.endpoints.all[0].url) or is_outside_vpn(call)
+    return url if covers(names, url) and is_advertised_unusable else ""
 
 
 def is_outside_vpn(call: Call) -> bool:
-    """Whether this peer advertises an address on a VPN, and the client has come another way, as over the LAN."""
+    """Whether this peer advertises an address on a VPN, and the client has come another way, such as the LAN."""
     advertised = host_of(call.context.endpoints.all[0].url)
     if not vpn_of(advertised) or not (local := call.request.get_extra_info("sockname")):
         return False
@@ -194,6 +193,6 @@ def is_outside_vpn(call: Call) -> bool:
 
 
 def reached_url(call: Call) -> str:
-    """The URL at which the client says that it has reached this peer."""
+    """This peer's URL according to the client's Host header."""
     host = call.request.headers.get("Host", "")
     return f"{call.request.scheme}://{host}" if _HOST.fullmatch(host) else call.context.accounts.public_url

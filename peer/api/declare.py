@@ -1,8 +1,8 @@
-"""How a route is declared: `route`, on a handler whose signature says what it takes and gives.
+"""The decorator `route`, which declares a route from the signature of its handler.
 
-After the call come the parameters of the path, in their order. `body` is the JSON body, keyword-only parameters are the
-query, and the result is the answer. The docstring is for users of the API. Dispatch (`routes`) and the OpenAPI document
-(`description`) both derive from this. Signatures are read at first use, so that peers start fast.
+A handler takes the call, and then the path parameters in order. `body` is the JSON body, keyword-only parameters are the
+query, and the result is the response. The docstring is for users of the API. Dispatch (`routes`) and the OpenAPI document
+(`description`) both derive from the declaration. Signatures are read at first use, so that peers start fast.
 """
 
 from __future__ import annotations
@@ -41,12 +41,12 @@ Media: TypeAlias = Mapping[str, Any]
 """Media type -> the type of the content, its JSON Schema as a dict, or None for any bytes."""
 JSON: Final = "application/json"
 LINKS: Final = "/s/"
-"""How the paths of share links begin. Their token stands for credentials."""
+"""The path prefix of share links, whose token replaces credentials."""
 _AS_JSON: Final = {"Content-Type": f"{JSON}; charset=utf-8"}
 
 
 class Header(NamedTuple):
-    """A header of requests or answers, for the document. Handlers read and set headers themselves."""
+    """Documents a request or response header. Handlers read and set headers themselves."""
 
     name: str
     text: str
@@ -62,7 +62,7 @@ OPERATION: Final = Header(
 
 
 class Answer(NamedTuple):
-    """An answer that is no plain error. Without `media`, its body is the handler's result as JSON."""
+    """Documents a response other than a standard error. Without `media`, its body is the handler's result as JSON."""
 
     status: int
     text: str = ""
@@ -108,35 +108,35 @@ class Route:
     """One method of one path. As the decorator `route`, it registers its handler and returns it unchanged."""
 
     request: str
-    """As in "GET /v1/users/{user}". A bucket's {key}, and a last parameter written as {name+}, may contain slashes."""
+    """For example "GET /v1/users/{user}". A bucket's {key}, and a last parameter written as {name+}, may contain slashes."""
     operation: str
-    """What its requests are counted as (`context.OPERATIONS`)."""
+    """The name under which requests are counted (`context.OPERATIONS`)."""
     action: Action
-    """What the gate must permit, on the path's bucket and key. The handler finds the permit in the call."""
+    """The action that the gate must permit on the path's bucket and key. The permit is stored in the call."""
     _: KW_ONLY
     by_handler: bool = False
     """The handler asks the gate itself, because it knows more of the request."""
     in_tenant: bool = False
     """An operator may act as a user of the tenant that the query names. Never for access to objects."""
     id: str = ""
-    """With `summary`: replaces what the document derives from the handler."""
+    """`id` and `summary` override what the OpenAPI document derives from the handler."""
     summary: str = ""
     status: int = 0
     answers: Sequence[Answer] = ()
-    """The usual one first."""
+    """The usual response comes first."""
     errors: Sequence[int | tuple[int, str]] = ()
     """Statuses beyond those that `description` infers, with a text unless the standard one fits."""
     headers: Sequence[Header] = ()
     raw: Raw | None = None
     body: Any = None
-    """With `returns`: replaces the type in the handler's signature."""
+    """`body` and `returns` override the types in the handler's signature."""
     returns: Any = ...
     what: str = "the body"
     """Names the body in errors."""
-    most: int = 0
+    max_body_bytes: int = 0
     """Raises the limit of the body, in bytes."""
     audit: str = ""
-    """Marks the request for the audit log, about the path's first parameter, before the body is read."""
+    """The kind of audit entry to record for the first path parameter, before the body is read."""
     secret: bool = False
     """No cache may keep the answer."""
     any_query: bool = False
@@ -154,17 +154,17 @@ class Route:
     @cached_property
     def signature(self) -> Signature:
         hints = get_type_hints(self.handler, include_extras=True)
-        _, *given = inspect.signature(self.handler).parameters.values()
-        given = [one for one in given if one.name != "body"]
-        query = [Parameter(one, hints[one.name]) for one in given if one.kind is one.KEYWORD_ONLY]
+        _, *params = inspect.signature(self.handler).parameters.values()
+        params = [p for p in params if p.name != "body"]
+        query = [Parameter(p, hints[p.name]) for p in params if p.kind is p.KEYWORD_ONLY]
         query += [_TENANT] if self.in_tenant else []
-        path = [hints[one.name] for one in given if one.kind is not one.KEYWORD_ONLY]
+        path = [hints[p.name] for p in params if p.kind is not p.KEYWORD_ONLY]
         body = hints.get("body")
         later = get_origin(body) is Callable
         if later:
             (body,) = get_args(get_args(body)[1])
         result = hints["return"] if self.returns is ... else self.returns
-        return Signature(path, {one.name: one for one in query}, self.body or body, later, result)
+        return Signature(path, {p.name: p for p in query}, self.body or body, later, result)
 
     @property
     def is_open(self) -> bool:
@@ -172,32 +172,32 @@ class Route:
         return self.action is Action.Anybody or self.path.startswith(LINKS)
 
     @cached_property
-    def _asks(self) -> bool:
+    def _checks_permission(self) -> bool:
         return not (self.by_handler or self.is_open)
 
     @cached_property
     def _required(self) -> list[Parameter]:
-        return [one for one in self.signature.query.values() if one.required]
+        return [param for param in self.signature.query.values() if param.required]
 
     async def serve(self, call: Call, parts: tuple[Any, ...] = ()) -> web.StreamResponse:
-        """Ask the gate, decode the request, run the handler, and encode its result. `parts`: the path's parameters."""
+        """Check permissions, decode the request, run the handler, and encode its result. `parts` are the path parameters."""
         if self.in_tenant and _TENANT.name in call.query:
             await _enter_tenant(call, parts[0])
-        if self._asks:
+        if self._checks_permission:
             if not self.action.on_bucket:
                 call.permit = await call.need(self.action)
             elif len(parts) == 1:
                 call.permit = await call.need(self.action, parts[0])
             else:
                 call.permit = await call.need(self.action, parts[0], parts[1], call.query.get("version"))
-        given = self._query(call) if call.query or self._required else {}
+        arguments = self._query(call) if call.query or self._required else {}
         if self.audit:
             call.audit(self.audit, *parts[:1])
         signature = self.signature
         if signature.body is not None:
-            given["body"] = partial(self._body, call) if signature.later else await self._body(call)
-        result = await self.handler(call, *parts, **given)
-        if type(result) is web.Response:  # spares most gets the slow isinstance of an ABC
+            arguments["body"] = partial(self._body, call) if signature.later else await self._body(call)
+        result = await self.handler(call, *parts, **arguments)
+        if type(result) is web.Response:  # avoids the slow isinstance of an ABC for most gets
             return result
         if type(result) is Reply or not isinstance(result, web.StreamResponse):
             return self._response(result)
@@ -207,17 +207,17 @@ class Route:
         known, query = self.signature.query, call.query
         if not self.any_query and not query.keys() <= known.keys():
             call.only(*known)
-        given = {}
+        arguments = {}
         for name, text in query.items():
-            if (one := known.get(name)) is not None and one is not _TENANT:
-                given[one.argument] = one.parse(text)
-        for one in self._required:
-            if one.name not in query:
-                raise invalid_argument(f"the query lacks {one.name}; add ?{one.name}=...")
-        return given
+            if (param := known.get(name)) is not None and param is not _TENANT:
+                arguments[param.argument] = param.parse(text)
+        for param in self._required:
+            if param.name not in query:
+                raise invalid_argument(f"the query lacks {param.name}; add ?{param.name}=...")
+        return arguments
 
     async def _body(self, call: Call) -> Any:
-        return decode(await read_json(call, self.most), self.signature.body, self.what)
+        return decode(await read_json(call, self.max_body_bytes), self.signature.body, self.what)
 
     def _response(self, result: Any) -> web.Response:
         status, headers = 0, None

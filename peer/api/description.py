@@ -91,7 +91,7 @@ TAGS: Final = {
     ),
     "meta": (r"/", "The peer's metrics, its certificate authority, and the OpenAPI document."),
 }
-"""Tag -> how its paths begin (the first match counts), and its description."""
+"""Tag -> a pattern for the start of its paths, and its description. The first match counts."""
 ERRORS: Final = {
     400: "The request is wrong: InvalidArgument, InvalidBucketName, InvalidURI, KeyTooLongError, MetadataTooLarge,"
     " MalformedJSON, MalformedForm, IncompleteBody, BadDigest, InvalidDigest, WeakPassword, NotAUser, BadRequest."
@@ -142,18 +142,17 @@ IN_PATH: Final = {
     ),
 }
 """Parameters of paths that need no description of their own."""
-_FOR: Final = {Action.Operate: "For operators.", Action.ViewCluster: "For operators and viewers."}
+_AUDIENCE: Final = {Action.Operate: "For operators.", Action.ViewCluster: "For operators and viewers."}
 _SCHEMAS: Final = "#/components/schemas/"
 _RELEASED_NAMES: Final = {
     "peer.api.sharing.moves.Step": "peer.api.shares.Step",
     "peer.api.accounts.usage.Used": "peer.api.usage.Used",
     "peer.api.accounts.users.Used": "peer.api.users.Used",
 }
-"""msgspec tells types of the same name apart by their modules, and these have moved."""
+"""msgspec qualifies types of the same name with their modules. These have moved, and keep their released names."""
 
 
 def document(routes: Iterable[Route]) -> dict[str, Any]:
-    """The OpenAPI document for these routes."""
     writer = _Writer()
     paths: dict[str, dict[str, Any]] = {}
     for route in routes:
@@ -164,7 +163,7 @@ def document(routes: Iterable[Route]) -> dict[str, Any]:
     }
     return {
         "openapi": "3.1.0",
-        "info": {"title": "Atoll HTTP API", "version": "1", "description": _unwrapped(INTRODUCTION)},
+        "info": {"title": "Atoll HTTP API", "version": "1", "description": _unwrap(INTRODUCTION)},
         "servers": [{"url": "http://127.0.0.1:7401", "description": "The first peer of `atoll dev`."}],
         "security": [{name: []} for name in CREDENTIALS],
         "tags": [{"name": name, "description": text} for name, (_, text) in TAGS.items()],
@@ -183,55 +182,55 @@ class _Writer:
 
     def __init__(self) -> None:
         self.errors: dict[str, Any] = {}
-        self._taken: list[tuple[Any, dict[str, Any]]] = []
-        self._given: list[tuple[Any, dict[str, Any]]] = []
+        self._request_types: list[tuple[Any, dict[str, Any]]] = []
+        self._response_types: list[tuple[Any, dict[str, Any]]] = []
 
     def operation(self, route: Route) -> dict[str, Any]:
-        summary, _, more = _unwrapped(inspect.getdoc(route.handler) or "").partition("\n\n")
-        name = re.sub("_(.)", lambda found: found[1].upper(), route.handler.__name__)
-        told: dict[str, Any] = {
+        summary, _, more = _unwrap(inspect.getdoc(route.handler) or "").partition("\n\n")
+        name = re.sub("_(.)", lambda match: match[1].upper(), route.handler.__name__)
+        operation: dict[str, Any] = {
             "operationId": route.id or name,
             "tags": [next(tag for tag, (start, _) in TAGS.items() if re.match(start, route.path))],
             "summary": route.summary or summary,
-            "description": f"{_FOR.get(route.action, '')} {more}".strip(),
+            "description": f"{_AUDIENCE.get(route.action, '')} {more}".strip(),
             "parameters": list(_parameters(route)),
             "requestBody": self._body(route),
             "responses": self._responses(route),
         }
-        told = {name: part for name, part in told.items() if part}
+        operation = {name: part for name, part in operation.items() if part}
         if route.is_open:
-            told["security"] = []
+            operation["security"] = []
         elif route.path == "/metrics":  # --metrics-public
-            told["security"] = [{}, *({name: []} for name in CREDENTIALS)]
-        return told
+            operation["security"] = [{}, *({name: []} for name in CREDENTIALS)]
+        return operation
 
     def _body(self, route: Route) -> dict[str, Any] | None:
         if route.raw is not None:
-            content = self._content(route.raw.media, self._taken)
+            content = self._content(route.raw.media, self._request_types)
             return {"required": True, "description": route.raw.text, "content": content}
         if (body := route.signature.body) is None:
             return None
-        forms = types.multi_type_info([one for one in _alternatives(body) if one is not NoneType])
-        required = all(any(field.required for field in getattr(one, "fields", ())) for one in forms)
-        return {"required": required, "content": self._content({JSON: body}, self._taken)}
+        forms = types.multi_type_info([kind for kind in _alternatives(body) if kind is not NoneType])
+        required = all(any(field.required for field in getattr(form, "fields", ())) for form in forms)
+        return {"required": required, "content": self._content({JSON: body}, self._request_types)}
 
     def _responses(self, route: Route) -> dict[str, Any]:
         results = _alternatives(route.signature.result)
-        typed = [one for one in results if one is not NoneType]
+        typed = [kind for kind in results if kind is not NoneType]
         answers = list(route.answers)
         if not answers:
             answers += [Answer(route.status or 200)] if typed else []
             answers += [Answer(204)] if NoneType in results else []
-        told = {}
+        responses = {}
         for answer in answers:
             if answer.media is None and typed and answer.status not in (204, 304):
                 answer = answer._replace(media={JSON: typed})
             text = typed[0].__doc__ if len(typed) == 1 and answer.media else ""
-            told[answer.status] = self._response(answer, _unwrapped(text or "").partition("\n")[0])
+            responses[answer.status] = self._response(answer, _unwrap(text or "").partition("\n")[0])
         for status, text in _errors(route).items():
-            if status not in told:
-                told[status] = self._error(status, text)
-        return {str(status): told[status] for status in sorted(told)}
+            if status not in responses:
+                responses[status] = self._error(status, text)
+        return {str(status): responses[status] for status in sorted(responses)}
 
     def _error(self, status: int, text: str) -> dict[str, Any]:
         answer = Answer(status, text or ERRORS[status], ERROR_HEADERS.get(status, ()), {JSON: Error})
@@ -242,103 +241,103 @@ class _Writer:
         return {"$ref": f"#/components/responses/{name}"}
 
     def _response(self, answer: Answer, text: str = "") -> dict[str, Any]:
-        told: dict[str, Any] = {
+        response: dict[str, Any] = {
             "description": answer.text or text or f"{HTTPStatus(answer.status).phrase}.",
             "headers": {REQUEST_ID.name: {"$ref": "#/components/headers/RequestId"}}
             | {header.name: _header(header) for header in answer.headers},
         }
         if answer.media:
-            told["content"] = self._content(answer.media, self._given)
+            response["content"] = self._content(answer.media, self._response_types)
         if answer.events:
-            events = {name: _schema(kind, self._given) for name, kind in answer.events.items()}
-            next(iter(told["content"].values()))["x-events"] = events
-        return told
+            events = {name: _schema(kind, self._response_types) for name, kind in answer.events.items()}
+            next(iter(response["content"].values()))["x-events"] = events
+        return response
 
     @staticmethod
-    def _content(media: Media, wanted: list[tuple[Any, dict[str, Any]]]) -> dict[str, Any]:
-        return {name: {"schema": _schema(kind, wanted)} for name, kind in media.items()}
+    def _content(media: Media, pending: list[tuple[Any, dict[str, Any]]]) -> dict[str, Any]:
+        return {name: {"schema": _schema(kind, pending)} for name, kind in media.items()}
 
     def schemas(self) -> dict[str, Any]:
-        """Fill in all schemas, and return the named ones. A type that is both given and taken has two."""
-        given = _fill(self._given, {}, taken=False)
-        return dict(sorted((given | _fill(self._taken, given, taken=True)).items()))
+        """Fill in all schemas, and return the named ones. A type that occurs in both requests and responses has two."""
+        schemas = _fill(self._response_types, {}, in_request=False)
+        return dict(sorted((schemas | _fill(self._request_types, schemas, in_request=True)).items()))
 
 
-def _schema(kind: Any, wanted: list[tuple[Any, dict[str, Any]]]) -> dict[str, Any]:
-    """The schema of a type, or of any one in a list; it stays empty until `_fill` gets `wanted`."""
+def _schema(kind: Any, pending: list[tuple[Any, dict[str, Any]]]) -> dict[str, Any]:
+    """Return a placeholder for the schema of a type, or of a list of alternatives, and add it to `pending` for `_fill`."""
     if kind is None or isinstance(kind, dict):
         return kind or {"description": "Any bytes."}
     kinds = kind if isinstance(kind, list) else _alternatives(kind)
     parts: list[dict[str, Any]] = [{} for _ in kinds]
-    wanted += zip(kinds, parts, strict=True)
+    pending += zip(kinds, parts, strict=True)
     return parts[0] if len(parts) == 1 else {"anyOf": parts}
 
 
 def _fill(
-    wanted: Sequence[tuple[Any, dict[str, Any]]], others: dict[str, Any], *, taken: bool
+    pending: Sequence[tuple[Any, dict[str, Any]]], others: dict[str, Any], *, in_request: bool
 ) -> dict[str, Any]:
-    """Fill in the schemas of these types, and return the named ones, under names that `others` does not have."""
-    kinds = [kind for kind, _ in wanted]
+    """Fill in the pending schemas, and return the named ones, under names that `others` does not have."""
+    kinds = [kind for kind, _ in pending]
     records: dict[Any, Any] = {}
     _find_records(types.multi_type_info(kinds), records)
     schemas, named = msgspec.json.schema_components([*kinds, *records], ref_template=_SCHEMAS + "{name}")
     for record, reference in zip(records.values(), schemas[len(kinds) :], strict=True):
-        _complete(named[reference["$ref"].removeprefix(_SCHEMAS)], record, taken=taken)
+        _complete(named[reference["$ref"].removeprefix(_SCHEMAS)], record, in_request=in_request)
     names = {name: f"{name}Request" if name in others else name for name in named} | _RELEASED_NAMES
-    text = re.sub(rf'(?<={_SCHEMAS})[^"]+', lambda found: names[found[0]], json.dumps([schemas, named]))
+    text = re.sub(rf'(?<={_SCHEMAS})[^"]+', lambda match: names[match[0]], json.dumps([schemas, named]))
     schemas, named = json.loads(text)
-    for (_, empty), schema in zip(wanted, schemas, strict=False):
-        empty.update(schema)
+    for (_, placeholder), schema in zip(pending, schemas, strict=False):
+        placeholder.update(schema)
     return {names[name]: schema for name, schema in named.items()}
 
 
-def _find_records(part: Any, found: dict[Any, Any]) -> None:
-    """Add the Structs, dataclasses and TypedDicts that occur in msgspec's account of a type."""
+def _find_records(part: Any, records: dict[Any, Any]) -> None:
+    """Collect the Structs, dataclasses and TypedDicts in msgspec's type information."""
     if isinstance(part, types.StructType | types.DataclassType | types.TypedDictType):
-        if part.cls not in found:
-            found[part.cls] = part
-            _find_records(tuple(field.type for field in part.fields), found)
+        if part.cls not in records:
+            records[part.cls] = part
+            _find_records(tuple(field.type for field in part.fields), records)
     elif isinstance(part, types.Type | tuple):
-        for one in part if isinstance(part, tuple) else msgspec.structs.astuple(part):
-            _find_records(one, found)
+        for child in part if isinstance(part, tuple) else msgspec.structs.astuple(part):
+            _find_records(child, records)
 
 
-def _complete(schema: dict[str, Any], record: Any, *, taken: bool) -> None:
+def _complete(schema: dict[str, Any], record: Any, *, in_request: bool) -> None:
     """Add what msgspec does not know to a record's schema: its fields' docstrings, and which fields are always sent."""
     kind = get_origin(record.cls) or record.cls
     del schema["title"]
     if "description" in schema:
-        schema["description"] = _unwrapped(schema["description"])
+        schema["description"] = _unwrap(schema["description"])
     texts = _field_texts(kind)
     omits = issubclass(kind, msgspec.Struct) and kind.__struct_config__.omit_defaults
-    if taken:
+    if in_request:
         schema["additionalProperties"] = False
     for field in record.fields:
-        told = schema["properties"][field.encode_name]
+        field_schema = schema["properties"][field.encode_name]
         if field.name in texts:
-            told["description"] = texts[field.name]
-        if not taken or told.get("default", 0) is None:
-            told.pop("default", None)
+            field_schema["description"] = texts[field.name]
+        if not in_request or field_schema.get("default", 0) is None:
+            field_schema.pop("default", None)
         has_default = field.default is not msgspec.NODEFAULT or field.default_factory is not msgspec.NODEFAULT
-        if has_default and field.default is not msgspec.UNSET and not (taken or omits):
+        if has_default and field.default is not msgspec.UNSET and not (in_request or omits):
             schema.setdefault("required", []).append(field.encode_name)
 
 
 def _field_texts(kind: type) -> dict[str, str]:
-    """Field -> the docstring below it, also of inherited ones. A TypedDict's bases are known only from its source."""
-    found = _classes(kind.__module__).get(kind.__name__) if kind.__module__.startswith("peer.") else None
-    if found is None:
+    """Field -> its docstring, including inherited fields. A TypedDict's bases are known only from its source."""
+    class_node = _classes(kind.__module__).get(kind.__name__) if kind.__module__.startswith("peer.") else None
+    if class_node is None:
         return {}
     texts: dict[str, str] = {}
-    for base in found.bases:
+    for base in class_node.bases:
         if isinstance(base, ast.Name) and isinstance(
             parent := vars(sys.modules[kind.__module__]).get(base.id), type
         ):
             texts |= _field_texts(parent)
-    for pair in pairwise(found.body):
+    for pair in pairwise(class_node.body):
         match pair:
             case ast.AnnAssign(target=ast.Name(name)), ast.Expr(ast.Constant(str(text))):
-                texts[name] = _unwrapped(text)
+                texts[name] = _unwrap(text)
     return texts
 
 
@@ -352,44 +351,43 @@ def _classes(module: str) -> dict[str, ast.ClassDef]:
 
 
 def _alternatives(kind: Any) -> list[Any]:
-    """The types of the bodies that a handler's result may have; none for an answer that it makes itself."""
+    """The possible body types of a handler's result; empty if the handler builds the response itself."""
     if get_origin(kind) in (Union, UnionType, Reply):
-        return list(dict.fromkeys(one for part in get_args(kind) for one in _alternatives(part)))
+        return list(dict.fromkeys(body for part in get_args(kind) for body in _alternatives(part)))
     if isinstance(kind, type) and issubclass(kind, web.StreamResponse):
         return []
     return [NoneType if kind is None else kind]
 
 
 def _errors(route: Route) -> dict[int, str]:
-    """Status -> the route's own text, or "". Besides the declared errors, those that follow from the route's form."""
+    """Status -> the route's own text, or "". Includes the errors that the route's signature implies."""
     implied = [400, 503] if not route.any_query or not route.is_open or "{" in route.path else []
     implied += [] if route.is_open else [401, 403]
     implied += [404] if "{" in route.path else []
     implied += [] if route.raw is None and route.signature.body is None else [413]
     implied += [] if route.method in ("GET", "HEAD") else [501, 507]
-    return dict(one if isinstance(one, tuple) else (one, "") for one in (*implied, *route.errors))
+    return dict(error if isinstance(error, tuple) else (error, "") for error in (*implied, *route.errors))
 
 
 def _parameters(route: Route) -> Iterator[dict[str, Any]]:
     for name, kind in zip(re.findall(r"{(\w+)", route.path), route.signature.path, strict=False):
-        inner, notes = bare(kind)
-        yield {"name": name, "in": "path", "required": True} | _simple(inner, notes or [IN_PATH[name]])
-    for one in route.signature.query.values():
-        yield _in_query(one)
+        inner, metadata = bare(kind)
+        yield {"name": name, "in": "path", "required": True} | _describe(inner, metadata or [IN_PATH[name]])
+    for parameter in route.signature.query.values():
+        yield _query_parameter(parameter)
     for header in route.headers:
         yield {"name": header.name, "in": "header"} | _header(header)
 
 
-def _in_query(one: Parameter) -> dict[str, Any]:
-    told = _simple(one.kind, one.notes)
-    if not one.required and one.default not in (None, "", b""):
-        told["schema"]["default"] = one.default
-    return {"name": one.name, "in": "query", "required": one.required} | told
+def _query_parameter(parameter: Parameter) -> dict[str, Any]:
+    entry = _describe(parameter.kind, parameter.metadata)
+    if not parameter.required and parameter.default not in (None, "", b""):
+        entry["schema"]["default"] = parameter.default
+    return {"name": parameter.name, "in": "query", "required": parameter.required} | entry
 
 
-def _simple(kind: Any, notes: Sequence[Any]) -> dict[str, Any]:
-    """The description and schema of a parameter."""
-    schema = msgspec.json.schema(Annotated[str if kind is bytes else kind, msgspec.Meta(), *notes])
+def _describe(kind: Any, metadata: Sequence[Any]) -> dict[str, Any]:
+    schema = msgspec.json.schema(Annotated[str if kind is bytes else kind, msgspec.Meta(), *metadata])
     text = schema.pop("description", None)
     return ({"description": text} if text else {}) | {"schema": schema}
 
@@ -399,6 +397,5 @@ def _header(header: Header) -> dict[str, Any]:
     return {"description": header.text, "schema": {"type": "string"} | pattern}
 
 
-def _unwrapped(text: str) -> str:
-    """A docstring with each paragraph on one line."""
+def _unwrap(text: str) -> str:
     return "\n\n".join(" ".join(part.split()) for part in re.split(r"\n\s*\n", text.strip()))

@@ -44,11 +44,10 @@ def member_names(replica: Replica) -> dict[str, str]:
 
 
 def error_fields(error: AtollError, names: Mapping[str, str]) -> dict[str, Any]:
-    """An error for an answer: code, message, whether a retry may help, and for UnknownArgument the argument's name. Ids
-    of members in the message are replaced by their `names`."""
+    """The JSON fields of an error. Member ids in its message are replaced by their `names`."""
     message = str(error)
     for member, name in names.items():
         if member in message:
             message = message.replace(f"{member}: peer {member} ", f"{name} ").replace(member, name)
-    shown = {"code": error.code, "message": message, "retry": error.retry}
-    return shown | {"unknown": error.argument} if isinstance(error, UnknownArgument) else shown
+    fields = {"code": error.code, "message": message, "retry": error.retry}
+    return fields | {"unknown": error.argument} if isinstance(error, UnknownArgument) else fields

@@ -1,4 +1,4 @@
-"""The headers of requests and answers about objects: their descriptions, and Atoll's own as they are read and written."""
+"""Documents the headers about objects, and parses and formats Atoll's own."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from peer.objects.tags import check_tags
 DEFAULT_TYPE: Final = "application/octet-stream"
 METADATA_PREFIX: Final = "x-atoll-meta-"
 
-# --- what is stored with an object, and sent with it
+# --- headers that are stored and returned with an object
 
 CACHING: Final = (
     Header("Cache-Control", "How caches may keep the object. Stored with the object."),
@@ -66,7 +66,7 @@ NEEDS_KEY: Final = Header(
     "^true$",
 )
 
-# --- of requests
+# --- request headers
 
 CONDITIONS: Final = (
     Header(
@@ -77,7 +77,7 @@ CONDITIONS: Final = (
         "Proceed only if the object's ETag is none of these or, with `*`, if the object does not exist.",
     ),
 )
-OF_HEAD: Final = (
+HEAD_HEADERS: Final = (
     *CONDITIONS,
     Header(
         "If-Modified-Since",
@@ -88,7 +88,7 @@ OF_HEAD: Final = (
         "Proceed only if the object was not stored after this time. Ignored if If-Match is given.",
     ),
 )
-OF_GET: Final = (
+GET_HEADERS: Final = (
     Header(
         "Range",
         "The bytes to send: `bytes=0-99`, `bytes=100-` or `bytes=-50`. A request for several ranges gets the whole"
@@ -98,7 +98,7 @@ OF_GET: Final = (
         "If-Range",
         "An ETag. If the object has a different one, Range is ignored and the whole object is sent.",
     ),
-    *OF_HEAD,
+    *HEAD_HEADERS,
 )
 DIGESTS: Final = (
     Header("Content-MD5", "The MD5 of the body, in base64. A body that does not match is refused."),
@@ -108,7 +108,7 @@ DIGESTS: Final = (
     ),
 )
 
-# --- of answers
+# --- response headers
 
 ETAG: Final = Header(
     "ETag",
@@ -127,18 +127,17 @@ VERSION: Final = Header(
 
 
 def tags_of(headers: Any) -> dict[str, str] | None:
-    """The tags in the headers of a write; None if there are none."""
     return check_tags(parse_query(headers.get(TAGS.name, "")))
 
 
 def cut_of(headers: Any) -> More | None:
-    """The header CUT as an optional field of a head."""
-    given = headers.get(CUT.name)
-    if given is None:
+    """Parse the header CUT into the optional field of a head."""
+    value = headers.get(CUT.name)
+    if value is None:
         return None
-    if not re.fullmatch(CUT.pattern, given):
+    if not re.fullmatch(CUT.pattern, value):
         raise invalid_argument(f"{CUT.name}: give 1 to 16 letters and digits")
-    return fields.CUT.into(None, given)
+    return fields.CUT.into(None, value)
 
 
 def tags_header(tags: dict[str, str] | None) -> dict[str, str]:
@@ -156,7 +155,7 @@ REFUSAL: Final = Header(
     "x-atoll-refusal", "The error's message, percent-encoded. Only for HEAD, whose answer has no body."
 )
 REFUSAL_BYTES: Final = 800
-"""Encoded, these fit into the 4 KiB that nginx has for the headers of an answer."""
+"""Even percent-encoded, this many bytes fit into nginx's 4 KiB for response headers."""
 
 
 def refusal_header(message: str) -> str:

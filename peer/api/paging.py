@@ -9,10 +9,10 @@ from msgspec import Meta
 from peer.base.shapes import about
 from peer.errors import invalid_argument
 
-PAGE_MOST: Final = 1000
+MAX_PAGE_SIZE: Final = 1000
 After: TypeAlias = Annotated[str, about("Where to continue: the `next` of the previous page.")]
 Limit: TypeAlias = Annotated[
-    int, Meta(ge=1, le=PAGE_MOST), about("The maximum number of records that are examined for a page.")
+    int, Meta(ge=1, le=MAX_PAGE_SIZE), about("The maximum number of records that are examined for a page.")
 ]
 Next: TypeAlias = Annotated[
     str | None,
@@ -29,5 +29,4 @@ def start_of(after: str) -> bytes:
 
 
 def next_of(start: bytes | None) -> str | None:
-    """The field `next` for the cursor of the next page."""
     return None if start is None else start.hex()

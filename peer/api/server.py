@@ -7,15 +7,15 @@ from collections.abc import Mapping
 from aiohttp import hdrs, web
 
 from peer.accounts.principal import ROOT, Principal
-from peer.api.accounts.console import SIGNED, check_origin, is_page, page, signed
+from peer.api.accounts.console import SIGNED, check_origin, is_page, serve_page, serve_signed
 from peer.api.browsers import refuse_foreign_basic
 from peer.api.context import VIEW, ApiContext, Call
 from peer.api.declare import LINKS, encode
 from peer.api.errors import Error, Problem, error_fields, member_names
 from peer.api.headers import REFUSAL, refusal_header
-from peer.api.operators.dev import TICKET, holder
+from peer.api.operators.dev import TICKET, check_ticket
 from peer.api.routes import BUCKETS, OPEN_PATHS, elsewhere, in_bucket, is_view, of_link, route_of, subject_in
-from peer.api.strayed import WrongPort, as_xml, is_of_s3, strayed
+from peer.api.strayed import WrongPort, as_xml, is_s3_request, wrong_port_error
 from peer.errors import AtollError, Invalid, Unavailable
 from peer.http.errors import error_headers
 from peer.http.server import Server
@@ -27,27 +27,24 @@ HEALTH_PATHS = ("/health", "/ready", "/health/cluster")
 
 
 class ApiServer(Server[ApiContext]):
-    """Serves the API of one peer."""
-
     port_name = "API"
     port_option = "--port"
 
     def __init__(self, context: ApiContext) -> None:
-        """The ids of this server's requests begin with the first 8 characters of the peer's id."""
-        super().__init__(context, context.replica.me[:8])
+        super().__init__(context, context.replica.me[:8])  # the prefix of request ids
 
     async def answer(self, call: Call) -> web.StreamResponse:
         """Authenticate one request, and pass it to its handler.
 
         OPEN_PATHS, the console's files, preflights of members' pages, share links and public metrics need no
-        credentials. A signed URL stands in for credentials in a GET or HEAD, and a ticket does for /v1/dev. Requests of
-        S3 clients raise WrongPort, at the console's files and wherever credentials are checked (`_sender`).
+        credentials. A signed URL replaces credentials in a GET or HEAD, and a ticket replaces them at /v1/dev. Requests
+        of S3 clients raise WrongPort, at the console's files and wherever credentials are checked.
         """
         self.context.sites.refuse_site(call.request)
         headers = call.request.headers
         raw, _, query = call.request.raw_path.partition("?")
-        if _is_dav(raw) and not is_of_s3(call):
-            from peer.api.dav import server as dav  # late, to save the memory where nobody uses it
+        if _is_dav(raw) and not is_s3_request(call):
+            from peer.api.dav import server as dav  # imported late, to save memory if nobody uses it
 
             _refuse_customer_key(call)
             _check_expectation(call)
@@ -57,9 +54,9 @@ class ApiServer(Server[ApiContext]):
 
             return dav.options(call)
         if is_page(raw):
-            if is_of_s3(call):
-                raise strayed(call)
-            return await page(call, raw)
+            if is_s3_request(call):
+                raise wrong_port_error(call)
+            return await serve_page(call, raw)
         _refuse_customer_key(call)
         if hdrs.ORIGIN in headers and (answer := check_origin(call)) is not None:
             return answer
@@ -77,16 +74,16 @@ class ApiServer(Server[ApiContext]):
             call.act_for(ROOT)
         elif SIGNED in query and f"&{SIGNED}=" in f"&{query}" and call.method in ("GET", "HEAD"):
             call.query = parse_query(query)
-            return await signed(call, raw)
+            return await serve_signed(call, raw)
         elif TICKET in headers and raw.startswith("/v1/dev"):
-            call.act_for(await holder(call, headers[TICKET]))
+            call.act_for(await check_ticket(call, headers[TICKET]))
         else:
             refuse_foreign_basic(call)
             if self.context.accounts.credentials.is_root(headers.get(hdrs.AUTHORIZATION)):
                 call.act_for(ROOT)
                 call.claimed_key = self.context.replica.epoch.root_access_key
             else:
-                call.act_for(await self._sender(call, raw))
+                call.act_for(await self._authenticate(call, raw))
         _check_expectation(call)
         if query:
             call.query = parse_query(query)
@@ -98,16 +95,14 @@ class ApiServer(Server[ApiContext]):
         await super().stop()
         await self.context.previews.close()
 
-    async def _sender(self, call: Call, path: str) -> Principal:
-        """Return the user that the Authorization header proves. If accounts are unavailable, the pass in the header
-        VIEW is accepted instead, for views only (PASS-3). Raises Denied, Unavailable, and WrongPort for an S3
-        client."""
+    async def _authenticate(self, call: Call, path: str) -> Principal:
+        """If accounts are unavailable, a pass in the header VIEW still opens the read-only views of the cluster (PASS-3)."""
         credentials, headers = self.context.accounts.credentials, call.request.headers
-        given = headers.get("Authorization")
-        if is_of_s3(call):
-            raise strayed(call)
+        authorization = headers.get("Authorization")
+        if is_s3_request(call):
+            raise wrong_port_error(call)
         try:
-            return await credentials.check(given)
+            return await credentials.check(authorization)
         except Unavailable:
             view = headers.get(VIEW)
             if view is None or not is_view(call, path):
@@ -118,7 +113,7 @@ class ApiServer(Server[ApiContext]):
         raw = call.request.raw_path.partition("?")[0]
         if call.subject is None and raw.startswith(BUCKETS):
             call.subject = subject_in(raw)
-        if _is_dav(raw) and isinstance(error, AtollError) and not is_of_s3(call):
+        if _is_dav(raw) and isinstance(error, AtollError) and not is_s3_request(call):
             from peer.api.dav import server as dav
 
             return dav.render(call, error)
@@ -131,7 +126,7 @@ class ApiServer(Server[ApiContext]):
             return web.Response(status=error.status, body=content, content_type="application/xml")
         headers = {"Content-Type": "application/json", **error_headers(error)}
         if error.status == 401:
-            # Basic is accepted too, but not offered (BASIC-1).
+            # Basic is accepted, but not offered: browsers would keep the key and send it for other sites (BASIC-1).
             headers.setdefault("WWW-Authenticate", 'Bearer realm="atoll"')
         if method == "HEAD" and (error.status == 403 or isinstance(error, BucketClosed)):
             headers[REFUSAL.name] = refusal_header(str(error))
@@ -144,7 +139,7 @@ def _is_dav(path: str) -> bool:
 
 
 def _refuse_customer_key(call: Call) -> None:
-    if CUSTOMER_KEY in call.request.headers and not is_of_s3(call):
+    if CUSTOMER_KEY in call.request.headers and not is_s3_request(call):
         raise Invalid(
             "the API cannot encrypt or decrypt with your key (SSE-C); send this request to the S3 port"
         )
@@ -156,5 +151,5 @@ def _check_expectation(call: Call) -> None:
 
 
 def error_body(error: AtollError, request_id: str, names: Mapping[str, str]) -> bytes:
-    """The JSON body of an answer with an error. `names` maps member ids to the names that replace them in the message."""
+    """`names` maps member ids to the names that replace them in the message."""
     return encode(Error(Problem(**error_fields(error, names), request_id=request_id)))

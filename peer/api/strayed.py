@@ -1,5 +1,4 @@
-"""Answers S3 clients that use the API's port. They get the address of the S3 port, in XML, because that is what they
-show."""
+"""Tells S3 clients that use the API's port where the S3 port is. The error is XML, because they display only that."""
 
 from __future__ import annotations
 
@@ -9,9 +8,9 @@ from peer.api.context import Call, endpoints_for
 from peer.errors import Invalid
 
 SCHEMES = ("AWS4-", "AWS ")
-"""How the Authorization headers of S3 clients begin."""
+"""Prefixes of the Authorization headers of S3 clients."""
 SIGNED = ("X-Amz-Signature=", "&Signature=")
-"""What presigned addresses of S3 contain."""
+"""Substrings of presigned S3 URLs."""
 
 
 class WrongPort(Invalid):
@@ -20,22 +19,19 @@ class WrongPort(Invalid):
     code = "WrongPort"
 
 
-def is_of_s3(call: Call) -> bool:
-    """Whether a request has an S3 signature, in its Authorization header or, without that header, in its URL. The
-    signature is not verified."""
-    given = call.request.headers.get("Authorization")
-    if given is None:
+def is_s3_request(call: Call) -> bool:
+    """Whether the Authorization header or, without one, the URL has an S3 signature. The signature is not verified."""
+    authorization = call.request.headers.get("Authorization")
+    if authorization is None:
         return any(part in call.request.raw_path for part in SIGNED)
-    return given.startswith(SCHEMES)
+    return authorization.startswith(SCHEMES)
 
 
-def strayed(call: Call) -> WrongPort:
-    """The error with the address of this peer's S3 port, unless the client has come through a proxy."""
+def wrong_port_error(call: Call) -> WrongPort:
     address = "the proxy's address for S3" if call.forwarded else endpoints_for(call)[0].s3_url
     return WrongPort(f"This is the port of Atoll's HTTP API. Give S3 clients {address}")
 
 
 def as_xml(error: WrongPort, request_id: str) -> bytes:
-    """The body of the answer for WrongPort, in S3's XML format for errors."""
-    told = f"<Code>{error.code}</Code><Message>{escape(str(error))}</Message><RequestId>{escape(request_id)}</RequestId>"
-    return f'<?xml version="1.0" encoding="UTF-8"?>\n<Error>{told}</Error>'.encode()
+    elements = f"<Code>{error.code}</Code><Message>{escape(str(error))}</Message><RequestId>{escape(request_id)}</RequestId>"
+    return f'<?xml version="1.0" encoding="UTF-8"?>\n<Error>{elements}</Error>'.encode()

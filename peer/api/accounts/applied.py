@@ -1,4 +1,4 @@
-"""/v1/applied: what the cluster has applied of the files of `atoll apply`. For operators."""
+"""/v1/applied: records which entries of `atoll apply` files were applied. For operators."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from peer.accounts.applied import MAX_ENTRIES
 from peer.api.context import Call
 from peer.api.declare import route
 
-BODY_BYTES: Final = 1 << 20
+MAX_BODY_BYTES: Final = 1 << 20
 
 
 class AppliedFile(Struct):
@@ -32,7 +32,7 @@ class DueEntries(Struct):
     """The entries whose content differs from the one applied last, unless that came from a newer file."""
 
 
-@route("POST /v1/applied", "change_account", Action.Operate, what="the file", most=BODY_BYTES)
+@route("POST /v1/applied", "change_account", Action.Operate, what="the file", max_body_bytes=MAX_BODY_BYTES)
 async def note_applied(call: Call, body: AppliedFile) -> DueEntries:
     """Record a file of `atoll apply`, so that `atoll serve --apply` applies each of its entries once."""
     applied = call.context.accounts.applied

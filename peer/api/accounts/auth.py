@@ -1,4 +1,4 @@
-"""/v1/auth: making an account, signing in and out, sessions, second factors."""
+"""/v1/auth: registration, signing in and out, sessions, second factors."""
 
 from __future__ import annotations
 
@@ -242,7 +242,7 @@ async def login(call: Call, body: Login) -> Token | web.Response:
     A wrong password and an unknown account get the same answer.
     """
     # After many wrong passwords, even a user without a second factor may need a code (THROTTLE-3).
-    return await _begin(call, call.context.accounts.signin.login(body.user, body.password, call.origin))
+    return await _sign_in(call, call.context.accounts.signin.login(body.user, body.password, call.origin))
 
 
 @route(
@@ -251,23 +251,23 @@ async def login(call: Call, body: Login) -> Token | web.Response:
 )  # fmt: skip
 async def use_link(call: Call, body: LinkToUse) -> Token | web.Response:
     """Sign in with a link that an operator has made (makeLink). The link works once, at any peer."""
-    return await _begin(call, call.context.accounts.signin.by_link(body.link, call.origin, body.verifier))
+    return await _sign_in(call, call.context.accounts.signin.by_link(body.link, call.origin, body.verifier))
 
 
-async def _begin(call: Call, signing_in: Awaitable[NewSession]) -> Token | web.Response:
+async def _sign_in(call: Call, signing_in: Awaitable[NewSession]) -> Token | web.Response:
     try:
         return _token(call, await signing_in)
     except SecondFactorRequired as error:
         call.error = error
-        waiting = Challenge(
+        challenge = Challenge(
             error.code, str(error), error.retry, call.id, error.challenge, list(error.factors)
         )
-        return as_json(CodeNeeded(waiting), error.status, {"WWW-Authenticate": 'Bearer realm="atoll"'})
+        return as_json(CodeNeeded(challenge), error.status, {"WWW-Authenticate": 'Bearer realm="atoll"'})
 
 
-def _token(call: Call, begun: NewSession) -> Token:
-    call.signed_in = begun.user_name
-    return Token(begun.token, iso_time(begun.session.until_us))
+def _token(call: Call, new_session: NewSession) -> Token:
+    call.signed_in = new_session.user_name
+    return Token(new_session.token, iso_time(new_session.session.until_us))
 
 
 @route(
@@ -324,7 +324,7 @@ async def set_email(call: Call, body: EmailChange) -> None:
     The peer mails a one-time code to the new address, which becomes yours when you send that code to `/v1/auth/register`.
     The answer does not reveal whether somebody has the address already, or whether a mail was sent.
     """
-    user = await _proven(call, body.password, "user.email", call.principal.name)
+    user = await _reauthenticate(call, body.password, "user.email", call.principal.name)
     await call.context.accounts.registration.ask_email(user, body.email, call.origin)
 
 
@@ -332,7 +332,7 @@ async def set_email(call: Call, body: EmailChange) -> None:
 async def begin_factor(call: Call, body: FactorToBegin) -> FactorBegun:
     """Begin to switch a second factor on. The peer sends a one-time code, or returns a secret for an authenticator app."""
     user, factors = (
-        await _proven(call, body.password, "factor.begin", body.kind),
+        await _reauthenticate(call, body.password, "factor.begin", body.kind),
         call.context.accounts.factors,
     )
     if body.kind == RECOVERY:
@@ -340,7 +340,7 @@ async def begin_factor(call: Call, body: FactorToBegin) -> FactorBegun:
     shared = await factors.begin(user, body.kind, call.origin)
     if shared is None:
         return FactorBegun()
-    import segno  # 0.6 MiB that most peers never need
+    import segno  # imported late: it takes 0.6 MiB, and most peers never need it
 
     rows = segno.make(shared.uri, error="m", micro=False).matrix_iter(border=2)
     return FactorBegun(shared.secret, shared.uri, ["".join(map(str, row)) for row in rows])
@@ -359,12 +359,12 @@ async def confirm_factor(call: Call, body: FactorToConfirm) -> FactorConfirmed:
 @route("POST /v1/auth/factors/remove", "change_account", Action.Authenticated, errors=[404, 429])
 async def remove_factor(call: Call, body: FactorToRemove) -> None:
     """Switch a second factor off. Removing the last factor also deletes the recovery codes."""
-    user = await _proven(call, body.password, "factor.remove", body.kind)
+    user = await _reauthenticate(call, body.password, "factor.remove", body.kind)
     await call.context.accounts.factors.remove(user, body.kind)
 
 
-async def _proven(call: Call, password: str, kind: str, subject: str) -> records.User:
-    """Mark the request for the audit log, check the sender's password, and return the sender."""
+async def _reauthenticate(call: Call, password: str, kind: str, subject: str) -> records.User:
+    """Mark the request for the audit log, check the sender's password, and return the sender's account."""
     call.audit(kind, subject)
     return await call.context.accounts.signin.prove_again(call.principal, password, call.origin)
 
@@ -401,14 +401,14 @@ async def me(call: Call) -> Me:
 async def list_sessions(call: Call) -> Sessions:
     """List your sessions, the most recently used first."""
     accounts, principal = call.context.accounts, call.principal
-    found: list[records.Session] = []
+    valid: list[records.Session] = []
     if principal.caller.user:
         principal.need_account()
         user = await accounts.users.get(principal.caller.user)
-        known = await accounts.sessions.of(user.id)
-        found = [one for one in known if not accounts.sessions.is_invalid(one, user)]
-    found.sort(key=lambda one: one.used_us, reverse=True)
-    return Sessions([_session(one, principal.session) for one in found])
+        sessions = await accounts.sessions.of(user.id)
+        valid = [session for session in sessions if not accounts.sessions.is_invalid(session, user)]
+    valid.sort(key=lambda session: session.used_us, reverse=True)
+    return Sessions([_session(session, principal.session) for session in valid])
 
 
 @route("DELETE /v1/auth/sessions", "change_account", Action.Authenticated)
@@ -430,6 +430,6 @@ async def end_session(call: Call, session: Annotated[str, about("The id of the s
     await call.context.accounts.sessions.end(call.principal.caller.user, id)
 
 
-def _session(one: records.Session, current: bytes) -> Session:
-    created, used, expires = map(iso_time, (one.created_us, one.used_us, one.until_us))
-    return Session(one.id.hex(), one.id == current, one.client, created, used, expires)
+def _session(session: records.Session, current: bytes) -> Session:
+    created, used, expires = map(iso_time, (session.created_us, session.used_us, session.until_us))
+    return Session(session.id.hex(), session.id == current, session.client, created, used, expires)

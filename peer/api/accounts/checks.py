@@ -1,4 +1,4 @@
-"""POST /v1/keys/{key}/check: whether an access key may take an action, and by what."""
+"""POST /v1/keys/{key}/check: whether an access key may take an action, and which statements decide that."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Literal
 from msgspec import Struct
 
 from peer.access.actions import Action
-from peer.api.accounts.keys import Named, find_key
+from peer.api.accounts.keys import AccessKeyId, find_key
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.objects.names import check_key
@@ -48,7 +48,7 @@ class AccessCheck(Struct):
 
 
 @route("POST /v1/keys/{key}/check", "view_account", Action.Authenticated, what="the question", errors=[404])
-async def check_access_key(call: Call, access_key: Named, body: Question) -> AccessCheck:
+async def check_access_key(call: Call, access_key: AccessKeyId, body: Question) -> AccessCheck:
     """Check whether an access key may take an action, without taking it.
 
     Only operators can check the access keys of others. The request is judged as if it came to the S3 port from your
@@ -57,17 +57,17 @@ async def check_access_key(call: Call, access_key: Named, body: Question) -> Acc
     key = check_key(body.key.encode()) if body.key else b""
     sender = call.principal
     if access_key != sender.access_key:
-        found, _ = await find_key(call, access_key)
-        if (holder := await call.context.accounts.credentials.of_key(found.id)) is None:
+        record, _ = await find_key(call, access_key)
+        if (credential := await call.context.accounts.credentials.of_key(record.id)) is None:
             return AccessCheck(
                 False,
                 "the key has expired or ended with its maker, or its user or tenant is disabled, or the sign-in has lapsed",
                 [],
             )
-        sender = holder.principal
-    told = await call.context.gate.explain(sender, body.action, body.bucket, key, call)
+        sender = credential.principal
+    explanation = await call.context.gate.explain(sender, body.action, body.bucket, key, call)
     statements = [
-        DecidingStatement(one.of, one.policy.name, one.policy.via, one.number, one.sid, one.statement.effect)
-        for one in told.statements
+        DecidingStatement(hit.of, hit.policy.name, hit.policy.via, hit.number, hit.sid, hit.statement.effect)
+        for hit in explanation.statements
     ]
-    return AccessCheck(told.allowed, told.reason, statements)
+    return AccessCheck(explanation.allowed, explanation.reason, statements)

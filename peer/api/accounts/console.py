@@ -1,6 +1,6 @@
-"""What the console's page asks of a peer: its own files, who is signed in, addresses for downloads.
+"""Serves the web UI: its static files, its session, and signed download URLs.
 
-The session's token is in a cookie that scripts cannot read, and that counts only at POST /v1/console. There the
+The session's token is in a cookie that scripts cannot read, and that only POST /v1/console accepts. There the
 page gets a pass (`peer.accounts.passes`), which it sends with every other request, also to other peers. No other route
 accepts the cookie, so pages of other sites cannot use it.
 """
@@ -40,50 +40,49 @@ from ring.levels import CONTENT_LEVEL
 
 PAGES: Final = frozenset({"/", "/admin"})
 FAVICON: Final = "/favicon.ico"
-"""Browsers ask for it beside a file that is shown alone."""
-FOREVER: Final = "public, max-age=31536000, immutable"
+"""Browsers request it when they display a file directly."""
+CACHE_FOREVER: Final = "public, max-age=31536000, immutable"
 SIGNED: Final = "signed"
-"""The parameter of an address that holds its signature."""
-SIGNED_MOST: Final = 1000
-BUTTONS_S: Final = 1.0
+"""The query parameter that holds a URL's signature."""
+MAX_SIGNED_OBJECTS: Final = 1000
+LOOKUP_TIMEOUT_S: Final = 1.0
 
 
-# --- the page
+# --- static files
 
 
-async def page(call: Call, path: str) -> web.StreamResponse:
-    """Answer with a static file of the console. Raises NotFound, and Denied (405) for methods other than GET and
-    HEAD."""
+async def serve_page(call: Call, path: str) -> web.StreamResponse:
+    """Serve a static file of the web UI. Raises NotFound, and Denied (405) for methods other than GET and HEAD."""
     if call.method not in ("GET", "HEAD"):
         raise Denied("the page can only be read; use GET, or for WebDAV add /dav/ to the address", status=405)
     if path in PAGES:
-        return _sent(
+        return _file_response(
             call, pages().front, page_headers(call.context.endpoints.origins) | {"Cache-Control": "no-cache"}
         )
     call.operation = "console"
     if path == FAVICON:
-        return _sent(call, pages().icon, {"Cache-Control": "public, max-age=86400"})
-    found = pages().assets.get(path)
-    if found is None:
+        return _file_response(call, pages().icon, {"Cache-Control": "public, max-age=86400"})
+    asset = pages().assets.get(path)
+    if asset is None:
         raise NotFound("there is no such file; load the page again", code="NoSuchPath")
-    return _sent(call, found, {"Cache-Control": FOREVER, "X-Content-Type-Options": "nosniff"})
+    return _file_response(call, asset, {"Cache-Control": CACHE_FOREVER, "X-Content-Type-Options": "nosniff"})
 
 
 def is_page(path: str) -> bool:
-    """Whether a path is that of a file of the console. The file need not exist."""
+    """Whether the path is reserved for the web UI's files. The file need not exist."""
     return path in PAGES or path == FAVICON or path.startswith(ASSETS)
 
 
-def _sent(call: Call, file: File, headers: dict[str, str]) -> web.Response:
-    """Answer with a file of the page, compressed if the browser accepts that. Adds to `headers` in place."""
-    packed = "gzip" in call.request.headers.get("Accept-Encoding", "")
+def _file_response(call: Call, file: File, headers: dict[str, str]) -> web.Response:
+    """Modifies `headers` in place."""
+    accepts_gzip = "gzip" in call.request.headers.get("Accept-Encoding", "")
     headers |= {"Content-Type": file.type, "Vary": "Accept-Encoding"}
-    if packed:
+    if accepts_gzip:
         headers["Content-Encoding"] = "gzip"
-    return web.Response(body=file.packed if packed else file.content, headers=headers)
+    return web.Response(body=file.packed if accepts_gzip else file.content, headers=headers)
 
 
-# --- requests of other members' pages
+# --- CORS
 
 
 def check_origin(call: Call) -> web.Response | None:
@@ -101,14 +100,14 @@ def check_origin(call: Call) -> web.Response | None:
     return None
 
 
-# --- who is signed in
+# --- the session
 
 
 def _cookie(call: Call) -> tuple[str, str]:
-    """The name of the session cookie, which is specific to this cluster, and its path.
+    """Return the name and path of this cluster's session cookie.
 
-    A website at a neighbouring name could plant its own session, unless the name has the prefix. Peers know that name from
-    the format level of websites on. Browsers take it only over TLS, and for the whole host.
+    The prefix __Host- keeps a website on a sibling domain from planting its own session. Peers know that name from the
+    format level of websites on. Browsers accept it only over TLS, and only for the path /.
     """
     epoch = call.context.replica.epoch
     name = f"atoll-{epoch.cluster_id[:8]}"
@@ -173,24 +172,24 @@ async def enter_console(call: Call, body: Visit) -> web.StreamResponse:
     the cookie is used, if a page of this cluster sends it. An invalid header is refused, and an invalid cookie is deleted.
     """
     request, accounts = call.request, call.context.accounts
-    given = request.headers.get("Authorization")
-    words = (given or "").partition(" ")[2]
+    header = request.headers.get("Authorization")
+    value = (header or "").partition(" ")[2]
     cookie, path = _cookie(call)
     token = cookie_of(request.headers, cookie)
-    if given is None and not is_own_page(call):
+    if header is None and not is_own_page(call):
         token = ""
-    ends = body.leave is not None
+    is_leaving = body.leave is not None
     principal: Principal | None = None
     try:
-        if given is not None:
-            if words.startswith(PREFIX):
-                principal = await accounts.credentials.of_pass(words, renews=True)
+        if header is not None:
+            if value.startswith(PREFIX):
+                principal = await accounts.credentials.of_pass(value, renews=True)
             else:
-                principal = await accounts.credentials.check(given)
+                principal = await accounts.credentials.check(header)
         elif token:
             principal = await accounts.credentials.of_token(token)
     except Denied:
-        if given is not None:
+        if header is not None:
             raise
     answer = Console(
         version=__version__,
@@ -202,7 +201,7 @@ async def enter_console(call: Call, body: Visit) -> web.StreamResponse:
         mails=accounts.outbox.can_mail,
         providers=await _buttons(call),
     )
-    if principal is not None and principal.session and not ends:
+    if principal is not None and principal.session and not is_leaving:
         call.act_for(principal)
         answer.user, answer.pass_ = await me(call), accounts.passes.issue(principal)
         permit = await call.need(Action.Authenticated)
@@ -212,15 +211,14 @@ async def enter_console(call: Call, body: Visit) -> web.StreamResponse:
     elif principal is None and await _needs_operator(call):
         answer.needs_operator = True
     response = as_json(answer, headers={"Cache-Control": "no-store"})
-    if ends or (token and principal is None):
+    if is_leaving or (token and principal is None):
         response.del_cookie(cookie, path=path, secure=over_tls(call))
-    elif given is not None and principal is not None and principal.session and not words.startswith(PREFIX):
-        keep_session(call, response, words)
+    elif header is not None and principal is not None and principal.session and not value.startswith(PREFIX):
+        set_session_cookie(call, response, value)
     return response
 
 
-def keep_session(call: Call, response: web.Response, token: str) -> None:
-    """Put a session's token into the browser's cookie."""
+def set_session_cookie(call: Call, response: web.Response, token: str) -> None:
     cookie, path = _cookie(call)
     response.set_cookie(
         cookie, token, path=path, httponly=True, samesite="Strict", secure=over_tls(call),
@@ -229,42 +227,39 @@ def keep_session(call: Call, response: web.Response, token: str) -> None:
 
 
 async def _buttons(call: Call) -> list[Button]:
-    """The page loads without a majority too; then it gets those that were read last."""
+    """The page must load without a majority too, so this falls back to the providers that were read last."""
     providers = call.context.accounts.providers
     with suppress(AtollError, TimeoutError):
-        async with asyncio.timeout(BUTTONS_S):
+        async with asyncio.timeout(LOOKUP_TIMEOUT_S):
             await providers.cached()
-    return [Button(one.name, one.label) for one in providers.last if one.label]
+    return [Button(provider.name, provider.label) for provider in providers.last if provider.label]
 
 
 async def _needs_operator(call: Call) -> bool:
     with suppress(AtollError, TimeoutError):
-        async with asyncio.timeout(BUTTONS_S):
+        async with asyncio.timeout(LOOKUP_TIMEOUT_S):
             return bool(await call.context.accounts.needs_first.get(b""))
     return False
 
 
 def over_tls(call: Call) -> bool:
-    """Whether the browser that sends the request uses TLS, to this peer or to a proxy in front of it. For a proxy that
-    is not trusted this is inferred from the request's Origin, or else from the cluster's public URL."""
+    """Whether the browser uses TLS, to this peer or a proxy. Behind an untrusted proxy, Origin or the public URL decides."""
     origin = call.request.headers.get("Origin")
     return call.request.secure or by_https(origin, call.context.accounts.public_url)
 
 
-# --- addresses for downloads
+# --- signed URLs
 
 
-async def signed(call: Call, path: str) -> web.StreamResponse:
-    """Check the signature of a URL, act for the user who signed, and answer with the object or archive there. Browsers
-    show only some types, save the others, and run no scripts in any. With the parameter `save`, they save every
-    type."""
-    seal, save = call.query.pop(SIGNED), call.query.pop("save", "")
+async def serve_signed(call: Call, path: str) -> web.StreamResponse:
+    """Verify a signed URL, and send its object or archive as the signer. Only types without scripts are displayed."""
+    signature, save = call.query.pop(SIGNED), call.query.pop("save", "")
     if path.startswith(ARCHIVES):
-        return await get_signed_archive(call, path, seal)
+        return await get_signed_archive(call, path, signature)
     name, _, rest = path.removeprefix("/v1/buckets/").partition("/objects/")
     key = decode_segment(rest) or call.query.pop("key", "").encode()
-    address = _address(path if rest else path + _in_path(key), call.query.get("version"))
-    call.act_for(await call.context.accounts.credentials.of_pass(seal, address))
+    address = _address(path if rest else path + _encode_key(key), call.query.get("version"))
+    call.act_for(await call.context.accounts.credentials.of_pass(signature, address))
     call.operation = "head_object" if call.method == "HEAD" else "get_object"
     bucket, version = decode_name(name), call.query.get("version")
     call.permit = await call.need(Action.GetObject, bucket, key, version)
@@ -273,16 +268,16 @@ async def signed(call: Call, path: str) -> web.StreamResponse:
         size = decode(call.query["preview"], Size, "the query", "preview")
         return await get_object(call, bucket, key, version=version, preview=size)
     found = await call.objects.find(bucket, key, inline=False, version=version)
-    stored = found.head.content_type
-    kind = type_of(key.decode("utf-8", "replace"), stored)
+    stored_type = found.head.content_type
+    kind = type_of(key.decode("utf-8", "replace"), stored_type)
     # Any other text could be a page with scripts. Browsers save what they are not told to show.
-    shown = not save and (kind == "text/plain" or kind_of(kind) not in (TEXT, ""))
-    disposition = disposition_of(key).replace("inline", "inline" if shown else "attachment", 1)
+    is_inline = not save and (kind == "text/plain" or kind_of(kind) not in (TEXT, ""))
+    disposition = disposition_of(key).replace("inline", "inline" if is_inline else "attachment", 1)
     call.extra_headers |= STORED | {
         "Content-Disposition": disposition or "attachment",
         "Cache-Control": "no-store" if found.head.key_number else "private, no-cache",
     }
-    if shown and not stored.lower().startswith(kind):
+    if is_inline and not stored_type.lower().startswith(kind):
         call.extra_headers["Content-Type"] = kind
     return await get_object(call, bucket, key, version=version)
 
@@ -294,7 +289,7 @@ class ObjectToSign(Struct):
 
 class ObjectsToSign(Struct):
     bucket: str
-    objects: Annotated[list[ObjectToSign], Meta(min_length=1, max_length=SIGNED_MOST)]
+    objects: Annotated[list[ObjectToSign], Meta(min_length=1, max_length=MAX_SIGNED_OBJECTS)]
 
 
 class SignedAddresses(Struct):
@@ -304,28 +299,27 @@ class SignedAddresses(Struct):
     for_s: int
 
 
-@route("POST /v1/sign", "console", Action.Authenticated, most=4 << 20, secret=True)
+@route("POST /v1/sign", "console", Action.Authenticated, max_body_bytes=4 << 20, secret=True)
 async def sign_addresses(call: Call, body: Later[ObjectsToSign]) -> SignedAddresses:
     """Get addresses that open objects without credentials, for downloads and media players. The addresses end with the
     session."""
     if not call.principal.session:
         raise Denied("signed addresses end with the session that made them; sign in, or make a share link")
-    asked = await body()
-    signed = []
-    for entry in asked.objects:
+    request = await body()
+    paths = []
+    for entry in request.objects:
         key = check_key(entry.key.encode())
-        address = _address(f"/v1/buckets/{asked.bucket}/objects/{_in_path(key)}", entry.version)
-        seal = call.context.accounts.passes.issue(call.principal, address)
-        signed.append(f"{address}{'&' if '?' in address else '?'}{SIGNED}={seal}")
-    return SignedAddresses(signed, SIGNED_S)
+        address = _address(f"/v1/buckets/{request.bucket}/objects/{_encode_key(key)}", entry.version)
+        signature = call.context.accounts.passes.issue(call.principal, address)
+        paths.append(f"{address}{'&' if '?' in address else '?'}{SIGNED}={signature}")
+    return SignedAddresses(paths, SIGNED_S)
 
 
 def _address(path: str, version: str | None) -> str:
-    """The text that is signed for an object: `path`, with `version` in the query if one is given."""
+    """The text that is signed for an object."""
     return f"{path}{'&' if '?' in path else '?'}version={quote(version, safe='')}" if version else path
 
 
-def _in_path(key: bytes) -> str:
-    """The end of a path that names a key. Browsers treat `.` and `..` as relative path segments, however they are
-    encoded, so these keys go into the query."""
+def _encode_key(key: bytes) -> str:
+    """Browsers resolve `.` and `..` in a path however they are encoded, so these keys go into the query."""
     return f"?key={key.decode()}" if key in (b".", b"..") else quote(key, safe="")

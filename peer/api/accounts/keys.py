@@ -17,12 +17,12 @@ from peer.accounts.tables import in_batches
 from peer.api.arguments import time_us
 from peer.api.context import Call
 from peer.api.declare import route
-from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
+from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, next_of, start_of
 from peer.base.shapes import about
 from peer.base.times import iso_time
 from peer.errors import Conflict, Denied, Invalid, NotFound, invalid_argument
 
-Named: TypeAlias = Annotated[str, about("The access key, without its secret.")]
+AccessKeyId: TypeAlias = Annotated[str, about("The access key, without its secret.")]
 K = TypeVar("K", bound=AccessKey)
 
 
@@ -42,7 +42,7 @@ async def list_keys(
         bool, about("For operators: list the access keys of all users, a page at a time.")
     ] = False,
     after: After = "",
-    limit: Limit = PAGE_MOST,
+    limit: Limit = MAX_PAGE_SIZE,
 ) -> AccessKeys:
     """List your access keys. Operators may list those of others.
 
@@ -53,15 +53,15 @@ async def list_keys(
     if not all_:
         owner = await _owner(call, user or "")
         keys = [key for key in await accounts.keys.of(owner.id) if is_within(key, call.principal)]
-        return AccessKeys([await _listed(call, key, owner) for key in keys], None)
+        return AccessKeys([await _list_entry(call, key, owner) for key in keys], None)
     if user is not None:
         raise invalid_argument("give all or user, not both")
     call.context.gate.check(call.principal, Action.Operate)
     page = await accounts.keys.page(start_of(after), limit)
     users = await in_batches(accounts.users.fresh.get, sorted({key.user for key in page.records}))
-    owners = {one.id: one for one in users if one is not None}
-    found = [await _listed(call, key, owners[key.user]) for key in page.records if key.user in owners]
-    return AccessKeys(found, next_of(page.next))
+    owners = {account.id: account for account in users if account is not None}
+    entries = [await _list_entry(call, key, owners[key.user]) for key in page.records if key.user in owners]
+    return AccessKeys(entries, next_of(page.next))
 
 
 @route(
@@ -76,11 +76,11 @@ async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
     call.context.gate.need_undenied(call.principal, MAKE_KEY, call)
     owner = await _owner(call, body.user)
     if call.principal.access_key:
-        mine = await accounts.keys.get(call.principal.access_key)
-        until_us = until_us or mine.until_us
-        if mine.until_us and until_us > mine.until_us:
+        sender_key = await accounts.keys.get(call.principal.access_key)
+        until_us = until_us or sender_key.until_us
+        if sender_key.until_us and until_us > sender_key.until_us:
             raise Denied(
-                f"access key {mine.id} expires, and cannot make a key that expires later; sign in instead"
+                f"access key {sender_key.id} expires, and cannot make a key that expires later; sign in instead"
             )
     if body.policy is not None:
         check_policy(body.policy)
@@ -102,7 +102,7 @@ async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
         " key was revoked. TooManyKeys: the user has 100 access keys.",
     )],
 )  # fmt: skip
-async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
+async def give_key(call: Call, access_key: AccessKeyId, body: KeyToGive) -> GivenKey:
     """Give a user an access key with a chosen id and secret, such as one that a program already uses. For operators.
 
     Repeating the request changes nothing. A revoked key cannot be given again. Every peer applies a change within 5 s.
@@ -119,13 +119,14 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
         access_key, records.NO_USER, body.secret_key, body.label, body.lifetime_s, rights, policy=body.policy
     )
     if body.policy:
-        known = await accounts.keys.cached(access_key)
-        if known is None or known.narrowing.policy != body.policy:  # NAMES-3
+        existing = await accounts.keys.cached(access_key)
+        # An unchanged policy may be older than the checks, and must stay valid (NAMES-3).
+        if existing is None or existing.narrowing.policy != body.policy:
             check_policy(body.policy)
             need_level(call.context.replica.epoch, body.policy)
     if await accounts.users.of_login(body.user) is None:
         try:
-            await accounts.keys.give(given, plan=True)  # first say what creating the user would not mend
+            await accounts.keys.give(given, plan=True)  # errors that a new user would not fix come first
         except Conflict:
             if await accounts.users.of_login(body.user) is None:  # else both were created just now
                 raise
@@ -133,7 +134,7 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
     latest_us = (await accounts.keys.get(sender)).until_us if sender else 0
     if body.policies is not None:
         given = given._replace(policies=await accounts.policies.checked(owner.tenant, body.policies))
-    key, is_new, changed, freed = await accounts.keys.give(
+    key, is_new, changed, lost_last_policy = await accounts.keys.give(
         given._replace(user=owner.id, tenant=owner.tenant),
         replace=body.replace,
         plan=body.plan,
@@ -143,20 +144,20 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
         call.audit("key.change", f"{access_key} of {owner.name}")
         call.audit_detail = ", ".join(changed) or "nothing new"
     answer = _entry(GivenKey, key, owner.name, new=is_new, changed=changed, warning=_warning(body.policy))
-    if freed and key.grants is None:
+    if lost_last_policy and key.grants is None:
         answer.warning = f"access key {key.id} has no policy any more, and may do whatever {owner.name} may"
     return answer
 
 
 @route("GET /v1/keys/{key}", "view_account", Action.Authenticated)
-async def get_key(call: Call, access_key: Named) -> AccessKey:
+async def get_key(call: Call, access_key: AccessKeyId) -> AccessKey:
     """Show one access key. Only operators find those of others."""
     call.context.gate.need_undenied(call.principal, LIST_KEYS, call)
     return _entry(AccessKey, *await find_key(call, access_key))
 
 
 @route("DELETE /v1/keys/{key}", "change_account", Action.Authenticated, audit="key.revoke")
-async def revoke_key(call: Call, access_key: Named) -> None:
+async def revoke_key(call: Call, access_key: AccessKeyId) -> None:
     """Revoke an access key.
 
     Within 5 s no peer accepts the key, or the access keys and links that it has created under a policy.
@@ -168,8 +169,7 @@ async def revoke_key(call: Call, access_key: Named) -> None:
 
 
 async def _owner(call: Call, name: str) -> records.User:
-    """Return the user with this name; for "" the sender. Only operators may name another user. Raises Denied, also for
-    an access key with grants; NotFound; and Invalid if the root key gives no name."""
+    """Return the named user, or the sender for "". Only operators may name others. Access keys with grants are denied."""
     users, principal = call.context.accounts.users, call.principal
     if name and (name != principal.name or not principal.caller.user):
         call.context.gate.check(principal, Action.Operate)
@@ -181,8 +181,7 @@ async def _owner(call: Call, name: str) -> records.User:
 
 
 async def find_key(call: Call, access_key: str) -> tuple[records.AccessKey, str]:
-    """Return a key and its user's name. Only operators find the keys of others. Raises NotFound, and Denied for a
-    sender that is limited by grants, or whose key has policies and does not bind this one."""
+    """Return a key and its user's name. Raises Denied if the sender has grants, or limits that this key lacks."""
     accounts, principal = call.context.accounts, call.principal
     if not principal.operator:
         principal.need_user()
@@ -200,18 +199,18 @@ def _warning(policy: str | None) -> str | UnsetType:
     return (warning_about(policy) if policy else "") or UNSET
 
 
-def _grants(asked: list[Grant] | None) -> list[records.Grant] | None:
-    if asked is None:
+def _grants(grants: list[Grant] | None) -> list[records.Grant] | None:
+    if grants is None:
         return None
-    return [records.Grant(one.bucket or "", one.prefix, one.read, one.write) for one in asked]
+    return [records.Grant(grant.bucket or "", grant.prefix, grant.read, grant.write) for grant in grants]
 
 
-async def _listed(call: Call, key: records.AccessKey, owner: records.User) -> AccessKey:
+async def _list_entry(call: Call, key: records.AccessKey, owner: records.User) -> AccessKey:
     lapsed = await call.context.accounts.credentials.has_lapsed(owner)
     return _entry(AccessKey, key, owner.name, lapsed=lapsed or UNSET)
 
 
-def _entry(kind: type[K], key: records.AccessKey, user: str, **own: Any) -> K:
-    grants = key.grants and [Grant(one.bucket or None, one.prefix, one.read, one.write) for one in key.grants]
+def _entry(kind: type[K], key: records.AccessKey, user: str, **extra: Any) -> K:
+    grants = key.grants and [Grant(g.bucket or None, g.prefix, g.read, g.write) for g in key.grants]
     expires = iso_time(key.until_us) if key.until_us else None
-    return shown(kind, key, access_key=key.id, user=user, expires=expires, grants=grants, **own)
+    return shown(kind, key, access_key=key.id, user=user, expires=expires, grants=grants, **extra)

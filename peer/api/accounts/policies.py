@@ -1,4 +1,4 @@
-"""/v1/policies and /v1/groups: what narrows the rights of a tenant's users and access keys."""
+"""/v1/policies and /v1/groups: the policies and groups that limit the rights of a tenant's users and access keys."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.errors import AtollError, NotFound
 
-MEMBERS_SHOWN: Final = 1000
-Named: TypeAlias = Annotated[str, about("The name, which is case-sensitive.", maxLength=MAX_NAME_BYTES)]
+MAX_LISTED_MEMBERS: Final = 1000
+Name: TypeAlias = Annotated[str, about("The name, which is case-sensitive.", maxLength=MAX_NAME_BYTES)]
 InTenant: TypeAlias = Annotated[str | None, about("For operators: use this tenant instead of your own.")]
 
 
@@ -68,7 +68,7 @@ async def list_policies(call: Call, *, tenant: InTenant = None) -> Policies:
     owner = await _tenant(call, tenant)
     built_in = [Policy(name, owner.name, text, True, None) for name, text in BUILT_IN.items()]
     return Policies(
-        built_in + [_policy(one, owner) for one in await call.context.accounts.policies.of(owner.id)]
+        built_in + [_policy(policy, owner) for policy in await call.context.accounts.policies.of(owner.id)]
     )
 
 
@@ -76,17 +76,20 @@ async def list_policies(call: Call, *, tenant: InTenant = None) -> Policies:
     "PUT /v1/policies/{policy}", "change_account", Action.Operate, what="the policy", audit="policy.set",
     errors=[(409, "BuiltIn: the name is reserved. TooMany: a tenant can have at most 1,000 policies.")],
 )  # fmt: skip
-async def set_tenant_policy(call: Call, name: Named, body: PolicyToSet, *, tenant: InTenant = None) -> Policy:
+async def set_tenant_policy(call: Call, name: Name, body: PolicyToSet, *, tenant: InTenant = None) -> Policy:
     """Create a policy, or replace its text. Every peer applies the change within 5 s."""
-    owner = await _owner(call, tenant)
+    owner = await _audited_tenant(call, tenant)
     check_policy(body.policy)
     need_level(call.context.replica.epoch, body.policy)
     policies = call.context.accounts.policies
     is_new = not await policies.has(owner.id, name)
     policy = await policies.set(owner.id, name, body.policy)
-    twin = await _twin(policies, policy) if is_new and tenant is None else ""
+    warning = await _same_name_warning(policies, policy) if is_new and tenant is None else ""
     answer = _policy(policy, owner)
-    answer.new, answer.warning = is_new, "; ".join(filter(None, [warning_about(body.policy), twin])) or UNSET
+    answer.new, answer.warning = (
+        is_new,
+        "; ".join(filter(None, [warning_about(body.policy), warning])) or UNSET,
+    )
     return answer
 
 
@@ -94,56 +97,56 @@ async def set_tenant_policy(call: Call, name: Named, body: PolicyToSet, *, tenan
     "DELETE /v1/policies/{policy}", "change_account", Action.Operate, audit="policy.delete",
     errors=[(409, "PolicyInUse: the message says where the policy is used. BuiltIn: a built-in policy cannot be deleted.")],
 )  # fmt: skip
-async def delete_tenant_policy(call: Call, name: Named, *, tenant: InTenant = None) -> None:
+async def delete_tenant_policy(call: Call, name: Name, *, tenant: InTenant = None) -> None:
     """Delete a policy that no user, group, access key or provider's rule uses."""
-    await call.context.accounts.policies.delete((await _owner(call, tenant)).id, name)
+    await call.context.accounts.policies.delete((await _audited_tenant(call, tenant)).id, name)
 
 
 @route("GET /v1/groups", "view_account", Action.Operate, errors=[404])
 async def list_groups(call: Call, *, tenant: InTenant = None) -> Groups:
     """List the groups of a tenant, with their members."""
     groups, owner = call.context.accounts.groups, await _tenant(call, tenant)
-    found = await groups.of(owner.id)
-    members: dict[str, list[str]] = {group.name: [] for group in found}
-    if found:
+    listed = await groups.of(owner.id)
+    members: dict[str, list[str]] = {group.name: [] for group in listed}
+    if listed:
         async for user in groups.users(owner.id):
             for name in user.groups:
-                if name in members and len(members[name]) < MEMBERS_SHOWN:
+                if name in members and len(members[name]) < MAX_LISTED_MEMBERS:
                     members[name].append(user.name)
-    return Groups([shown(Group, one, tenant=owner.name, members=sorted(members[one.name])) for one in found])
+    return Groups([shown(Group, g, tenant=owner.name, members=sorted(members[g.name])) for g in listed])
 
 
 @route(
     "PUT /v1/groups/{group}", "change_account", Action.Operate, what="the group", audit="group.set",
     errors=[(409, "TooMany: a tenant can have at most 1,000 groups.")],
 )  # fmt: skip
-async def set_group(call: Call, name: Named, body: GroupToSet, *, tenant: InTenant = None) -> Group:
+async def set_group(call: Call, name: Name, body: GroupToSet, *, tenant: InTenant = None) -> Group:
     """Create a group, or replace its policies.
 
     To add a user to the group, change that user's `groups`.
     """
-    accounts, owner = call.context.accounts, await _owner(call, tenant)
+    accounts, owner = call.context.accounts, await _audited_tenant(call, tenant)
     policies = await accounts.policies.checked(owner.id, body.policies)
     is_new = not await accounts.groups.has(owner.id, name)
     group = await accounts.groups.set(owner.id, name, policies)
-    twin = await _twin(accounts.groups, group) if is_new and tenant is None else ""
-    return shown(Group, group, tenant=owner.name, new=is_new, warning=twin or UNSET)
+    warning = await _same_name_warning(accounts.groups, group) if is_new and tenant is None else ""
+    return shown(Group, group, tenant=owner.name, new=is_new, warning=warning or UNSET)
 
 
 @route(
     "DELETE /v1/groups/{group}", "change_account", Action.Operate, audit="group.delete",
     errors=[(409, "GroupInUse: the group has members, which the message names.")],
 )  # fmt: skip
-async def delete_group(call: Call, name: Named, *, tenant: InTenant = None) -> None:
+async def delete_group(call: Call, name: Name, *, tenant: InTenant = None) -> None:
     """Delete a group that has no members."""
-    await call.context.accounts.groups.delete((await _owner(call, tenant)).id, name)
+    await call.context.accounts.groups.delete((await _audited_tenant(call, tenant)).id, name)
 
 
-async def _twin(shelf: NamedRecords[R], record: R) -> str:
-    """The warning for a record that was created without naming a tenant."""
-    with suppress(AtollError):  # the change is made
-        if other := await shelf.other_tenant_with(record):
-            return f"tenant {other} has a {shelf.noun} of this name; add --tenant {shlex.quote(other)} to change that one"
+async def _same_name_warning(table: NamedRecords[R], record: R) -> str:
+    """A request that names no tenant may have meant another tenant's record of this name."""
+    with suppress(AtollError):  # the change has succeeded, so the request must not fail
+        if other := await table.other_tenant_with(record):
+            return f"tenant {other} has a {table.noun} of this name; add --tenant {shlex.quote(other)} to change that one"
     return ""
 
 
@@ -158,8 +161,8 @@ async def _tenant(call: Call, name: str | None) -> records.Tenant:
     return await tenants.find(name)
 
 
-async def _owner(call: Call, tenant: str | None) -> records.Tenant:
-    """The tenant in which a change is made. Its name is added to the route's entry in the audit log."""
+async def _audited_tenant(call: Call, tenant: str | None) -> records.Tenant:
+    """Return the tenant to change, and add its name to the request's audit entry."""
     owner = await _tenant(call, tenant)
     assert call.audited is not None
     kind, name = call.audited

@@ -1,4 +1,4 @@
-"""/v1/providers: the issuers of OpenID Connect that the cluster believes. For operators."""
+"""/v1/providers: the OpenID Connect providers that the cluster trusts. For operators."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ from peer.oidc import checkup, settings
 from peer.oidc.people import People
 from ring.levels import IDENTITY_LEVEL, LAPSE_LEVEL
 
-RULES_MOST: Final = 200
-STORED_BYTES: Final = 48 << 10
-_OWN: Final = "OwnAccount: the sender could not sign in as an operator any more."
-Named: TypeAlias = Annotated[str, about("A provider's name.")]
+MAX_RULES: Final = 200
+MAX_RECORD_BYTES: Final = 48 << 10
+_OWN_ACCOUNT: Final = "OwnAccount: the sender could not sign in as an operator any more."
+ProviderName: TypeAlias = Annotated[str, about("A provider's name.")]
 Text: TypeAlias = Annotated[str, Meta(max_length=255)]
 Word: TypeAlias = Annotated[str, Meta(min_length=1, max_length=255)]
 Words: TypeAlias = Annotated[list[Word], Meta(max_length=20)]
@@ -66,7 +66,7 @@ class ProviderSettings(Struct, kw_only=True):
     lapse_s: Annotated[float, Meta(ge=0, le=MAX_LIFETIME_S)] | UnsetType = UNSET
     """A person's sessions, access keys and links work only for this many seconds after their last sign-in. 0 means no
     limit, and is left out of answers. If a request leaves the field out, it stays as it is."""
-    rules: Annotated[list[ProviderRule], Meta(max_length=RULES_MOST)] = field(default_factory=list)
+    rules: Annotated[list[ProviderRule], Meta(max_length=MAX_RULES)] = field(default_factory=list)
 
 
 class ProviderToSet(ProviderSettings, kw_only=True):
@@ -105,22 +105,22 @@ async def list_providers(
 ) -> Providers:
     """List the OpenID Connect providers."""
     accounts, env = call.context.accounts, call.context.replica.env
-    found = await accounts.providers.all()
-    entries = [_entry(call, one) for one in found]
+    records = await accounts.providers.all()
+    entries = [_entry(call, record) for record in records]
     if check:
-        checks = [checkup.problems_of(env, accounts, one, redirect_urls(call)[0]) for one in found]
+        checks = [checkup.problems_of(env, accounts, record, redirect_urls(call)[0]) for record in records]
         for entry, problems in zip(entries, await asyncio.gather(*checks), strict=True):
             entry.problems = problems
     return Providers(entries)
 
 
 @route(
-    "PUT /v1/providers/{provider}", "change_account", Action.Operate, what="the provider", most=2 * STORED_BYTES,
-    errors=[(409, f"TooManyProviders. {_OWN}"), 501],
+    "PUT /v1/providers/{provider}", "change_account", Action.Operate, what="the provider",
+    max_body_bytes=2 * MAX_RECORD_BYTES, errors=[(409, f"TooManyProviders. {_OWN_ACCOUNT}"), 501],
 )  # fmt: skip
 async def set_provider(
     call: Call,
-    name: Named,
+    name: ProviderName,
     body: ProviderToSet,
     *,
     plan: Annotated[bool, about("Change nothing, and only report what would change.")] = False,
@@ -133,12 +133,12 @@ async def set_provider(
         call.audit("provider.set", name)
     need(call.context.replica.epoch, IDENTITY_LEVEL)
     accounts, providers = call.context.accounts, call.context.accounts.providers
-    others = {one.name: one for one in await providers.all()}
+    others = {provider.name: provider for provider in await providers.all()}
     old = others.pop(name, None)
     secret = providers.secret_of(old) if old else ""
     if old and secret and body.secret is None and old.issuer != body.issuer:
         raise invalid_argument("the secret is not sent to another issuer; give it again")
-    rules = [await _rule(call, one) for one in body.rules]
+    rules = [await _rule(call, rule) for rule in body.rules]
     new = stored.Provider(
         name, body.issuer, body.client_id, old.sealed if old else b"", tuple(body.audiences), tuple(body.scopes),
         body.name_claim, body.groups_claim, body.label.strip(), body.ca, body.local, tuple(rules),
@@ -151,11 +151,11 @@ async def set_provider(
     if new.lapse_s:
         need(call.context.replica.epoch, LAPSE_LEVEL)  # also for a plan
     settings.check(new, list(others.values()), old)
-    if len(encode(new)) > STORED_BYTES:
-        raise invalid_argument(f"`ca` and the rules are larger than {STORED_BYTES >> 10} KiB")
+    if len(encode(new)) > MAX_RECORD_BYTES:
+        raise invalid_argument(f"`ca` and the rules are larger than {MAX_RECORD_BYTES >> 10} KiB")
     entry = _entry(call, new)
     entry.changes = ["name"] if old is None else _changes(old, new)
-    entry.warning = await _check_way_in(call, old, new) or UNSET
+    entry.warning = await _check_lockout(call, old, new) or UNSET
     if not plan:
         for rule in rules:
             await accounts.policies.checked(NO_USER if rule.tenant is None else rule.tenant, rule.policies)
@@ -172,38 +172,37 @@ async def set_provider(
     "change_account",
     Action.Operate,
     audit="provider.delete",
-    errors=[(409, _OWN)],
+    errors=[(409, _OWN_ACCOUNT)],
 )
-async def delete_provider(call: Call, name: Named) -> None:
+async def delete_provider(call: Call, name: ProviderName) -> None:
     """Delete an OpenID Connect provider, which ends its temporary keys.
 
     The provider's users keep their accounts. Their sessions and access keys work until they lapse.
     """
     providers = call.context.accounts.providers
-    if old := next((one for one in await providers.all() if one.name == name), None):
-        await _check_way_in(call, old, None)
+    if old := next((provider for provider in await providers.all() if provider.name == name), None):
+        await _check_lockout(call, old, None)
         await People(call.context.accounts).hand_lapse(old)
     await providers.delete(name)
 
 
-async def _check_way_in(call: Call, old: stored.Provider | None, new: stored.Provider | None) -> str:
-    """Raise Conflict if the change surely keeps the sender from signing in as an operator. Its groups are not stored, so
-    return a warning if that depends on them."""
+async def _check_lockout(call: Call, old: stored.Provider | None, new: stored.Provider | None) -> str:
+    """Raise Conflict if the sender could no longer sign in as an operator. Warn if that depends on unknown groups."""
     accounts, id = call.context.accounts, call.principal.caller.user
     if old is None or not id or not (user := await accounts.users.get(id)).sso:
         return ""
     issuer, subject = (user.more or {})[SSO]
 
-    def admitted(one: stored.Provider | None) -> set[str]:
-        """The groups as a member of which the sender is an operator there; "" for any."""
-        rules = one.rules if one and one.label and one.issuer == issuer else ()
+    def operator_groups(provider: stored.Provider | None) -> set[str]:
+        """The groups that make the sender an operator; "" stands for any group."""
+        rules = provider.rules if provider and provider.label and provider.issuer == issuer else ()
         return {
             rule.group
             for rule in rules
             if rule.role == OPERATOR and rule._replace(group="").matches(subject, ())
         }
 
-    before, after = admitted(old), admitted(new)
+    before, after = operator_groups(old), operator_groups(new)
     if before and not after:
         raise locked_out()
     if "" in after or before <= after:
@@ -215,19 +214,19 @@ async def _check_way_in(call: Call, old: stored.Provider | None, new: stored.Pro
 
 
 async def _rule(call: Call, rule: ProviderRule) -> stored.Rule:
-    found = stored.Rule(rule.group, rule.subject, role=check_role(rule.role), policies=tuple(rule.policies))
+    record = stored.Rule(rule.group, rule.subject, role=check_role(rule.role), policies=tuple(rule.policies))
     if name := rule.tenant or (OPERATORS_TENANT.name if rule.role == OPERATOR else ""):
         tenant = await call.context.accounts.tenants.find(name)
-        return found._replace(tenant=tenant.id, tenant_name=rule.tenant and tenant.name)
-    return found
+        return record._replace(tenant=tenant.id, tenant_name=rule.tenant and tenant.name)
+    return record
 
 
 def _changes(old: stored.Provider, new: stored.Provider) -> list[str]:
-    found = [name for name in ProviderSettings.__struct_fields__ if getattr(old, name) != getattr(new, name)]
-    return found + (["secret"] if old.sealed != new.sealed else [])
+    names = [name for name in ProviderSettings.__struct_fields__ if getattr(old, name) != getattr(new, name)]
+    return names + (["secret"] if old.sealed != new.sealed else [])
 
 
-def _entry(call: Call, one: stored.Provider) -> Provider:
-    rules = [ProviderRule(r.group, r.subject, r.tenant_name, r.role, list(r.policies)) for r in one.rules]
-    urls = redirect_urls(call) if one.label else []
-    return shown(Provider, one, rules=rules, has_secret=bool(one.sealed), redirect_urls=urls)
+def _entry(call: Call, record: stored.Provider) -> Provider:
+    rules = [ProviderRule(r.group, r.subject, r.tenant_name, r.role, list(r.policies)) for r in record.rules]
+    urls = redirect_urls(call) if record.label else []
+    return shown(Provider, record, rules=rules, has_secret=bool(record.sealed), redirect_urls=urls)

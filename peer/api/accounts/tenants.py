@@ -13,12 +13,12 @@ from peer.accounts.schema import TENANT_FIELDS, Tenant, TenantChange, TenantToCr
 from peer.accounts.wording import quota_words, state_words
 from peer.api.context import Call
 from peer.api.declare import route
-from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
+from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, next_of, start_of
 from peer.base.shapes import about
 from peer.errors import Conflict, invalid_argument
 from peer.objects.callers import OPERATORS
 
-Named: TypeAlias = Annotated[str, about("A tenant's name.")]
+TenantName: TypeAlias = Annotated[str, about("A tenant's name.")]
 
 
 class Tenants(Struct):
@@ -33,7 +33,7 @@ async def list_tenants(
     call: Call,
     *,
     after: After = "",
-    limit: Limit = PAGE_MOST,
+    limit: Limit = MAX_PAGE_SIZE,
     search: Annotated[
         str | None, about("List only tenants whose name contains this text, sorted by name.")
     ] = None,
@@ -44,10 +44,10 @@ async def list_tenants(
     """
     tenants, start = call.context.accounts.tenants, start_of(after)
     page = await (tenants.page(start, limit) if search is None else tenants.search(search, start, limit))
-    found = [tenant for tenant in page.records if tenant.id != OPERATORS]
+    listed = [tenant for tenant in page.records if tenant.id != OPERATORS]
     if not start and (search or "").strip().casefold() in OPERATORS_TENANT.name:
-        found.insert(0, await tenants.get(OPERATORS) or OPERATORS_TENANT)
-    return Tenants([shown(Tenant, one) for one in found], next_of(page.next))
+        listed.insert(0, await tenants.get(OPERATORS) or OPERATORS_TENANT)
+    return Tenants([shown(Tenant, tenant) for tenant in listed], next_of(page.next))
 
 
 @route(
@@ -57,12 +57,12 @@ async def list_tenants(
 async def create_tenant(call: Call, body: TenantToCreate) -> Tenant:
     """Create a tenant."""
     call.audit("tenant.create", body.name)
-    made = await call.context.accounts.tenants.create(body.name, **requested(body, TENANT_FIELDS))
-    return shown(Tenant, made)
+    tenant = await call.context.accounts.tenants.create(body.name, **requested(body, TENANT_FIELDS))
+    return shown(Tenant, tenant)
 
 
 @route("GET /v1/tenants/{tenant}", "view_account", Action.Operate)
-async def get_tenant(call: Call, name: Named) -> Tenant:
+async def get_tenant(call: Call, name: TenantName) -> Tenant:
     """Show one tenant."""
     return shown(Tenant, await call.context.accounts.tenants.find(name))
 
@@ -71,7 +71,7 @@ async def get_tenant(call: Call, name: Named) -> Tenant:
     "PATCH /v1/tenants/{tenant}", "change_account", Action.Operate, what="the tenant", audit="tenant.change",
     errors=[(409, "OwnAccount: operators cannot disable their own tenant.")],
 )  # fmt: skip
-async def change_tenant(call: Call, name: Named, body: TenantChange) -> Tenant:
+async def change_tenant(call: Call, name: TenantName, body: TenantChange) -> Tenant:
     """Change the given fields of a tenant.
 
     The users of a disabled tenant are refused within 5 s. Its buckets stay.
@@ -85,17 +85,17 @@ async def change_tenant(call: Call, name: Named, body: TenantChange) -> Tenant:
         raise Conflict("this is your own tenant; you would lock yourself out", code="OwnAccount", status=409)
     # Change only these fields: since the record was read, a deletion may have marked the tenant (TENANT-1).
     changes = differing(tenant, requested(body, TENANT_FIELDS, tenant.limits) | {"state": state})
-    told = [state_words(state)] if "state" in changes else []
-    told += [quota_words(changes["limits"])] if "limits" in changes else []
-    call.audit_detail = "; ".join(told) or "nothing new"
-    return shown(Tenant, await tenants.change(tenant.id, lambda now: updated(now, changes)))
+    details = [state_words(state)] if "state" in changes else []
+    details += [quota_words(changes["limits"])] if "limits" in changes else []
+    call.audit_detail = "; ".join(details) or "nothing new"
+    return shown(Tenant, await tenants.change(tenant.id, lambda current: updated(current, changes)))
 
 
 @route(
     "DELETE /v1/tenants/{tenant}", "change_account", Action.Operate, audit="tenant.delete",
     errors=[(409, "TenantNotEmpty: the tenant still has users or buckets.")],
 )  # fmt: skip
-async def delete_tenant(call: Call, name: Named) -> None:
+async def delete_tenant(call: Call, name: TenantName) -> None:
     """Delete a tenant that has neither users nor buckets. The tenant of the operators cannot be deleted."""
     accounts = call.context.accounts
     await remove(accounts, call.objects.buckets, await accounts.tenants.find(name))

@@ -83,7 +83,7 @@ async def get_usage(
         report = await reports.for_sender(
             call.principal, after, limit, call.permit.shows, totals=call.permit.shows_totals
         )
-    names = {tenant: (await reports.tenant(tenant)).name for tenant in {one for one, _ in report.buckets}}
+    names = {tenant: (await reports.tenant(tenant)).name for tenant in {owner for owner, _ in report.buckets}}
     return Usage(
         tenants=[Used(*_figures(line)) for line in report.tenants],
         users=[Used(*_figures(line)) for line in report.users],

@@ -45,7 +45,7 @@ from peer.accounts.wording import user_changes
 from peer.api.context import Call, links_url
 from peer.api.data.objects import operation_of
 from peer.api.declare import OPERATION, route
-from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
+from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, next_of, start_of
 from peer.base.shapes import Time, about
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Conflict, invalid_argument
@@ -54,9 +54,9 @@ from peer.objects.levels import need
 from peer.objects.weights import user_label
 from ring.levels import IDENTITY_LEVEL
 
-Named: TypeAlias = Annotated[str, about("A user name or an e-mail address.")]
+UserName: TypeAlias = Annotated[str, about("A user name or an e-mail address.")]
 _PLAIN: Final = tuple(name for name in USER_FIELDS if name not in ("email", "role", "tenant"))
-"""The fields that need no steps of their own."""
+"""The fields that can be changed without a separate step."""
 
 
 class Users(Struct):
@@ -90,7 +90,7 @@ async def list_users(
     *,
     tenant: Annotated[str | None, about("Only the users of this tenant.")] = None,
     after: After = "",
-    limit: Limit = PAGE_MOST,
+    limit: Limit = MAX_PAGE_SIZE,
     search: Annotated[
         str | None, about("Only users whose name or e-mail address contains this text.")
     ] = None,
@@ -105,13 +105,13 @@ async def list_users(
         if tenant is not None:
             raise invalid_argument("give search or tenant, not both")
         hits = await accounts.users.search(search, start, limit)
-        return Users(await _with_use(call, hits.records), next_of(hits.next))
+        return Users(await _entries_with_usage(call, hits.records), next_of(hits.next))
     only = None if tenant is None else (await accounts.tenants.find(tenant)).id
     page = await accounts.users.page(start, limit)
-    found = [
+    users = [
         user for user in page.records if only in (None, user.tenant) and not accounts.users.is_stale(user)
     ]
-    return Users(await _with_use(call, found), next_of(page.next))
+    return Users(await _entries_with_usage(call, users), next_of(page.next))
 
 
 @route(
@@ -124,7 +124,7 @@ async def create_user(call: Call, body: UserToCreate) -> User:
     call.audit("user.create", body.name)
     tenant = None if body.tenant is None else (await accounts.tenants.find(body.tenant)).id
     home = OPERATORS if tenant is None and role == OPERATOR else tenant  # OPERATORS is empty
-    fields = await _attached(call, home, requested(body, _PLAIN))
+    fields = await _check_policy_names(call, home, requested(body, _PLAIN))
     new = NewUser(body.name, body.email, body.phone, body.password or "", role, tenant, operation, fields)
     call.audit_detail = f"with role {role}" + ("" if body.tenant is None else f" in tenant {body.tenant}")
     user = await accounts.users.create(new)
@@ -135,7 +135,6 @@ async def create_user(call: Call, body: UserToCreate) -> User:
 
 
 async def _warn_of_earlier_tenants(call: Call, user: records.User, answer: User) -> None:
-    """Add the warning for a new user whose name another tenant has."""
     names = [user.name]
     with suppress(AtollError):  # the user exists now, so the request must not fail
         names = [old.name for old in await left_behind(call.context.accounts, call.objects.buckets, user)]
@@ -150,7 +149,7 @@ async def _warn_of_earlier_tenants(call: Call, user: records.User, answer: User)
 
 
 @route("GET /v1/users/{user}", "view_account", Action.Operate)
-async def get_user(call: Call, name: Named) -> User:
+async def get_user(call: Call, name: UserName) -> User:
     """Show one user."""
     return await _answer(call, await call.context.accounts.users.find(name))
 
@@ -163,7 +162,7 @@ async def get_user(call: Call, name: Named) -> User:
         " PoliciesStay: policies and groups stay in their tenant, so name new ones.",
     )],
 )  # fmt: skip
-async def change_user(call: Call, name: Named, body: UserChange) -> User:
+async def change_user(call: Call, name: UserName, body: UserChange) -> User:
     """Change the given fields of a user.
 
     Disabling a user ends all their sessions within 5 s. An operator who loses that role moves from the tenant of the
@@ -178,14 +177,14 @@ async def change_user(call: Call, name: Named, body: UserChange) -> User:
     narrowing = {name: wanted.pop(name) for name in NARROWING if name in wanted}
     wanted |= {"role": role, "factors": () if body.reset_factors else user.factors}
     if role != OPERATOR or state == DISABLED or any(narrowing.values()):
-        _check_other(call, user)
+        _refuse_own_account(call, user)
     target = None if body.tenant is None else (await accounts.tenants.find(body.tenant)).id
     demoted = role != OPERATOR and (user.role, user.tenant, target) == (OPERATOR, OPERATORS, None)
     home = user.tenant if target is None else target
-    limit = await _limiting(call, user, narrowing, None if demoted else home)
-    was = user
-    asked = {"tenant": home, "state": state or was.state, "email": was.email if email is None else email}
-    call.audit_detail = await _audit_detail(call, was, wanted | narrowing | asked, body, demoted=demoted)
+    apply_policies = await _policy_change(call, user, narrowing, None if demoted else home)
+    old = user
+    others = {"tenant": home, "state": state or old.state, "email": old.email if email is None else email}
+    call.audit_detail = await _audit_detail(call, old, wanted | narrowing | others, body, demoted=demoted)
     if email is not None:
         user = await accounts.users.set_email(user, email)
     if state == DISABLED and (state != user.state or user.sso):  # before the user gains any right
@@ -194,9 +193,9 @@ async def change_user(call: Call, name: Named, body: UserChange) -> User:
         user = await accounts.users.demote(user)
     changes, before = differing(user, wanted), user
 
-    def change(now: records.User) -> records.User | AtollError:
-        """One write for role, tenant and policies, so that no moment has more rights than before and after."""
-        return limit(updated(now, changes))
+    def change(current: records.User) -> records.User | AtollError:
+        """Role, tenant and policies change in one write, so that the user never has more rights than before or after."""
+        return apply_policies(updated(current, changes))
 
     if target is not None and target != user.tenant:
         user = await accounts.users.set_tenant(user, target, change)
@@ -208,7 +207,7 @@ async def change_user(call: Call, name: Named, body: UserChange) -> User:
     if target is not None and target != before.tenant:
         await leave(accounts, call.objects.buckets, before)
     answer = await _answer(call, user)
-    answer.warning = _change_warning(was, user, answer.tenant) or UNSET
+    answer.warning = _change_warning(old, user, answer.tenant) or UNSET
     return answer
 
 
@@ -231,12 +230,12 @@ async def _audit_detail(
     return "; ".join(details) or "nothing new"
 
 
-def _change_warning(was: records.User, user: records.User, tenant: str) -> str:
+def _change_warning(old: records.User, user: records.User, tenant: str) -> str:
     """A consequence of the change that the operator may not expect; "" if there is none."""
-    if was.is_limited and not user.is_limited:
-        may = "everything, as an operator" if user.role == OPERATOR else f"everything in tenant {tenant}"
-        return f"{user.name} has no policy or group any more, and may now do {may}"
-    if user.sso and (was.role, was.tenant, was.policies) != (user.role, user.tenant, user.policies):
+    if old.is_limited and not user.is_limited:
+        rights = "everything, as an operator" if user.role == OPERATOR else f"everything in tenant {tenant}"
+        return f"{user.name} has no policy or group any more, and may now do {rights}"
+    if user.sso and (old.role, old.tenant, old.policies) != (user.role, user.tenant, user.policies):
         return (
             f"{user.name} signs in through a provider, whose rules replace role, tenant and policies at the next"
             " sign-in; change the rules too, or disable the user"
@@ -244,46 +243,46 @@ def _change_warning(was: records.User, user: records.User, tenant: str) -> str:
     return ""
 
 
-async def _attached(call: Call, tenant: bytes | None, fields: dict[str, Any]) -> dict[str, Any]:
-    """The fields, with the names of policies and groups as `Shelf.checked` returns them."""
-    shelves = (POLICIES, call.context.accounts.policies), (GROUPS, call.context.accounts.groups)
+async def _check_policy_names(call: Call, tenant: bytes | None, fields: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields with their policy and group names validated for the tenant."""
+    tables = (POLICIES, call.context.accounts.policies), (GROUPS, call.context.accounts.groups)
     return fields | {
-        name: await shelf.checked(tenant, fields[name]) for name, shelf in shelves if name in fields
+        name: await table.checked(tenant, fields[name]) for name, table in tables if name in fields
     }
 
 
-async def _limiting(
+async def _policy_change(
     call: Call, user: records.User, narrowing: dict[str, Any], tenant: bytes | None
 ) -> Callable[[records.User], records.User | AtollError]:
-    """Check the policies and groups of a user who is to be in `tenant` (None: a new one), and return their change."""
-    narrowing = await _attached(call, tenant, narrowing)
+    """Validate the policies and groups for `tenant` (None: a new one), and return a function that applies them."""
+    narrowing = await _check_policy_names(call, tenant, narrowing)
     policies, groups = narrowing.get(POLICIES), narrowing.get(GROUPS)
     if any(narrowing.values()):
         need(call.context.replica.epoch, IDENTITY_LEVEL)
 
-    def limit(now: records.User) -> records.User | AtollError:
+    def apply(now: records.User) -> records.User | AtollError:
         if (policies or groups) and tenant is not None and now.tenant not in (user.tenant, tenant):
             return Conflict(f"{now.name} has moved to another tenant meanwhile; try again", status=409)
-        stay = [name for name in now.policies if policies is None and name not in BUILT_IN]
-        stay += now.groups if groups is None else ()
-        if stay and tenant not in (user.tenant, now.tenant):  # there the names may mean more
+        bound = [name for name in now.policies if policies is None and name not in BUILT_IN]
+        bound += now.groups if groups is None else ()
+        if bound and tenant not in (user.tenant, now.tenant):  # the names may give more rights there
             return Conflict(
-                f"{now.name} has policies or groups that stay in its present tenant ({', '.join(stay)}); name those"
+                f"{now.name} has policies or groups that stay in its present tenant ({', '.join(bound)}); name those"
                 " that it is to have in the new one",
                 code="PoliciesStay", status=409,
             )  # fmt: skip
         return updated(now, narrowing)
 
-    if isinstance(refusal := limit(user), AtollError):
+    if isinstance(refusal := apply(user), AtollError):
         raise refusal
-    return limit
+    return apply
 
 
 @route(
     "PUT /v1/users/{user}/password", "change_account", Action.Operate, audit="user.password",
     errors=[(409, "Another request changed the password at the same time.")],
 )  # fmt: skip
-async def set_user_password(call: Call, name: Named, body: Password) -> None:
+async def set_user_password(call: Call, name: UserName, body: Password) -> None:
     """Set a user's password, which ends all their sessions within 5 s."""
     users = call.context.accounts.users
     await users.set_password(await users.find(name), body.password)
@@ -293,7 +292,7 @@ async def set_user_password(call: Call, name: Named, body: Password) -> None:
     "POST /v1/users/{user}/link", "change_account", Action.Operate, status=201, audit="user.link", secret=True,
     errors=[(409, "HasPassword: only a user without a password can be invited. NotMailed: the message says why.")],
 )  # fmt: skip
-async def make_link(call: Call, name: Named, body: LinkWanted) -> SignInLink:
+async def make_link(call: Call, name: UserName, body: LinkWanted) -> SignInLink:
     """Make a link that signs a user in once, without the password. A second factor is still required if the user has
     one."""
     accounts = call.context.accounts
@@ -313,21 +312,21 @@ async def make_link(call: Call, name: Named, body: LinkWanted) -> SignInLink:
     "DELETE /v1/users/{user}", "change_account", Action.Operate, audit="user.delete",
     errors=[(409, "OwnAccount: operators cannot delete themselves.")],
 )  # fmt: skip
-async def delete_user(call: Call, name: Named) -> None:
+async def delete_user(call: Call, name: UserName) -> None:
     """Delete a user with all access keys, sessions and share links. Buckets belong to the tenant and stay.
 
     A tenant that was made for the user is deleted too, if it is empty then.
     """
     accounts = call.context.accounts
     user = await accounts.users.find(name)
-    _check_other(call, user)
+    _refuse_own_account(call, user)
     await remove(accounts, call.objects.buckets, user)
 
 
 async def _entries(call: Call, users: Sequence[records.User]) -> list[User]:
     ids = sorted({user.tenant for user in users})
     tenants = await in_batches(call.context.accounts.tenants.fresh.get, ids)
-    names = {one.id: one.name for one in tenants if one is not None}
+    names = {tenant.id: tenant.name for tenant in tenants if tenant is not None}
     has_lapsed = call.context.accounts.credentials.has_lapsed
     return [_entry(user, names.get(user.tenant, ""), await has_lapsed(user)) for user in users]
 
@@ -339,9 +338,9 @@ def _entry(user: records.User, tenant: str, lapsed: bool) -> User:
     )
 
 
-async def _with_use(call: Call, users: Sequence[records.User]) -> list[User]:
+async def _entries_with_usage(call: Call, users: Sequence[records.User]) -> list[User]:
     entries = await _entries(call, users)
-    with suppress(AtollError):  # the list is of use without it
+    with suppress(AtollError):  # the list is useful without the usage
         amounts, complete = await call.context.accounts.usage.of([user_label(user.id) for user in users])
         for entry, amount in zip(entries, amounts, strict=True):
             entry.used = Used(amount.bytes, amount.objects) if complete else UNSET
@@ -352,8 +351,8 @@ async def _answer(call: Call, user: records.User) -> User:
     return (await _entries(call, [user]))[0]
 
 
-def _check_other(call: Call, user: records.User) -> None:
-    """Raise Conflict if `user` is the sender: operators must not lock themselves out."""
+def _refuse_own_account(call: Call, user: records.User) -> None:
+    """Operators must not lock themselves out."""
     if user.id == call.principal.caller.user:
         raise locked_out()
 

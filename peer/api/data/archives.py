@@ -1,11 +1,11 @@
-"""/v1/archives: a folder, or some of its contents, as a zip file that is made while it is sent.
+"""/v1/archives: streams a folder, or a selection in it, as a zip file.
 
-The address of an archive says what is in it. So any peer can make the archive, and nothing is stored for it.
+The URL of an archive describes its contents, so any peer can build the archive, and nothing is stored for it.
 
 ARCHIVE-3  The versions of the objects are chosen before the first byte is sent. If one of them cannot be read any more,
     or was replaced in a bucket without versions, the connection is reset before the announced length is reached.
-ARCHIVE-4  The gate judges each object when the archive is planned, and again before the object is sent. One that the sender
-    may not read, or that needs its client's key, refuses the whole archive, which is never silently incomplete.
+ARCHIVE-4  Permissions are checked for each object when the archive is planned, and again before the object is sent. An
+    object that is forbidden or encrypted with SSE-C fails the whole archive, so an archive is never silently incomplete.
 ARCHIVE-5  A selection that is described by what it leaves out has exactly the names that were selected, or is refused.
 """
 
@@ -52,25 +52,23 @@ from peer.objects.listing import list_objects
 from peer.objects.pages import MAX_LIMIT
 
 ARCHIVES: Final = "/v1/archives/"
-NAMES_MOST: Final = 50_000
-"""Objects in one archive."""
-SELECTED_BYTES: Final = 1 << 20
-"""Bytes of the names in one selection."""
-ADDRESS_MOST: Final = 7_500
-"""The longest address in characters. Proxies accept 8,000."""
-AHEAD: Final = 16
-"""Objects that are looked up at once."""
-WRITTEN_BYTES: Final = 64 * 1024
-"""Bytes are collected up to this size, so that small files are sent together."""
+MAX_OBJECTS: Final = 50_000
+MAX_LIST_BYTES: Final = 1 << 20
+"""The total size of the names in one selection."""
+MAX_URL_LENGTH: Final = 7_500
+"""In characters. Proxies accept 8,000."""
+MAX_LOOKUPS: Final = 16
+BUFFER_BYTES: Final = 64 * 1024
+"""Output is buffered up to this size, so that small files are sent together."""
 RESERVED_NAMES: Final = 250
-"""Room for names is reserved in steps of this many. The first step also stands for an archive's other memory."""
-FREEING_S: Final = 0.25
-"""Time for archives that were cut off to give their room back."""
-ZERO: Final = b"\xc0\x80"
-"""Stands for a zero byte within a packed name, because zero bytes separate the names. UTF-8 never has these bytes."""
-_PROOF: Final = re.compile(r"/([0-9]{1,18})/([0-9a-f]{32})")
-"""The last entry of `but`: when the selection was made, in µs, and the digest of its names. No name in a folder has this
-form, so peers before 0.11 pass over it."""
+"""Room for names is reserved in steps of this size. The first step also covers an archive's other memory."""
+RELEASE_WAIT_S: Final = 0.25
+"""How long to wait until disconnected archives have released their reservations."""
+ESCAPED_ZERO: Final = b"\xc0\x80"
+"""Escapes a zero byte within a packed name, because zero bytes separate the names. These bytes are not valid UTF-8."""
+_CHECKSUM_ENTRY: Final = re.compile(r"/([0-9]{1,18})/([0-9a-f]{32})")
+"""The last entry of `excluded`: the time of the selection in µs, and the digest of its names. No name in a folder has this
+form, so peers before 0.11 ignore it."""
 _FOLDER: Final = "The folder, as in `2026/`. By default the whole bucket."
 _ZIP: Final = (
     "The zip file, which is not compressed. If a part of it cannot be read, the connection ends before Content-Length"
@@ -79,23 +77,21 @@ _ZIP: Final = (
 
 
 class Selection(NamedTuple):
-    """What an archive contains: everything below `prefix`, or only `names` there, or everything except `but`. A name that
-    ends with a slash is a folder. Names in the archive omit the prefix up to its last slash."""
+    """What an archive contains: everything below `prefix`, or only `names` there, or everything except `excluded`.
+    A name that ends with a slash is a folder."""
 
     bucket: str
     prefix: bytes
     names: tuple[str, ...] = ()
-    but: tuple[str, ...] = ()
+    excluded: tuple[str, ...] = ()
 
     @property
     def folder(self) -> bytes:
-        """The prefix up to and including its last slash. Names in the archive omit it."""
         return self.prefix[: self.prefix.rfind(b"/") + 1]
 
     @property
     def keys(self) -> list[bytes]:
-        """`prefix` + name for each of `names`; one that ends with a slash stands for a folder. Without names, only
-        `prefix`."""
+        """The full keys of `names`, or only `prefix` if there are no names."""
         return [self.prefix + name.encode() for name in self.names] or [self.prefix]
 
     def is_folder(self, key: bytes) -> bool:
@@ -109,8 +105,6 @@ class Selection(NamedTuple):
 
 
 class ArchivedObject(NamedTuple):
-    """An object that will be sent."""
-
     key: bytes
     size: int
     modified_us: int
@@ -126,7 +120,7 @@ class WantedArchive(Struct):
     title: str | None = None
     """The name of the zip file, without `.zip`."""
     names: (
-        Annotated[list[Annotated[str, Meta(min_length=1)]], Meta(min_length=1, max_length=NAMES_MOST)] | None
+        Annotated[list[Annotated[str, Meta(min_length=1)]], Meta(min_length=1, max_length=MAX_OBJECTS)] | None
     ) = None
     """Include only these objects and folders, named relative to the prefix. A name that ends with a slash is a folder."""
 
@@ -148,8 +142,8 @@ class PlannedArchive(Struct):
 
 
 @route(
-    "POST /v1/archives", "list_objects", Action.GetObject, by_handler=True, what="the archive", most=4 * SELECTED_BYTES,
-    secret=True, errors=[404],
+    "POST /v1/archives", "list_objects", Action.GetObject, by_handler=True, what="the archive",
+    max_body_bytes=4 * MAX_LIST_BYTES, secret=True, errors=[404],
 )  # fmt: skip
 async def plan_archive(call: Call, body: WantedArchive) -> PlannedArchive:
     """Plan a zip file of a folder, or of a selection in it, and get the address from which to download it.
@@ -158,56 +152,56 @@ async def plan_archive(call: Call, body: WantedArchive) -> PlannedArchive:
     """
     names = tuple(body.names or ())
     selection = Selection(body.bucket, body.prefix.encode(), names)
-    path = ARCHIVES + quote(f"{body.title or _title(selection)}.zip".replace("/", "_"), safe="")
-    if len(path + _query(selection)) > ADDRESS_MOST:
-        selection = await _inverted(call, selection)
+    path = ARCHIVES + quote(f"{body.title or _default_title(selection)}.zip".replace("/", "_"), safe="")
+    if len(path + _query(selection)) > MAX_URL_LENGTH:
+        selection = await _invert_selection(call, selection)
     address = f"{path}?{_query(selection)}"
-    if len(address) > ADDRESS_MOST:
+    if len(address) > MAX_URL_LENGTH:
         raise Invalid(
             f"{len(names)} single names do not fit into an address; select whole folders, or fewer files",
             code="SelectionTooLarge",
         )
     if call.principal.session:
-        seal = call.context.accounts.passes.issue(call.principal, _sealed(address))
-        address += f"&signed={seal}"
-    async with _planned(call, selection) as (_, stored, planned):
-        size = sum(one.size for one in stored)
+        signature = call.context.accounts.passes.issue(call.principal, _text_to_sign(address))
+        address += f"&signed={signature}"
+    async with _planned(call, selection) as (_, objects, planned):
+        size = sum(obj.size for obj in objects)
         return PlannedArchive(
-            address, len(stored), size, planned.length, SIGNED_S if call.principal.session else None
+            address, len(objects), size, planned.length, SIGNED_S if call.principal.session else None
         )
 
 
-async def _inverted(call: Call, selection: Selection) -> Selection:
-    """Describe the selection by what it leaves out of its folder, which is shorter if nearly all is selected. Return it
-    unchanged if that is not possible: one of the names is not there, or the folder is too large. The sender must be
-    allowed to list the whole folder."""
-    behind, there = len(selection.prefix), set[str]()
+async def _invert_selection(call: Call, selection: Selection) -> Selection:
+    """Describe the selection by what it excludes from its folder, which is shorter if nearly everything is selected.
+
+    Returns it unchanged if a name is missing or the folder is too large. The sender must be allowed to list the folder.
+    """
+    start, present = len(selection.prefix), set[str]()
     after: bytes | None = b""
-    while after is not None and len(there) < NAMES_MOST:
+    while after is not None and len(present) < MAX_OBJECTS:
         _, page = await permitted_page(call, selection.bucket, selection.prefix, b"/", after)
-        there.update(key[behind:].decode() for key in (*(key for key, _ in page.objects), *page.prefixes))
+        present.update(key[start:].decode() for key in (*(key for key, _ in page.objects), *page.prefixes))
         after = page.next
-    there.discard("")  # the folder itself
-    if after is not None or not there.issuperset(selection.names):
+    present.discard("")  # the folder itself
+    if after is not None or not present.issuperset(selection.names):
         return selection
-    proof = f"/{call.context.replica.env.wall_us()}/{_digest(selection.names)}"
-    return selection._replace(names=(), but=(*sorted(there.difference(selection.names)), proof))
+    checksum = f"/{call.context.replica.env.wall_us()}/{_digest(selection.names)}"
+    return selection._replace(names=(), excluded=(*sorted(present.difference(selection.names)), checksum))
 
 
 def _digest(names: Iterable[str]) -> str:
     return hashlib.sha256(b"\xff".join(sorted({name.encode() for name in names}))).hexdigest()[:32]
 
 
-def _as_selected(selection: Selection, stored: list[ArchivedObject]) -> list[ArchivedObject]:
-    """Leave out the names that were added to the folder after it was selected (ARCHIVE-5). Times only suggest which
-    these are; the digest decides."""
-    proof = _PROOF.fullmatch(selection.but[-1]) if selection.but else None
-    if proof is None:
-        return stored
-    for until_us in (math.inf, int(proof[1])):
-        names = {selection.name_of(one.key) for one in stored if one.modified_us <= until_us} - {""}
-        if _digest(names) == proof[2]:
-            return [one for one in stored if selection.name_of(one.key) in names]
+def _drop_later_additions(selection: Selection, objects: list[ArchivedObject]) -> list[ArchivedObject]:
+    """Drop the names that were added after the selection was made (ARCHIVE-5). Times suggest which; the digest decides."""
+    checksum = _CHECKSUM_ENTRY.fullmatch(selection.excluded[-1]) if selection.excluded else None
+    if checksum is None:
+        return objects
+    for until_us in (math.inf, int(checksum[1])):
+        names = {selection.name_of(obj.key) for obj in objects if obj.modified_us <= until_us} - {""}
+        if _digest(names) == checksum[2]:
+            return [obj for obj in objects if selection.name_of(obj.key) in names]
     raise Invalid(
         "the folder has changed since these files were selected; select them again", code="SelectionChanged"
     )
@@ -234,162 +228,152 @@ async def get_archive(
     Names that some file systems cannot store are changed, and the zip file lists these changes. If the sender may not read
     one of the objects, the whole request is refused.
     """
-    return await send_archive(call, _selection(bucket, prefix, names, but), archive)
+    return await send_archive(call, _parse_selection(bucket, prefix, names, but), archive)
 
 
-async def get_signed_archive(call: Call, path: str, seal: str) -> web.StreamResponse:
-    """Check the signature of an archive's URL, act for the user who signed, and answer with the zip file. This is for
-    browsers, which send no other credentials. `seal`: the signature; `path`: the path as it was sent."""
-    selection = _selection(*map(call.argument, ("bucket", "prefix", "names", "but")))
+async def get_signed_archive(call: Call, path: str, signature: str) -> web.StreamResponse:
+    """Verify a signed archive URL, and send the zip file on behalf of the user who signed. `path` is undecoded."""
+    selection = _parse_selection(*map(call.argument, ("bucket", "prefix", "names", "but")))
     address = path + "?" + _query(selection)
-    call.act_for(await call.context.accounts.credentials.of_pass(seal, _sealed(address)))
+    call.act_for(await call.context.accounts.credentials.of_pass(signature, _text_to_sign(address)))
     call.operation = "get_archive"
     return await send_archive(call, selection, decode_name(path.rpartition("/")[2]))
 
 
-def _title(selection: Selection) -> str:
-    """The name of an archive, without `.zip`, if the request gives none. If the selection names one folder and nothing
-    else, it is that folder's name. Otherwise it is that of the prefix's folder, or of the bucket if there is none."""
-    (one, *more) = selection.names or ("",)
-    within = selection.folder.decode() if more or not one.endswith("/") else one
-    return within.removesuffix("/").rpartition("/")[2] or selection.bucket
+def _default_title(selection: Selection) -> str:
+    """The default name, without `.zip`: that of the only selected folder, or of the prefix's folder, or of the bucket."""
+    (first, *others) = selection.names or ("",)
+    folder = selection.folder.decode() if others or not first.endswith("/") else first
+    return folder.removesuffix("/").rpartition("/")[2] or selection.bucket
 
 
-def _sealed(address: str) -> str:
-    """The text that is signed for an archive's URL: its hash. The signature contains this text and is appended to the
-    URL, so the text has to be short."""
+def _text_to_sign(address: str) -> str:
+    """The signature contains the signed text and is appended to the URL, so only a hash of the URL is signed."""
     return "archive " + hashlib.sha256(address.encode()).hexdigest()
 
 
 def _query(selection: Selection) -> str:
-    """The query string that describes a selection; always the same for one selection."""
-    told = {
+    """The canonical query string of a selection."""
+    parameters = {
         "bucket": selection.bucket,
         "prefix": selection.prefix.decode(),
-        "names": _packed(selection.names),
-        "but": _packed(selection.but),
+        "names": _pack_names(selection.names),
+        "but": _pack_names(selection.excluded),
     }
-    return urlencode({name: value for name, value in told.items() if value}, quote_via=quote)
+    return urlencode({name: value for name, value in parameters.items() if value}, quote_via=quote)
 
 
-def _selection(bucket: str, prefix: str, names: str, but: str) -> Selection:
+def _parse_selection(bucket: str, prefix: str, names: str, excluded: str) -> Selection:
     if not bucket:
         raise invalid_argument("name the bucket, as in ?bucket=photos&prefix=2026/")
-    return Selection(bucket, prefix.encode(), _unpacked(names), _unpacked(but))
+    return Selection(bucket, prefix.encode(), _unpack_names(names), _unpack_names(excluded))
 
 
-def _packed(names: tuple[str, ...]) -> str:
-    """Names as a parameter of an address: compressed, in base64."""
+def _pack_names(names: tuple[str, ...]) -> str:
     if not names:
         return ""
-    joined = b"\0".join(name.encode().replace(b"\0", ZERO) for name in names)
+    joined = b"\0".join(name.encode().replace(b"\0", ESCAPED_ZERO) for name in names)
     return base64.urlsafe_b64encode(zlib.compress(joined, 9)).decode().rstrip("=")
 
 
-def _unpacked(packed: str) -> tuple[str, ...]:
-    """Return the names that `_packed` has encoded. Raises Invalid if they are damaged or exceed SELECTED_BYTES."""
+def _unpack_names(packed: str) -> tuple[str, ...]:
     if not packed:
         return ()
-    opener = zlib.decompressobj()
+    stream = zlib.decompressobj()
     try:
-        text = opener.decompress(base64.urlsafe_b64decode(packed + "=" * (-len(packed) % 4)), SELECTED_BYTES)
-        if not opener.eof:
+        text = stream.decompress(base64.urlsafe_b64decode(packed + "=" * (-len(packed) % 4)), MAX_LIST_BYTES)
+        if not stream.eof:
             raise ValueError
-        return tuple(name.replace(ZERO, b"\0").decode() for name in text.split(b"\0"))
+        return tuple(name.replace(ESCAPED_ZERO, b"\0").decode() for name in text.split(b"\0"))
     except (binascii.Error, zlib.error, ValueError):
         raise invalid_argument("the address is damaged; get a new one with POST /v1/archives") from None
 
 
-# --- what is in it
+# --- planning
 
 
 @contextlib.asynccontextmanager
 async def _planned(
     call: Call, selection: Selection, *, guest: bool = False
 ) -> AsyncIterator[tuple[Permit, list[ArchivedObject], Plan]]:
-    """Yield a permit for the bucket, the selected objects, each once, and the plan of their archive. Their names count
-    towards the peer's limit (`context.ArchiveNames`), until the block ends. `guest`: the sender has
-    only a share link."""
+    """Yield a permit, the distinct selected objects, and the plan. Their names count towards the peer's limit meanwhile."""
     bucket = selection.bucket
     for key in selection.keys:
         if selection.is_folder(key):
             permit = await call.need(Action.ListBucket, bucket, params=Params(prefix=key))
         else:
             permit = await call.need(Action.GetObject, bucket, key)
-    found: dict[bytes, ArchivedObject] = {}
-    room, held = call.context.archived, 0
+    by_key: dict[bytes, ArchivedObject] = {}
+    budget, reserved = call.context.archived, 0
     try:
-        async with contextlib.aclosing(_stored(call, permit, selection)) as every:
-            async for key, head in every:
-                await _need_object(call, permit, bucket, key, head)
+        async with contextlib.aclosing(_select(call, permit, selection)) as selected:
+            async for key, head in selected:
+                await _check_readable(call, permit, bucket, key, head)
                 if head.needs_key and head.size:
                     raise KeyNeeded(
                         f"{key[len(selection.folder) :].decode()[-80:]!r} is encrypted with its owner's key (SSE-C), so it"
                         " cannot go into a zip file; download the other files without it"
                     )
-                if len(found) == NAMES_MOST:
+                if len(by_key) == MAX_OBJECTS:
                     raise Invalid(
-                        f"an archive has at most {NAMES_MOST:,} files; select fewer, or use `atoll get -r`",
+                        f"an archive has at most {MAX_OBJECTS:,} files; select fewer, or use `atoll get -r`",
                         code="TooManyObjects",
                     )
-                if len(found) == held:
+                if len(by_key) == reserved:
                     await _reserve(call, guest=guest)
-                    held += RESERVED_NAMES
+                    reserved += RESERVED_NAMES
                 version = None if head.is_null else head.version
                 changed = changed_us(head.metadata, head.stored_us)
-                found[key] = ArchivedObject(key, head.size, head.modified_us, changed, head.etag, version)
-        if not found:
+                by_key[key] = ArchivedObject(key, head.size, head.modified_us, changed, head.etag, version)
+        if not by_key:
             raise NotFound("there is no file in this folder", code="NoSuchKey")
-        stored = await asyncio.to_thread(_as_selected, selection, list(found.values()))
-        yield permit, stored, await asyncio.to_thread(_plan, stored, len(selection.folder))
+        objects = await asyncio.to_thread(_drop_later_additions, selection, list(by_key.values()))
+        yield permit, objects, await asyncio.to_thread(_plan, objects, len(selection.folder))
     finally:
-        room.give(held, guest=guest)
+        budget.release(reserved, guest=guest)
 
 
 async def _reserve(call: Call, *, guest: bool) -> None:
-    """Reserve room for more names, if necessary that of archives whose clients stall. Raises Unavailable."""
-    room = call.context.archived
+    """Reserve room for more names, if necessary by disconnecting stalled downloads. Raises Unavailable."""
+    budget = call.context.archived
     try:
-        room.take(RESERVED_NAMES, guest=guest)
+        budget.take(RESERVED_NAMES, guest=guest)
     except Unavailable:
-        if not sum(map(call.context.transfers.cut_if_stalled, room.sending)):
+        if not sum(map(call.context.transfers.cut_if_stalled, budget.sending)):
             raise
-        await asyncio.sleep(FREEING_S)
-        room.take(RESERVED_NAMES, guest=guest)
+        await asyncio.sleep(RELEASE_WAIT_S)
+        budget.take(RESERVED_NAMES, guest=guest)
 
 
-async def _need_object(call: Call, permit: Permit, bucket: str, key: bytes, head: Head) -> None:
-    """Raise Denied unless the sender may read this object (ARCHIVE-4). A permit for each would keep all heads in memory."""
+async def _check_readable(call: Call, permit: Permit, bucket: str, key: bytes, head: Head) -> None:
+    """Raise Denied unless the sender may read the object. Keeping a permit for each would keep all heads in memory."""
     if not await permit.allows(Action.GetObject, key, head):
         await call.need(Action.GetObject, bucket, key, params=Params(head=head))
 
 
-def _plan(stored: list[ArchivedObject], behind: int) -> Plan:
-    """Plan the archive of these objects. Their names in it are their keys without the first `behind` bytes, unless
-    `_name` or `plan` has to change them."""
-    return plan([Member(_name(one, behind), one.size, one.changed_us) for one in stored])
+def _plan(objects: list[ArchivedObject], strip: int) -> Plan:
+    return plan([Member(_member_name(obj, strip), obj.size, obj.changed_us) for obj in objects])
 
 
-def _name(one: ArchivedObject, behind: int) -> str:
-    """The name of an object in the archive: its key without the first `behind` bytes. If the object has content, but
-    that name is empty or ends with a slash, `_` is appended."""
-    name = one.key[behind:].decode()
-    return (
-        f"{name}_" if one.size and name[-1:] in ("", "/") else name
-    )  # else it would be unpacked as a folder
+def _member_name(obj: ArchivedObject, strip: int) -> str:
+    """A file whose name is empty or ends with a slash gets a final `_`, or else it would be unpacked as a folder."""
+    name = obj.key[strip:].decode()
+    return f"{name}_" if obj.size and name[-1:] in ("", "/") else name
 
 
-async def _stored(call: Call, permit: Permit, selection: Selection) -> AsyncGenerator[tuple[bytes, Head]]:
-    """Yield the objects of a selection; overlapping names yield an object twice. An empty object that stands for the
-    selection's own folder is left out. Raises NotFound if an object that is named singly is missing."""
-    but = frozenset(selection.but)
+async def _select(call: Call, permit: Permit, selection: Selection) -> AsyncGenerator[tuple[bytes, Head]]:
+    """Yield the selected objects, except the marker of the selection's own folder. Overlapping names yield duplicates.
+
+    Raises NotFound if an individually named object is missing.
+    """
+    excluded = frozenset(selection.excluded)
     for folder in filter(selection.is_folder, selection.keys):
         async for key, head in _objects_below(call, permit, selection.bucket, folder):
-            if selection.name_of(key) not in but and (head.size or key != selection.folder):
+            if selection.name_of(key) not in excluded and (head.size or key != selection.folder):
                 yield key, head
-    single = filterfalse(selection.is_folder, selection.keys)
-    finds = (partial(permit.objects.find, selection.bucket, key, inline=False) for key in single)
-    async with contextlib.aclosing(_find_ahead(finds)) as heads:
+    file_keys = filterfalse(selection.is_folder, selection.keys)
+    lookups = (partial(permit.objects.find, selection.bucket, key, inline=False) for key in file_keys)
+    async with contextlib.aclosing(_find_ahead(lookups)) as heads:
         async for found in heads:
             yield found.key, found.head
 
@@ -397,7 +381,7 @@ async def _stored(call: Call, permit: Permit, selection: Selection) -> AsyncGene
 async def _objects_below(
     call: Call, permit: Permit, bucket: str, prefix: bytes
 ) -> AsyncGenerator[tuple[bytes, Head]]:
-    """All objects below a prefix. An empty object that stands for a folder is left out if the folder has other objects."""
+    """Yield all objects below a prefix. A folder's empty marker object is included only if the folder has nothing else."""
     folder: tuple[bytes, Head] | None = None
     after: bytes | None = b""
     while after is not None:
@@ -423,33 +407,31 @@ async def _objects_below(
         yield folder
 
 
-async def _find_ahead(finds: Iterator[Callable[[], Awaitable[Found]]]) -> AsyncGenerator[Found]:
-    """Call these look-ups of objects, up to AHEAD at once, and yield their results in order. Closing the generator
-    cancels those under way."""
-    coming: deque[asyncio.Future[Found]] = deque()
+async def _find_ahead(lookups: Iterator[Callable[[], Awaitable[Found]]]) -> AsyncGenerator[Found]:
+    """Run the lookups concurrently, and yield their results in order. Closing the generator cancels the pending ones."""
+    pending: deque[asyncio.Future[Found]] = deque()
     try:
         while True:
-            coming += [asyncio.ensure_future(find()) for find in islice(finds, AHEAD - len(coming))]
-            if not coming:
+            pending += [asyncio.ensure_future(find()) for find in islice(lookups, MAX_LOOKUPS - len(pending))]
+            if not pending:
                 return
-            yield await coming.popleft()
+            yield await pending.popleft()
     finally:
-        await cancel_all(*coming)
+        await cancel_all(*pending)
 
 
 # --- sending
 
 
 async def send_archive(
-    call: Call, selection: Selection, name: str, count: Callable[[], Awaitable[None]] | None = None
+    call: Call, selection: Selection, name: str, count_download: Callable[[], Awaitable[None]] | None = None
 ) -> web.StreamResponse:
-    """Answer with the archive as a download with the file name `name`; for HEAD with its headers.
+    """Send the archive as a download called `name`; for HEAD, only its headers.
 
-    `count` is for share links. It is called before the first byte, except for HEAD, and can refuse with an error. With
-    it, the archive counts towards the limit for guests. An error after the first byte aborts the connection
-    (ARCHIVE-3).
+    Share links pass `count_download`, which is called before the first byte of a GET and may raise. Their archives count
+    towards the limit for guests. An error after the first byte resets the connection, so the client notices (ARCHIVE-3).
     """
-    async with _planned(call, selection, guest=count is not None) as (permit, stored, planned):
+    async with _planned(call, selection, guest=count_download is not None) as (permit, objects, planned):
         headers = {
             "Content-Type": "application/zip",
             "Content-Disposition": disposition("attachment", name) or "attachment",
@@ -460,12 +442,12 @@ async def send_archive(
         }
         if call.method == "HEAD":
             return web.Response(headers=headers)
-        finds = (partial(_unchanged, call, permit, selection.bucket, one) for one in stored)
-        async with contextlib.aclosing(_find_ahead(finds)) as heads:
+        lookups = (partial(_find_unchanged, call, permit, selection.bucket, obj) for obj in objects)
+        async with contextlib.aclosing(_find_ahead(lookups)) as heads:
             first = await anext(heads)
-            if count is not None:
-                await count()
-            with _Sending(call, headers) as sending:
+            if count_download is not None:
+                await count_download()
+            with _ArchiveSender(call, headers) as sending:
                 await sending.begin()
                 members = iter(planned.members)
                 if planned.changed:
@@ -476,44 +458,40 @@ async def send_archive(
                 return await sending.finish(planned.length)
 
 
-async def _unchanged(call: Call, permit: Permit, bucket: str, one: ArchivedObject) -> Found:
-    """Look up the planned version of the object again, and return it. Raises NotFound if it is gone, and Unavailable
-    (ObjectReplaced) if its size or ETag has changed since the archive was planned (ARCHIVE-3)."""
-    # An empty object needs no key, such as the one that stands for a folder.
+async def _find_unchanged(call: Call, permit: Permit, bucket: str, obj: ArchivedObject) -> Found:
+    """Look up the planned version again. Raises NotFound if it is gone, and Unavailable if it has changed (ARCHIVE-3)."""
+    # An empty object, such as a folder marker, needs no SSE-C key.
     found = await permit.objects.find(
-        bucket, one.key, version=one.version, customer=None if one.size else STORED
+        bucket, obj.key, version=obj.version, customer=None if obj.size else STORED
     )
-    await _need_object(call, permit, bucket, one.key, found.head)
-    if (found.head.size, found.head.etag) != (one.size, one.etag):
+    await _check_readable(call, permit, bucket, obj.key, found.head)
+    if (found.head.size, found.head.etag) != (obj.size, obj.etag):
         raise Unavailable(
-            f"{one.key[:80].decode('utf-8', 'replace')!r} was replaced while the archive was being sent; download it again",
+            f"{obj.key[:80].decode('utf-8', 'replace')!r} was replaced while the archive was being sent; download it again",
             code="ObjectReplaced",
         )
     return found
 
 
-class _Sending(Sender):
-    """Sends one archive to a client."""
-
+class _ArchiveSender(Sender):
     def __init__(self, call: Call, headers: dict[str, str]) -> None:
         self._archive = Archive()
         super().__init__(call, 200, headers, self._archive.add)
-        self._held: list[bytes] = []
-        self._held_bytes = 0
-        self._room_for_names = call.context.archived
-        self._room_for_names.sending.add(self.outflow)
+        self._buffer: list[bytes] = []
+        self._buffered_bytes = 0
+        self._name_budget = call.context.archived
+        self._name_budget.sending.add(self.outflow)
 
     def done(self) -> None:
-        self._room_for_names.sending.discard(self.outflow)
+        self._name_budget.sending.discard(self.outflow)
         super().done()
 
     async def member(self, member: Member, content: Found | bytes) -> None:
-        """Write one file of the archive. `content`: its bytes, or an object that is read meanwhile. Its last bytes may
-        wait for the next `_flush`."""
+        """Write one file of the archive. Its last bytes may stay buffered until the next `_flush`."""
         await self._write(self._archive.begin(member))
         if isinstance(content, bytes):
             await self._add(content)
-        elif member.size <= WRITTEN_BYTES:
+        elif member.size <= BUFFER_BYTES:
             pieces = self._objects.read(content, 0, member.size, ahead=False)
             async with contextlib.aclosing(pieces):
                 whole = b"".join([bytes(piece.data) async for piece in pieces])
@@ -524,7 +502,7 @@ class _Sending(Sender):
         await self._write(self._archive.end())
 
     async def finish(self, length: int) -> web.StreamResponse:
-        """Send the end of the archive. Raises AtollError if the archive has not the announced length."""
+        """Send the end of the archive. Raises AtollError if its length differs from the announced one."""
         await self._write(self._archive.close())
         await self._flush()
         if self._sent_bytes != length:
@@ -532,19 +510,17 @@ class _Sending(Sender):
         return await self.end()
 
     async def _add(self, piece: bytes) -> None:
-        """Write a piece of the current member's content, and add it to the member's CRC."""
+        """Write file content, and add it to the file's CRC."""
         self._archive.add(piece)
         await self._write(piece)
 
     async def _write(self, piece: bytes) -> None:
-        """Collect a piece, and send all collected pieces once they have WRITTEN_BYTES."""
-        self._held.append(piece)
-        self._held_bytes += len(piece)
-        if self._held_bytes >= WRITTEN_BYTES:
+        self._buffer.append(piece)
+        self._buffered_bytes += len(piece)
+        if self._buffered_bytes >= BUFFER_BYTES:
             await self._flush()
 
     async def _flush(self) -> None:
-        """Send the collected pieces as one, and count their bytes as traffic."""
-        whole = self._held[0] if len(self._held) == 1 else b"".join(self._held)
-        self._held, self._held_bytes = [], 0
+        whole = self._buffer[0] if len(self._buffer) == 1 else b"".join(self._buffer)
+        self._buffer, self._buffered_bytes = [], 0
         await self.send_bytes(whole)

@@ -13,7 +13,7 @@ from peer.errors import Unavailable
 from peer.objects import fields
 from peer.objects.heads import Head
 
-NAMES_S: Final = 2.0
+LOOKUP_TIMEOUT_S: Final = 2.0
 
 
 def author_of(head: Head) -> bytes:
@@ -21,8 +21,7 @@ def author_of(head: Head) -> bytes:
 
 
 async def other_authors(call: Call, heads: Iterable[Head]) -> dict[bytes, str | None]:
-    """The names of the authors besides the sender, by id; None for guests. A listing does not fail for want of a name,
-    so those that cannot be read in time are missing."""
+    """Id -> name of each author except the sender; None for guests. Names that cannot be read in time are left out."""
     names: dict[bytes, str | None] = {}
 
     async def read(author: bytes) -> None:
@@ -32,6 +31,6 @@ async def other_authors(call: Call, heads: Iterable[Head]) -> dict[bytes, str | 
             names[author] = user.name
 
     with suppress(Unavailable, TimeoutError):
-        async with asyncio.timeout(NAMES_S):
+        async with asyncio.timeout(LOOKUP_TIMEOUT_S):
             await in_batches(read, list(set(map(author_of, heads)) - {b"", call.principal.caller.user}))
     return names

@@ -116,13 +116,13 @@ async def list_buckets(
     An access key with grants sees only the buckets that its grants cover.
     """
     if tenant is None and not all_:
-        found, rest = await call.objects.buckets.list(after, limit, call.permit.shows)
-        return Buckets(await _with_folders(call, await _entries(call, found, with_tenant=False)), rest)
+        buckets, next_name = await call.objects.buckets.list(after, limit, call.permit.shows)
+        return Buckets(await _with_folders(call, await _entries(call, buckets, with_tenant=False)), next_name)
     call.context.gate.check(call.principal, Action.Operate)
     owner = None if tenant is None else await call.context.accounts.tenants.find(tenant)
     with call.permit.everywhere() if owner is None else call.permit.of_tenant(owner.id):
-        found, rest = await call.objects.buckets.list(after, limit)
-    return Buckets(await _entries(call, found, with_tenant=True), rest)
+        buckets, next_name = await call.objects.buckets.list(after, limit)
+    return Buckets(await _entries(call, buckets, with_tenant=True), next_name)
 
 
 @route(f"GET {PATH}", "get_bucket", Action.DescribeBucket)
@@ -133,10 +133,10 @@ async def get_bucket(call: Call, bucket: str) -> Bucket:
     and rules.
     """
     if not call.principal.operator:
-        found, _ = await call.context.gate.reach(call.principal, bucket, call, fresh=True)
-        if found.tenant == call.principal.caller.tenant:
-            return await entry_of(call, found)
-        return _plain(replace(found, more=None))  # PEOPLE-5
+        record, _ = await call.context.gate.reach(call.principal, bucket, call, fresh=True)
+        if record.tenant == call.principal.caller.tenant:
+            return await entry_of(call, record)
+        return _basic_entry(replace(record, more=None))  # recipients see only their share (PEOPLE-5)
     with call.permit.everywhere():
         return await _with_tenant(call, await call.objects.buckets.find(bucket, fresh=True))
 
@@ -157,8 +157,8 @@ async def create_bucket(call: Call, bucket: str, body: NewBucket) -> Reply[Bucke
         need(call.context.replica.epoch, TITLE.level)
     operation, more = operation_of(call.request.headers), {TITLE.name: title} if title else None
     tenants = call.context.accounts.tenants
-    found, created = await tenants.create_bucket(call.objects.buckets, bucket, shards, operation, more)
-    return Reply(await entry_of(call, found), 201 if created else 200)
+    record, created = await tenants.create_bucket(call.objects.buckets, bucket, shards, operation, more)
+    return Reply(await entry_of(call, record), 201 if created else 200)
 
 
 @route(
@@ -181,24 +181,24 @@ async def change_bucket(call: Call, bucket: str, body: BucketChange) -> Bucket:
         raise UnknownArgument("the bucket: a title is the only field of its request", argument="title")
     buckets, tenants = permit.objects.buckets, call.context.accounts.tenants
     with permit.everywhere():
-        found = await buckets.find(bucket, fresh=True)
-        target = found.tenant if body.tenant is None else (await tenants.find(body.tenant)).id
-        told = [f"given to tenant {body.tenant}, with all its files"] if target != found.tenant else []
-        told += [] if body.limits is None else [quota_words(body.limits.over(limits_of(found)))]
-        call.audit_detail = "; ".join(told) or "nothing new"
+        record = await buckets.find(bucket, fresh=True)
+        target = record.tenant if body.tenant is None else (await tenants.find(body.tenant)).id
+        details = [f"given to tenant {body.tenant}, with all its files"] if target != record.tenant else []
+        details += [] if body.limits is None else [quota_words(body.limits.over(limits_of(record)))]
+        call.audit_detail = "; ".join(details) or "nothing new"
         if (limits := body.limits) is not None:
             await buckets.update(
                 bucket,
-                lambda now: LIMITS.store(
-                    Change(permit.objects, call.context, now), limits.over(limits_of(now))
+                lambda current: LIMITS.store(
+                    Change(permit.objects, call.context, current), limits.over(limits_of(current))
                 ),
             )
-        if target != found.tenant:
+        if target != record.tenant:
             await buckets.set_tenant(bucket, target)
             try:
                 await tenants.check_open(target)
             except NotFound:
-                await buckets.set_tenant(bucket, found.tenant)
+                await buckets.set_tenant(bucket, record.tenant)
                 raise
         return await _with_tenant(call, await buckets.find(bucket))
 
@@ -222,7 +222,7 @@ async def _entries(call: Call, buckets: Sequence[heads.Bucket], *, with_tenant: 
     describe = _with_tenant if with_tenant else entry_of
     entries: list[Bucket] = []
     for at in range(0, len(buckets), READ_CONCURRENCY):
-        entries += await asyncio.gather(*(describe(call, one) for one in buckets[at : at + READ_CONCURRENCY]))
+        entries += await asyncio.gather(*(describe(call, b) for b in buckets[at : at + READ_CONCURRENCY]))
     return entries
 
 
@@ -230,9 +230,9 @@ async def _with_folders(call: Call, entries: list[Bucket]) -> list[Bucket]:
     if candidates := named_folders(call.principal):
         sight = Visibility(call.context.gate, call.principal, call)
         for at in range(0, len(entries), READ_CONCURRENCY):
-            some = entries[at : at + READ_CONCURRENCY]
-            found = await asyncio.gather(*(open_folders(sight, one.name, candidates) for one in some))
-            for entry, folders in zip(some, found, strict=True):
+            batch = entries[at : at + READ_CONCURRENCY]
+            results = await asyncio.gather(*(open_folders(sight, e.name, candidates) for e in batch))
+            for entry, folders in zip(batch, results, strict=True):
                 entry.folders = folders or UNSET
     return entries
 
@@ -256,11 +256,10 @@ async def _with_access(call: Call, bucket: heads.Bucket, entry: Bucket) -> Bucke
 
 
 async def entry_of(call: Call, bucket: heads.Bucket, tenant: str | UnsetType = UNSET) -> Bucket:
-    """A bucket as answers describe it."""
-    return await _with_access(call, bucket, _plain(bucket, tenant))
+    return await _with_access(call, bucket, _basic_entry(bucket, tenant))
 
 
-def _plain(bucket: heads.Bucket, tenant: str | UnsetType = UNSET) -> Bucket:
+def _basic_entry(bucket: heads.Bucket, tenant: str | UnsetType = UNSET) -> Bucket:
     default = Default.of(bucket)
     return Bucket(
         name=bucket.name,

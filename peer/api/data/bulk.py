@@ -19,14 +19,14 @@ from peer.objects.conditions import Conditions
 from peer.objects.deletions import Deletion
 from peer.objects.names import check_key
 
-KEYS_MOST: Final = 1000
-JSON_BYTES: Final = 8 << 20
-"""Enough for KEYS_MOST keys of full length, escaped."""
-_FORMS: Final = [
+MAX_KEYS: Final = 1000
+MAX_BODY_BYTES: Final = 8 << 20
+"""Enough for MAX_KEYS escaped keys of full length."""
+_RESULT_VARIANTS: Final = [
     {"required": names, "properties": {name: {} for name in names}}
     for names in (["key", "existed", "version", "marker"], ["key", "error"])
 ]
-"""The fields that a result has together. msgspec describes no union of records without a tag."""
+"""The two sets of fields that a result can have. msgspec cannot describe an untagged union of records."""
 
 
 class UnwantedObject(Struct):
@@ -38,7 +38,7 @@ class UnwantedObject(Struct):
 
 
 class UnwantedObjects(Struct):
-    objects: Annotated[list[UnwantedObject], Meta(min_length=1, max_length=KEYS_MOST)]
+    objects: Annotated[list[UnwantedObject], Meta(min_length=1, max_length=MAX_KEYS)]
     batch: Annotated[str, Meta(pattern=r"^[0-9A-Za-z._-]*$", max_length=32)] = ""
     """A label for the new delete markers. Lists of versions show it, so that you can tell which objects were deleted
     together."""
@@ -66,12 +66,12 @@ class DeletionResult(Struct):
 class DeletionResults(Struct):
     """The result for each object."""
 
-    results: Annotated[list[DeletionResult], about(allOf=[{"items": {"anyOf": _FORMS}}])]
+    results: Annotated[list[DeletionResult], about(allOf=[{"items": {"anyOf": _RESULT_VARIANTS}}])]
 
 
 @route(
-    "POST /v1/buckets/{bucket}/delete", "delete_objects", Action.DeleteObject, by_handler=True, most=JSON_BYTES,
-    headers=[OPERATION],
+    "POST /v1/buckets/{bucket}/delete", "delete_objects", Action.DeleteObject, by_handler=True,
+    max_body_bytes=MAX_BODY_BYTES, headers=[OPERATION],
 )  # fmt: skip
 async def delete_objects(call: Call, bucket: str, body: UnwantedObjects) -> DeletionResults:
     """Delete up to 1,000 objects.
@@ -82,29 +82,29 @@ async def delete_objects(call: Call, bucket: str, body: UnwantedObjects) -> Dele
     request.
     """
     call.subject = bucket, b"", None
-    call.to_delete = [(bucket, one.key.encode(), one.version) for one in body.objects]
+    call.to_delete = [(bucket, entry.key.encode(), entry.version) for entry in body.objects]
     operation = operation_of(call.request.headers)
-    unwanted = [_deletion(one, body) for one in body.objects]
+    deletions = [_deletion(entry, body) for entry in body.objects]
     gate, sender, action = call.context.gate, call.principal, Action.DeleteObject
-    for one in unwanted:
-        gate.check(sender, action, bucket, one.key)
+    for item in deletions:
+        gate.check(sender, action, bucket, item.key)
     await gate.reach(sender, bucket, call, fresh=True)
-    outcomes = await delete_allowed(gate, sender, bucket, unwanted, call, operation)
+    outcomes = await delete_allowed(gate, sender, bucket, deletions, call, operation)
     names, results = member_names(call.context.replica), []
     call.deleted = outcomes
-    for one, result in zip(unwanted, outcomes, strict=True):
+    for item, result in zip(deletions, outcomes, strict=True):
         if isinstance(result, AtollError):
             results.append(
-                DeletionResult(one.key.decode(), error=DeletionError(**error_fields(result, names)))
+                DeletionResult(item.key.decode(), error=DeletionError(**error_fields(result, names)))
             )
         else:
-            results.append(DeletionResult(one.key.decode(), result.existed, result.version, result.marker))
+            results.append(DeletionResult(item.key.decode(), result.existed, result.version, result.marker))
     return DeletionResults(results)
 
 
-def _deletion(asked: UnwantedObject, body: UnwantedObjects) -> Deletion:
-    key = check_key(asked.key.encode())
-    etags = frozenset() if asked.if_match is None else parse_etags(asked.if_match, "if_match")
-    spare = body.spare_current and asked.version is not None
-    conditions = Conditions(etags, spare=spare) if asked.if_match is not None or spare else None
-    return Deletion(key, asked.version, conditions, batch=body.batch)
+def _deletion(entry: UnwantedObject, body: UnwantedObjects) -> Deletion:
+    key = check_key(entry.key.encode())
+    etags = frozenset() if entry.if_match is None else parse_etags(entry.if_match, "if_match")
+    spare = body.spare_current and entry.version is not None
+    conditions = Conditions(etags, spare=spare) if entry.if_match is not None or spare else None
+    return Deletion(key, entry.version, conditions, batch=body.batch)

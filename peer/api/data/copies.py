@@ -1,4 +1,4 @@
-"""POST /v1/buckets/{bucket}/copy and /move: copy and rename objects, as a rule without moving their bytes."""
+"""POST /v1/buckets/{bucket}/copy and /move: copy and rename objects, usually without transferring their bytes."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from peer.objects.metadata import HEADERS, RESERVED_PREFIX, split
 from peer.objects.names import check_key
 from peer.objects.tags import check_tags
 
-_BOTH: Final[dict[str, Any]] = {
+_ROUTE_OPTIONS: Final[dict[str, Any]] = {
     "by_handler": True,
     "headers": [*CONDITIONS, OPERATION],
     "answers": [Answer(200, DURABLE, [ETAG])],
@@ -79,7 +79,7 @@ class Moved(Copied):
     """Present if the source's own ACL let others read it. The ACL does not move with the object."""
 
 
-@route("POST /v1/buckets/{bucket}/copy", "copy_object", Action.PutObject, **_BOTH)
+@route("POST /v1/buckets/{bucket}/copy", "copy_object", Action.PutObject, **_ROUTE_OPTIONS)
 async def copy_object(call: Call, bucket: str, body: Copy) -> Reply[Copied]:
     """Copy an object of this bucket.
 
@@ -89,15 +89,15 @@ async def copy_object(call: Call, bucket: str, body: Copy) -> Reply[Copied]:
     key, to_bucket, to_key = _names(body, bucket)
     call.source, call.subject = (bucket, key, body.version), (to_bucket, to_key, None)
     tags = None if body.tags is None else check_tags(body.tags) or {}
-    describes = body.headers is not None or body.metadata is not None
-    params = Params(source=(bucket, key), replaces_metadata=describes or body.content_type is not None)
+    has_new_metadata = body.headers is not None or body.metadata is not None
+    params = Params(source=(bucket, key), replaces_metadata=has_new_metadata or body.content_type is not None)
     source = await call.need(Action.GetObject, bucket, key, body.version)
     await call.need(Action.PutObject, to_bucket, to_key, params=params._replace(tags_later=True))
-    found = await _found(source, bucket, key, body.version, body.if_match)
+    found = await _source(source, bucket, key, body.version, body.if_match)
     if tags is None:
         await source.need_tags(found.head)
-    metadata = _metadata(found.head, body.headers, body.metadata) if describes else None
-    kind = (
+    metadata = _metadata(found.head, body.headers, body.metadata) if has_new_metadata else None
+    content_type = (
         None
         if body.content_type is None
         else content_type_of({"Content-Type": body.content_type}, DEFAULT_TYPE)
@@ -111,14 +111,14 @@ async def copy_object(call: Call, bucket: str, body: Copy) -> Reply[Copied]:
     conditions = await target.guarded(write_conditions(headers))
     with copying_version(body.version):
         head = await target.objects.copies.copy(
-            found, to_bucket, to_key, Changes(kind, metadata, tags), conditions=conditions,
+            found, to_bucket, to_key, Changes(content_type, metadata, tags), conditions=conditions,
             operation=operation_of(headers),
         )  # fmt: skip
     copied = Copied(to_key.decode(), head.size, head.etag, to_bucket, head.version)
     return Reply(copied, headers={"ETag": f'"{head.etag}"'})
 
 
-@route("POST /v1/buckets/{bucket}/move", "copy_object", Action.PutObject, **_BOTH)
+@route("POST /v1/buckets/{bucket}/move", "copy_object", Action.PutObject, **_ROUTE_OPTIONS)
 async def move_object(call: Call, bucket: str, body: Move) -> Reply[Moved]:
     """Move an object of this bucket to another name or bucket.
 
@@ -134,73 +134,74 @@ async def move_object(call: Call, bucket: str, body: Move) -> Reply[Moved]:
     """
     key, to_bucket, to_key = _names(body, bucket)
     call.source, call.subject = (bucket, key, None), (to_bucket, to_key, None)
-    allowed = await FileMove.open(call, bucket, key, to_bucket, to_key)
-    source, target = allowed.source, allowed.target
+    move = await FileMove.open(call, bucket, key, to_bucket, to_key)
+    source, target = move.source, move.target
     headers = call.request.headers
     operation = operation_of(headers)
     found = None
     try:
-        found = await _found(source, bucket, key, None, body.if_match)
-        head, removed = await allowed.run(found, write_conditions(headers), operation, rename=body.rename)
+        found = await _source(source, bucket, key, None, body.if_match)
+        head, removed = await move.run(found, write_conditions(headers), operation, rename=body.rename)
     except NotFound:
         if found is not None and not body.rename:
             raise
-        made = await _made_before(target, body, bucket, operation)
-        if made is None:
+        earlier = await _find_earlier_result(target, body, bucket, operation)
+        if earlier is None:
             raise
-        head, removed = made, True
+        head, removed = earlier, True
     moved = Moved(to_key.decode(), head.size, head.etag, to_bucket, head.version, removed)
     if found is not None and is_public_object(source.rights, bucket, found.head):
         moved.was_public = True
     return Reply(moved, headers={"ETag": f'"{head.etag}"'})
 
 
-async def _made_before(target: Permit, asked: Move, bucket: str, operation: bytes) -> Head | None:
-    """For a move whose source is gone: the target's head, if an earlier request has done it."""
-    key, to_bucket, to_key = _names(asked, bucket)
-    made = await target.objects.renames.repeated(bucket, key, to_bucket, to_key) if asked.rename else None
-    if made is not None and not Conditions(parse_etags(asked.if_match or "*", "if_match")).refusal(made):
-        return made
+async def _find_earlier_result(target: Permit, body: Move, bucket: str, operation: bytes) -> Head | None:
+    """For a move whose source is gone, return the target's head if an earlier request has completed the move."""
+    key, to_bucket, to_key = _names(body, bucket)
+    head = await target.objects.renames.repeated(bucket, key, to_bucket, to_key) if body.rename else None
+    if head is not None and not Conditions(parse_etags(body.if_match or "*", "if_match")).refusal(head):
+        return head
     return await target.objects.copies.made_by(to_bucket, to_key, operation)
 
 
-def _names(asked: _Names, bucket: str) -> tuple[bytes, str, bytes]:
+def _names(body: _Names, bucket: str) -> tuple[bytes, str, bytes]:
     """The source's key, and the target's bucket and key."""
-    key = check_key(asked.key.encode())
-    if asked.to_bucket is None and asked.to_key is None:
+    key = check_key(body.key.encode())
+    if body.to_bucket is None and body.to_key is None:
         raise invalid_argument("give the target: to_key, to_bucket or both")
-    return key, asked.to_bucket or bucket, key if asked.to_key is None else check_key(asked.to_key.encode())
+    return key, body.to_bucket or bucket, key if body.to_key is None else check_key(body.to_key.encode())
 
 
-async def _found(permit: Permit, bucket: str, key: bytes, version: str | None, if_match: str | None) -> Found:
-    """Look up the source. Raises Conflict if its ETag does not match."""
-    wanted = None if if_match is None else Conditions(parse_etags(if_match, "if_match"))
+async def _source(
+    permit: Permit, bucket: str, key: bytes, version: str | None, if_match: str | None
+) -> Found:
+    """Raises Conflict if the source's ETag does not match."""
+    conditions = None if if_match is None else Conditions(parse_etags(if_match, "if_match"))
     found = await permit.objects.find(bucket, key, version=version, customer=STORED)
-    if wanted is not None and (refusal := wanted.refusal(found.head)):
+    if conditions is not None and (refusal := conditions.refusal(found.head)):
         raise refusal
     return found
 
 
-def _metadata(source: Head, described: dict[str, str] | None, own: dict[str, str] | None) -> dict[str, str]:
-    """Return the metadata for a copy. `described` replaces all stored HTTP headers of the source, and `own` all its
-    user metadata; None keeps that part. They are checked like those of a put. Raises Invalid."""
-    old_headers, old_own = split(source.metadata)
-    headers = CIMultiDict(old_headers if described is None else described)
+def _metadata(source: Head, http: dict[str, str] | None, user: dict[str, str] | None) -> dict[str, str]:
+    """`http` (the stored headers) and `user` each replace that part of the source's metadata, unless they are None."""
+    old_headers, old_user = split(source.metadata)
+    headers = CIMultiDict(old_headers if http is None else http)
     for name in headers:
         if RESERVED_PREFIX + name.lower() not in HEADERS:
             raise invalid_argument(
                 f"headers: {name[:80]!r} cannot be stored; known here: {', '.join(HEADERS.values())}"
             )
-    return _kept(headers, old_own if own is None else own)
+    return _merge_metadata(headers, old_user if user is None else user)
 
 
-def own_metadata(own: dict[str, str]) -> dict[str, str]:
-    """Return the user's metadata from a JSON body, checked like those of a put. Raises Invalid."""
-    return _kept(CIMultiDict(), own)
+def parse_user_metadata(user_metadata: dict[str, str]) -> dict[str, str]:
+    """Validate user metadata from a JSON body as for a put. Raises Invalid."""
+    return _merge_metadata(CIMultiDict(), user_metadata)
 
 
-def _kept(headers: CIMultiDict[str], own: dict[str, str]) -> dict[str, str]:
-    """Add the user metadata `own` to `headers`, in place, and return both as a put stores them. Raises Invalid."""
-    for name, value in own.items():
+def _merge_metadata(headers: CIMultiDict[str], user_metadata: dict[str, str]) -> dict[str, str]:
+    """Add the user metadata to `headers` in place, and return both as a put stores them."""
+    for name, value in user_metadata.items():
         headers.add(METADATA_PREFIX + name, value)
     return metadata_of(headers, METADATA_PREFIX) or {}

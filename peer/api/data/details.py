@@ -1,4 +1,4 @@
-"""/v1/buckets/{bucket}/details/{key}: all that is stored about an object, as JSON."""
+"""/v1/buckets/{bucket}/details/{key}: everything that is stored about an object, as JSON."""
 
 from __future__ import annotations
 
@@ -51,12 +51,12 @@ class Details(Stored):
 async def get_details(call: Call, bucket: str, key: bytes, *, version: VersionId = None) -> Details:
     """Show an object's metadata, tags, checksums and lock."""
     head = (await call.objects.find(bucket, key, inline=False, version=version)).head
-    needs = {
+    actions = {
         "tags": Action.GetObjectTagging,
         "retention": Action.GetObjectRetention,
         "legal_hold": Action.GetObjectLegalHold,
     }
-    withheld = [name for name, action in needs.items() if not await call.permit.allows(action, head=head)]
+    withheld = [name for name, action in actions.items() if not await call.permit.allows(action, head=head)]
     headers, metadata = split(head.metadata)
     lock = Lock.of(head.more)
     retained = lock.mode and "retention" not in withheld

@@ -32,9 +32,9 @@ from peer.objects.heads import Attributes
 from peer.objects.store import ObjectPut
 
 ONLY_NEW: Final = Conditions(if_none_match=frozenset("*"))
-SMALL: Final = 64 << 10
+SMALL_FILE_BYTES: Final = 64 << 10
 """A file up to this size is read completely before it is stored."""
-AT_ONCE: Final = 8
+MAX_CONCURRENT_WRITES: Final = 8
 _FILES: Final = {"type": "array", "items": {"type": "string", "format": "binary"}}
 _FORM: Final = {
     "multipart/form-data": {"type": "object", "properties": {"file": _FILES}, "required": ["file"]}
@@ -76,25 +76,25 @@ async def upload_form(
     await call.context.gate.reach(call.principal, bucket, call)
     body = Body(request, call.context.transfers)
     body.send_continue()
-    filing = FormFiles(bucket, conditions, operation)
+    form_files = FormFiles(bucket, conditions, operation)
     try:
-        async with filing:
+        async with form_files:
             async for part, key in _files(call, prefix, body):
                 permit = await call.need(Action.PutObject, bucket, key)
-                await filing.take(permit, key, FormPart(part, body, request.content), part.headers)
+                await form_files.take(permit, key, FormPart(part, body, request.content), part.headers)
     except (ValueError, AssertionError, *BODY_ERRORS) as error:
         raise Invalid(
-            f"the form is malformed or was cut off: {error}{_stored_before(filing.stored)}",
+            f"the form is malformed or was cut off: {error}{_stored_before(form_files.stored)}",
             code="MalformedForm",
         ) from error
     except AtollError as error:
         # After an unknown outcome it cannot be said that nothing was stored.
-        if filing.stored or isinstance(error, Invalid):
-            error.args = (f"{error}{_stored_before(filing.stored)}",)
+        if form_files.stored or isinstance(error, Invalid):
+            error.args = (f"{error}{_stored_before(form_files.stored)}",)
         raise
     finally:
         body.done()
-    stored, taken = filing.stored, filing.taken
+    stored, taken = form_files.stored, form_files.taken
     if taken and not stored:
         raise Conflict("all of these objects exist already")
     if not stored:
@@ -125,93 +125,87 @@ async def _files(call: Call, prefix: str, body: Body) -> AsyncIterator[tuple[Bod
         yield part, (prefix + filename.lstrip("/")).encode("utf-8", "surrogateescape")
 
 
-def _described(headers: Mapping[str, str]) -> Attributes:
+def _attributes_of(headers: Mapping[str, str]) -> Attributes:
     # The field's other headers, such as its Content-Disposition, describe the form and not the object.
-    own = CIMultiDict(one for one in headers.items() if one[0].lower().startswith(METADATA_PREFIX))
-    return Attributes(content_type_of(headers, DEFAULT_TYPE), metadata_of(own, METADATA_PREFIX))
+    metadata = CIMultiDict(item for item in headers.items() if item[0].lower().startswith(METADATA_PREFIX))
+    return Attributes(content_type_of(headers, DEFAULT_TYPE), metadata_of(metadata, METADATA_PREFIX))
 
 
 class FormFiles:
-    """Stores the files of one form. Each waits for the disks of several peers, so small files are read completely, and up
-    to AT_ONCE of them are stored at the same time."""
+    """Stores the files of one form. Each write waits for several peers' disks, so small files are stored concurrently."""
 
     def __init__(self, bucket: str, conditions: Conditions | None, operation: bytes) -> None:
-        """`conditions` apply to each file. `operation`: the form's id, from which each file gets its own; b"" for none."""
+        """Each file derives its operation id from `operation`, unless that is empty."""
         self._bucket = bucket
         self._conditions = conditions
         self._operation = operation
-        self._seen: Counter[bytes] = Counter()
-        self._under_way: dict[bytes, asyncio.Task[None]] = {}
+        self._occurrences: Counter[bytes] = Counter()
+        self._writes: dict[bytes, asyncio.Task[None]] = {}
         self._results: dict[int, Stored | str] = {}
         """Results by the position of the files in the form: the object, or only its key if it existed already."""
         self._error: BaseException | None = None
 
     @property
     def stored(self) -> list[Stored]:
-        """Key, size and ETag of the files stored so far, in the order of the form."""
-        return [told for _, told in sorted(self._results.items()) if not isinstance(told, str)]
+        """The files stored so far, in the order of the form."""
+        return [result for _, result in sorted(self._results.items()) if not isinstance(result, str)]
 
     @property
     def taken(self) -> list[str]:
-        """The keys of the files that were left out because they existed already, in the order of the form."""
-        return [told for _, told in sorted(self._results.items()) if isinstance(told, str)]
+        """The keys that were skipped because they existed already, in the order of the form."""
+        return [result for _, result in sorted(self._results.items()) if isinstance(result, str)]
 
     async def take(self, permit: Permit, key: bytes, source: FormPart, headers: Mapping[str, str]) -> None:
-        """Store the next file. One of up to SMALL bytes is only read here, and stored in the background. Its error is
-        raised by a later `take`, or by `__aexit__`. Waits while AT_ONCE files, or one with this key, are being
-        stored."""
-        described = _described(headers)
-        self._seen[key] += 1
-        number, time = self._seen.total(), self._seen[key]
-        start = ReadAhead(source)
-        whole = await start.fill(SMALL)
-        if key in self._under_way:  # the later file of a name wins
-            await asyncio.wait([self._under_way[key]])
-        while len(self._under_way) >= AT_ONCE:
-            await asyncio.wait(self._under_way.values(), return_when=asyncio.FIRST_COMPLETED)
+        """Store the next file. A small one is stored in the background; a later `take` or `__aexit__` raises its error."""
+        attributes = _attributes_of(headers)
+        self._occurrences[key] += 1
+        index, occurrence = self._occurrences.total(), self._occurrences[key]
+        body = ReadAhead(source)
+        whole = await body.fill(SMALL_FILE_BYTES)
+        if key in self._writes:  # the later file of a name wins
+            await asyncio.wait([self._writes[key]])
+        while len(self._writes) >= MAX_CONCURRENT_WRITES:
+            await asyncio.wait(self._writes.values(), return_when=asyncio.FIRST_COMPLETED)
         if self._error is not None:
             raise self._error
-        storing = self._store(permit, number, key, start, start.size if whole else None, described, time)
+        storing = self._store(permit, index, key, body, body.size if whole else None, attributes, occurrence)
         if not whole:
             return await storing
-        task = self._under_way[key] = asyncio.create_task(storing)
-        task.add_done_callback(partial(self._done, key))
+        task = self._writes[key] = asyncio.create_task(storing)
+        task.add_done_callback(partial(self._on_write_done, key))
         return None
 
     async def _store(
-        self, permit: Permit, number: int, key: bytes, body: ReadAhead, size: int | None, described: Attributes,
-        time: int,
+        self, permit: Permit, index: int, key: bytes, body: ReadAhead, size: int | None, attributes: Attributes,
+        occurrence: int,
     ) -> None:  # fmt: skip
-        """Store one file, and note it as `stored`, or as `taken` if the condition fails. `number`: its position in the
-        form. `size`: None if unknown. `time`: 1 for the form's first file with this key, 2 for the second, and so on."""
-        operation = self._operation and _operation(self._operation, time, key)
-        put = ObjectPut(described, size, self._conditions, operation)
+        """`occurrence` is 1 for the form's first file with this key, 2 for the second, and so on."""
+        operation = self._operation and _file_operation(self._operation, occurrence, key)
+        put = ObjectPut(attributes, size, self._conditions, operation)
         try:
             head = await permit.objects.write(self._bucket, key, body, put)
         except Conflict as conflict:
             if self._conditions is None or conflict.retry:
                 raise
-            self._results[number] = key.decode()
+            self._results[index] = key.decode()
         else:
-            self._results[number] = Stored(key.decode(), head.size, head.etag)
+            self._results[index] = Stored(key.decode(), head.size, head.etag)
 
-    def _done(self, key: bytes, task: asyncio.Task[None]) -> None:
-        """Remove a finished task from those under way, and keep its error if it is the first one."""
-        del self._under_way[key]
+    def _on_write_done(self, key: bytes, task: asyncio.Task[None]) -> None:
+        del self._writes[key]
         if not task.cancelled():
             self._error = self._error or task.exception()
 
     async def __aenter__(self) -> FormFiles:
-        """Return this object. Leaving the block waits for the files under way."""
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Wait for the files under way. Raises the error of one of them, unless another error is being raised."""
-        if self._under_way:
-            await asyncio.wait(self._under_way.values())
-            await asyncio.sleep(0)  # the callbacks of the last ones
+        """Wait for the background writes, and raise the first error, unless another one is being raised."""
+        if self._writes:
+            await asyncio.wait(self._writes.values())
+            await asyncio.sleep(0)  # lets the last done callbacks run
         if error is None and self._error is not None:
             raise self._error
 
@@ -220,7 +214,6 @@ class ReadAhead:
     """A body whose first bytes are read in advance."""
 
     def __init__(self, source: FormPart) -> None:
-        """Wrap `source`; nothing is read in advance before `fill`."""
         self._source = source
         self._pieces: deque[bytes] = deque()
         self._ended = False
@@ -239,26 +232,22 @@ class ReadAhead:
         return self._ended
 
     async def read(self, *, few: bool = False) -> bytes:
-        """Return the pieces read in advance (ignoring `few`), then the rest of the body; b"" at the end."""
         if self._pieces:
             return self._pieces.popleft()
         return b"" if self._ended else await self._source.read(few=few)
 
     def holds_buffer(self, yes: bool) -> None:
-        """Tell the source whether the upload is filling a buffer, unless the whole body was read in advance."""
         if not self._ended:
             self._source.holds_buffer(yes)
 
 
-def _operation(form: bytes, time: int, key: bytes) -> bytes:
-    """The operation id for the write of one file, from the form's id, the key, and `time` (1 for the first file with
-    this key, 2 for the second). It is the same if the form is sent again, even with fewer files."""
-    return hashlib.sha256(form + time.to_bytes(4, "big") + key).digest()[: len(form)]
+def _file_operation(form_id: bytes, occurrence: int, key: bytes) -> bytes:
+    """Derive a file's operation id. It stays the same if the form is sent again, even with fewer files."""
+    return hashlib.sha256(form_id + occurrence.to_bytes(4, "big") + key).digest()[: len(form_id)]
 
 
 def _stored_before(stored: list[Stored]) -> str:
-    """The end of an error's message: the first ten files of the form that are stored nevertheless and how many more, or
-    that none is."""
+    """The suffix of an error message that says which files were stored before the error."""
     if not stored:
         return "; nothing was stored"
     keys = ", ".join(repr(entry.key) for entry in stored[:10])

@@ -126,9 +126,9 @@ async def preview_move(call: Call, body: MoveToStart) -> MovePreview:
     target, _ = await call.context.gate.look(order.to_bucket, fresh=False)
     source, _ = await call.context.gate.look(order.bucket, fresh=False)
     is_rename = source.id == target.id or source.tenant == target.tenant == call.principal.caller.tenant
-    again = survey.size if call.context.backups.covers(target, source if is_rename else None) else 0
+    backup_bytes = survey.size if call.context.backups.covers(target, source if is_rename else None) else 0
     locked = None if survey.locked is None else text_of(survey.locked)
-    return MovePreview(survey.files, survey.size, survey.complete, again, locked)
+    return MovePreview(survey.files, survey.size, survey.complete, backup_bytes, locked)
 
 
 @route("GET /v1/moves", "view_account", Action.Authenticated)
@@ -201,7 +201,7 @@ def _status(move: Move) -> MoveStatus:
         total=counted if progress.is_done else progress.total and max(progress.total, counted),
         moved=progress.moved,
         left=progress.left,
-        problems=[MoveProblem(one.code, one.message, text_of(one.key)) for one in progress.problems],
+        problems=[MoveProblem(p.code, p.message, text_of(p.key)) for p in progress.problems],
         was_public=progress.was_public,
         reason=reason and MoveReason(reason.code, reason.message),
     )

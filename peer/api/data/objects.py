@@ -25,10 +25,10 @@ from peer.api.headers import (
     DEFAULT_TYPE,
     DIGESTS,
     ETAG,
+    GET_HEADERS,
+    HEAD_HEADERS,
     METADATA_PREFIX,
     NEEDS_KEY,
-    OF_GET,
-    OF_HEAD,
     RANGE,
     RANGES,
     STORAGE_CLASS,
@@ -63,8 +63,8 @@ DURABLE: Final = "The object is stored durably on a majority of its owners."
 BYTES: Final = {
     "*/*": {"description": "The object's bytes, with the Content-Type that was stored with them."}
 }
-_SENT: Final = (*VALIDATORS, RANGES, *STORED, VERSION, CUT, STORAGE_CLASS)
-_UNCHANGED: Final = Answer(304, "The client's copy is current.", (*VALIDATORS, *CACHING))
+_RESPONSE_HEADERS: Final = (*VALIDATORS, RANGES, *STORED, VERSION, CUT, STORAGE_CLASS)
+_NOT_MODIFIED: Final = Answer(304, "The client's copy is current.", (*VALIDATORS, *CACHING))
 _DELETED: Final = Header(
     VERSION.name, "The delete marker that now hides the object, or the version that was removed."
 )
@@ -180,21 +180,21 @@ async def put_object(call: Call, bucket: str, key: bytes) -> Reply[Stored]:
         head = await permit.objects.write(bucket, key, body, put)
     finally:
         body.done()
-    told = {"ETag": f'"{head.etag}"', "Content-Type": JSON} | version_header(head) | tags_header(head.tags)
-    return Reply(Stored(key.decode(), head.size, head.etag), headers=told)
+    sent = {"ETag": f'"{head.etag}"', "Content-Type": JSON} | version_header(head) | tags_header(head.tags)
+    return Reply(Stored(key.decode(), head.size, head.etag), headers=sent)
 
 
 @route(
-    f"GET {OBJECT}", "get_object", Action.GetObject, headers=OF_GET, errors=[405, 412, NO_PREVIEW, 416, 500],
+    f"GET {OBJECT}", "get_object", Action.GetObject, headers=GET_HEADERS, errors=[405, 412, NO_PREVIEW, 416, 500],
     answers=[
-        Answer(200, "The whole object.", _SENT, BYTES),
-        Answer(206, "The bytes that Range asks for.", (*_SENT, RANGE), BYTES), _UNCHANGED,
+        Answer(200, "The whole object.", _RESPONSE_HEADERS, BYTES),
+        Answer(206, "The bytes that Range asks for.", (*_RESPONSE_HEADERS, RANGE), BYTES), _NOT_MODIFIED,
     ],
 )  # fmt: skip
 @route(
     f"HEAD {OBJECT}", "head_object", Action.GetObject, id="headObject", summary=
         "Get the headers of an object without its bytes.",
-    headers=OF_HEAD, answers=[Answer(200, "The object's headers.", (*_SENT, NEEDS_KEY)), _UNCHANGED],
+    headers=HEAD_HEADERS, answers=[Answer(200, "The object's headers.", (*_RESPONSE_HEADERS, NEEDS_KEY)), _NOT_MODIFIED],
     errors=[405, 412, NO_PREVIEW],
 )  # fmt: skip
 async def get_object(
@@ -226,9 +226,9 @@ async def get_object(
     if (
         "%" in request.raw_path
         and "%" in request.raw_path.rpartition("/")[2]
-        and (made := disposition_of(key))
+        and (disposition := disposition_of(key))
     ):
-        headers.setdefault("Content-Disposition", made)
+        headers.setdefault("Content-Disposition", disposition)
     return await answer_object(call, found, headers)
 
 
@@ -246,8 +246,8 @@ async def delete_object(call: Call, bucket: str, key: bytes, *, version: Version
     deleted = await call.objects.delete(
         bucket, key, await call.permit.guarded(write_conditions(headers)), operation_of(headers), version
     )
-    told = {} if deleted.version is None else {_DELETED.name: deleted.version}
-    return Reply(None, headers=told | ({_MARKER.name: "true"} if deleted.marker else {}))
+    response_headers = {} if deleted.version is None else {_DELETED.name: deleted.version}
+    return Reply(None, headers=response_headers | ({_MARKER.name: "true"} if deleted.marker else {}))
 
 
 @route("GET /v1/buckets/{bucket}/objects", "list_objects", Action.ListBucket, by_handler=True, errors=[409])
@@ -267,9 +267,9 @@ async def list_objects(
         past = Past(call, call.context.replica, time_us(at, "at"), at)
         return Reply(await _listing_at(past, bucket, prefix, delimiter, after, limit, metadata))
     permit, page = await permitted_page(call, bucket, prefix, delimiter, after, limit)
-    told = listing_of(page)
+    response = listing_of(page)
     authors = await other_authors(call, (head for _, head in page.objects)) if call.principal.session else {}
-    for entry, (key, head) in zip(told.objects, page.objects, strict=True):
+    for entry, (key, head) in zip(response.objects, page.objects, strict=True):
         if authors:
             entry.added_by = authors.get(author_of(head), UNSET)
         if head.more and fields.CUT.name in head.more:
@@ -279,16 +279,16 @@ async def list_objects(
         if metadata:
             readable = permit.allows_all or await permit.allows(Action.GetObject, key, head)
             entry.metadata = split(head.metadata)[1] if readable else {}
-    return Reply(told, headers={"Content-Type": JSON})
+    return Reply(response, headers={"Content-Type": JSON})
 
 
 async def _listing_at(
     past: Past, bucket: str, prefix: bytes, delimiter: bytes, after: bytes, limit: int, metadata: bool
 ) -> Listing:
     page = await past.listing(bucket, prefix, delimiter, after, limit)
-    heads = [(key, one.head) for key, _, one in page.objects]
-    told = listing_of(listing.Listing(heads, page.prefixes, page.next))
-    for entry, (key, modified_us, (name, head)) in zip(told.objects, page.objects, strict=True):
+    heads = [(key, version.head) for key, _, version in page.objects]
+    response = listing_of(listing.Listing(heads, page.prefixes, page.next))
+    for entry, (key, modified_us, (name, head)) in zip(response.objects, page.objects, strict=True):
         entry.version, entry.modified = head.version, iso_time(modified_us)
         if entry.stored == entry.modified:
             entry.stored = UNSET
@@ -296,17 +296,17 @@ async def _listing_at(
             entry.now = PresentName(name.bucket, text_of(name.key))
         if metadata:
             entry.metadata = split(head.metadata)[1] if await past.may_read(name, head) else {}
-    told.warnings = past.warnings
-    told.missing = [
-        MissingObject(text_of(key), KeyProblem(**error_fields(why, {}))) for key, why in page.missing
+    response.warnings = past.warnings
+    response.missing = [
+        MissingObject(text_of(key), KeyProblem(**error_fields(error, {}))) for key, error in page.missing
     ]
-    return told
+    return response
 
 
 async def permitted_page(
     call: Call, bucket: str, prefix: bytes, delimiter: bytes, after: bytes, limit: int = MAX_LIMIT
 ) -> tuple[Permit, listing.Listing]:
-    """Ask the gate for a listing, and return its permit and the page."""
+    """Check the permission to list, and return the permit and the page."""
     permit = await call.need(
         Action.ListBucket, bucket, params=Params(prefix=prefix, delimiter=delimiter, limit=limit)
     )
@@ -322,7 +322,7 @@ async def permitted_page(
 
 
 def listing_of(page: listing.Listing) -> Listing:
-    """A page as an answer, without the objects' metadata and cut."""
+    """Convert a page into the response, without the objects' `metadata` and `cut`."""
     objects = []
     for key, head in page.objects:
         stored = iso_time(head.modified_us)
@@ -331,15 +331,15 @@ def listing_of(page: listing.Listing) -> Listing:
             stored = entry.stored = iso_time(head.stored_us)
         if head.more and head.needs_key:
             entry.needs_key = True
-        if own := head.metadata:
-            changed = iso_decimal(own.get(MTIME, ""))
-            if changed is None and (own_us := changed_us(own, -1)) != -1:
-                changed = iso_time(own_us)
+        if metadata := head.metadata:
+            changed = iso_decimal(metadata.get(MTIME, ""))
+            if changed is None and (file_time_us := changed_us(metadata, -1)) != -1:
+                changed = iso_time(file_time_us)
             if changed and changed != stored:
                 entry.changed = changed
         objects.append(entry)
     return Listing(
-        objects, [text_of(one) for one in page.prefixes], None if page.next is None else text_of(page.next)
+        objects, [text_of(p) for p in page.prefixes], None if page.next is None else text_of(page.next)
     )
 
 
@@ -349,9 +349,9 @@ def text_of(key: bytes) -> str:
 
 def operation_of(headers: Any) -> bytes:
     """The idempotency key of a write: the 8 bytes in the header OPERATION; b"" without it."""
-    given = headers.get(OPERATION.name)
-    if given is None:
+    value = headers.get(OPERATION.name)
+    if value is None:
         return b""
-    if not _OPERATION.fullmatch(given):
+    if not _OPERATION.fullmatch(value):
         raise invalid_argument(f"{OPERATION.name}: give 16 hex digits, drawn at random for each write")
-    return bytes.fromhex(given)
+    return bytes.fromhex(value)

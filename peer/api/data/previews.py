@@ -38,8 +38,7 @@ NO_PREVIEW: Final = (
 async def answer_preview(
     call: Call, permit: Permit, found: Found, size: Size, *, facts: bool = False
 ) -> web.Response:
-    """Answer a GET or HEAD with the preview of an object that was found with its inline bytes. `facts`: also tell a
-    picture's pixels and time."""
+    """Send the preview of an object that was found with its inline bytes. `facts` adds a picture's size and time."""
     head, request = found.head, call.request
     kind = kind_for(found.key.decode("utf-8", "replace"), head.content_type, size)
     if kind is None:
@@ -49,7 +48,7 @@ async def answer_preview(
     validators = {"ETag": f'"{etag}"', "Last-Modified": http_time(head.modified_us)}
     headers = SECRET | STORED | validators | {"Accept-Ranges": "none"}
     if head.key_number or bucket.key_number:
-        headers["Cache-Control"] = "no-store"  # PREVIEW-2
+        headers["Cache-Control"] = "no-store"  # keeps encrypted content off the client's disk (PREVIEW-2)
     status = read_status(request.headers, etag, head.modified_us)
     if status == 304:
         return web.Response(status=304, headers=headers)
@@ -67,7 +66,7 @@ async def answer_preview(
         read_range=lambda start, stop: permit.objects.read(found, start, stop),
         for_guest=bool(call.link_id),
     )
-    made = await call.context.previews.get(source, kind, size)
-    if facts and made.facts:
-        headers["x-atoll-picture"] = made.facts
-    return web.Response(body=made.content, headers=headers | {"Content-Type": made.content_type})
+    preview = await call.context.previews.get(source, kind, size)
+    if facts and preview.facts:
+        headers["x-atoll-picture"] = preview.facts
+    return web.Response(body=preview.content, headers=headers | {"Content-Type": preview.content_type})

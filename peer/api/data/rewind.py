@@ -1,4 +1,4 @@
-"""POST /v1/buckets/{bucket}/rewind: make objects what they were at an earlier time (`peer.rewind`)."""
+"""POST /v1/buckets/{bucket}/rewind: restores the state that objects had at an earlier time (`peer.rewind`)."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ from peer.rewind.progress import Kind, Progress
 from peer.rewind.rewinder import Change, Rewinder
 
 AS_OF_SKEW_S: Final = 60
-_TOKEN: Final = "\0rewind:"
-"""In `next`, between a key and the sealed `Progress`. A peer of 0.20 takes it all for a key, and continues after that."""
+_TOKEN_SEPARATOR: Final = "\0rewind:"
+"""Separates a key from the sealed `Progress` in `next`. A 0.20 peer reads the whole value as a key, and continues there."""
 _LAST_KEY: Final = "\U0010ffff" * 4
 _NO_UNDO: Final = (
     "Undoing this would need more than twice a quota, so an operator would have to raise it first."
@@ -112,30 +112,30 @@ async def rewind_objects(call: Call, bucket: str, body: Rewind) -> Rewound:
     as_of_us = None if body.as_of is None else time_us(body.as_of, "as_of")
     if as_of_us is not None and as_of_us > past.now_us + AS_OF_SKEW_S * SECOND_US:
         raise invalid_argument("as_of is in the future; take it from the preview")
-    _, known = await past.open(bucket, Params(prefix=start))
-    if as_of_us is not None and known.versioning != ENABLED:
+    _, record = await past.open(bucket, Params(prefix=start))
+    if as_of_us is not None and record.versioning != ENABLED:
         raise Conflict(
             f"versioning of bucket {bucket!r} is suspended; run `atoll bucket versioning {bucket} --enable` first",
             code="InvalidBucketState", status=409,
         )  # fmt: skip
     acts = as_of_us is not None
     purpose = f"{'rewind' if acts else 'preview'} {bucket}/".encode() + start
-    progress = _progress_in(call, body.after, purpose)
+    progress = _parse_progress(call, body.after, purpose)
     answer = await _advance(call, past, Name(bucket, start), body.key is None, as_of_us, progress)
     if acts:
         await call.context.accounts.quotas.release_blocks(
-            {(one.bucket, payer()): NOTHING for one in answer.changes}
+            {(change.bucket, payer()): NOTHING for change in answer.changes}
         )
     if progress.measuring or progress.kinds:
-        # After a failure, an earlier peer must find nothing more to do.
+        # After a failure, a peer of an older version must find nothing more to do.
         key = _LAST_KEY if acts and progress.failed and not progress.measuring else text_of(progress.start)
         sealed = call.context.accounts.sealer.seal(msgpack.encode(progress), purpose)
-        answer.next = key + _TOKEN + url_text(sealed)
+        answer.next = key + _TOKEN_SEPARATOR + url_text(sealed)
     return answer
 
 
-def _progress_in(call: Call, after: str, purpose: bytes) -> Progress:
-    _, has_token, token = after.rpartition(_TOKEN)
+def _parse_progress(call: Call, after: str, purpose: bytes) -> Progress:
+    _, has_token, token = after.rpartition(_TOKEN_SEPARATOR)
     if not has_token:
         return Progress(after.encode(), after.encode())
     try:
@@ -148,38 +148,38 @@ def _progress_in(call: Call, after: str, purpose: bytes) -> Progress:
 async def _advance(
     call: Call, past: Past, start: Name, is_prefix: bool, as_of_us: int | None, progress: Progress
 ) -> Rewound:
-    """Do one page of a pass; all passes if the range has only one page."""
+    """Process one page of the current pass, or all passes if the range has only one page."""
     answer, acts = (
         Rewound(iso_time(as_of_us or past.now_us), [], 0, past.warnings, None),
         as_of_us is not None,
     )
     changes: dict[Name, Change] = {}
-    is_first = progress.after == progress.start
+    is_first_page = progress.after == progress.start
     while progress.measuring or progress.kinds:
-        lines, goes_on = await _lines(past, start, is_prefix, progress.after)
+        lines, next_key = await _read_timelines(past, start, is_prefix, progress.after)
         page = Rewinder(past, start, is_prefix, as_of_us, lines, progress)
         if (looked := await past.each(lines, page.rewind)) < len(lines):
-            goes_on = lines[looked - 1].name.key
+            next_key = lines[looked - 1].name.key
         differing = sum(line.name in page.changes for line in lines)
         answer.looked += looked - differing if progress.measuring else differing
         if not progress.measuring:
-            # A name that an earlier pass has written was not left alone, even if a client has written it since.
+            # Keep the success of an earlier pass, even if a client has written the name since.
             changes |= page.changes | {name: change for name, change in changes.items() if not change.error}
-        if goes_on is not None:
-            progress.after = goes_on
+        if next_key is not None:
+            progress.after = next_key
             break
-        if progress.measuring and (refusal := await _refusal(call, past, progress)):
+        if progress.measuring and (refusal := await _quota_error(call, past, progress)):
             if acts:
                 raise refusal
             answer.refusal = KeyProblem(**error_fields(refusal, member_names(call.context.replica)))
         progress.end_pass(acts=acts)
-        if not is_first:
+        if not is_first_page:
             break
-    answer.changes = [_shown(call, changes[name]) for name in sorted(changes)]
+    answer.changes = [_change_entry(call, changes[name]) for name in sorted(changes)]
     return answer
 
 
-async def _lines(
+async def _read_timelines(
     past: Past, start: Name, is_prefix: bool, after: bytes
 ) -> tuple[list[Timeline], bytes | None]:
     if is_prefix:
@@ -191,7 +191,8 @@ async def _lines(
     return [line] if line.newest is not None and start.key > after else [], None
 
 
-async def _refusal(call: Call, past: Past, progress: Progress) -> Denied | None:
+async def _quota_error(call: Call, past: Past, progress: Progress) -> Denied | None:
+    """Return the error if the rewind exceeds a quota. If only its undo would, add a warning."""
     quotas = call.context.accounts.quotas
     if not await quotas.rewind_refusal(progress.with_undo):
         return None
@@ -200,10 +201,10 @@ async def _refusal(call: Call, past: Past, progress: Progress) -> Denied | None:
     return refusal
 
 
-def _shown(call: Call, change: Change) -> RewoundKey:
-    shown = RewoundKey(change.name.bucket, text_of(change.name.key), change.kind, change.size)
+def _change_entry(call: Call, change: Change) -> RewoundKey:
+    entry = RewoundKey(change.name.bucket, text_of(change.name.key), change.kind, change.size)
     if change.renamed:
-        shown.renamed = RewoundName(change.renamed.bucket, text_of(change.renamed.key))
+        entry.renamed = RewoundName(change.renamed.bucket, text_of(change.renamed.key))
     if change.error:
-        shown.error = KeyProblem(**error_fields(change.error, member_names(call.context.replica)))
-    return shown
+        entry.error = KeyProblem(**error_fields(change.error, member_names(call.context.replica)))
+    return entry

@@ -14,22 +14,22 @@ from peer.bucketsettings.setting import Setting
 from peer.bucketsettings.table import BLOCK, ENCRYPTION, LOCK, SETTINGS, VERSIONING
 from peer.errors import NotFound, invalid_argument
 
-OF_ENTRY: Final = (VERSIONING, LOCK, ENCRYPTION)
+RETURNS_BUCKET: Final = (VERSIONING, LOCK, ENCRYPTION)
 """The settings whose PUT answers with the whole bucket, not with the setting."""
 
 
 def _declare(setting: Setting[Any]) -> None:
-    own, missing = setting.json, setting.missing
+    codec, missing = setting.json, setting.missing
 
     async def get(call: Call, bucket: str) -> Any:
         value = await setting.read(call.objects, bucket)
         if value is None:
             assert missing is not None
             raise NotFound(f"bucket {bucket!r} has no {missing.what}", code=missing.code)
-        return own.show(value) if own else value
+        return codec.show(value) if codec else value
 
     async def put(call: Call, bucket: str, body: Any = None) -> Any:
-        value = own.parse(await read_json(call)) if own else body
+        value = codec.parse(await read_json(call)) if codec else body
         is_empty = not (call.request.body_exists and call.request.content.total_bytes)  # also if chunked
         if setting is BLOCK and is_empty:  # it would turn every switch off
             raise invalid_argument("send the switches as JSON, or DELETE the block")
@@ -39,11 +39,11 @@ def _declare(setting: Setting[Any]) -> None:
         else:
             call.audit_detail = f"{setting.name} set"
             await setting.change(call.objects, call.context, bucket, value)
-        if setting in OF_ENTRY:
+        if setting in RETURNS_BUCKET:
             return await buckets.entry_of(call, await call.objects.buckets.find(bucket, fresh=True))
-        return own.show(value) if own else value
+        return codec.show(value) if codec else value
 
-    async def put_own(call: Call, bucket: str) -> Any:
+    async def put_with_codec(call: Call, bucket: str) -> Any:
         return await put(call, bucket)
 
     async def delete(call: Call, bucket: str) -> None:
@@ -53,7 +53,7 @@ def _declare(setting: Setting[Any]) -> None:
     path, name = f"/v1/buckets/{{bucket}}/{setting.name}", setting.name.title().replace("-", "")
     about = inspect.getdoc(setting.type) or ""
     get.__doc__ = f"Show {about[:1].lower()}{about[1:]}"
-    put.__doc__ = put_own.__doc__ = f"Set {about[:1].lower()}{about[1:]}"
+    put.__doc__ = put_with_codec.__doc__ = f"Set {about[:1].lower()}{about[1:]}"
     unset = [(404, f"NoSuchBucket; {missing.code} if the bucket has no {missing.what}.")] if missing else []
     route(
         f"GET {path}", "get_bucket", setting.get, id=f"get{name}", returns=setting.type, errors=unset,
@@ -61,10 +61,10 @@ def _declare(setting: Setting[Any]) -> None:
     )(get)  # fmt: skip
     route(
         f"PUT {path}", "put_bucket", setting.put, id="encryptBucket" if setting is ENCRYPTION else f"set{name}",
-        body=None if own else setting.type, raw=Raw("The new setting.", {JSON: setting.type}) if own else None,
-        returns=buckets.Bucket if setting in OF_ENTRY else setting.type,
+        body=None if codec else setting.type, raw=Raw("The new setting.", {JSON: setting.type}) if codec else None,
+        returns=buckets.Bucket if setting in RETURNS_BUCKET else setting.type,
         errors=[(409, setting.conflict)] if setting.conflict else [], in_tenant=True,
-    )(put_own if own else put)  # fmt: skip
+    )(put_with_codec if codec else put)  # fmt: skip
     if setting.delete is not None:
         assert missing is not None, "a setting that can be removed can be missing"
         route(

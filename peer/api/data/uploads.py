@@ -11,7 +11,7 @@ from peer.access.actions import Action
 from peer.access.facts import Params
 from peer.access.gate import Forbidden
 from peer.api.context import Call
-from peer.api.data.copies import own_metadata
+from peer.api.data.copies import parse_user_metadata
 from peer.api.data.objects import DURABLE, After, Delimiter, Limit, Prefix, Stored, text_of
 from peer.api.declare import Answer, Later, Raw, Reply, route
 from peer.api.headers import (
@@ -43,12 +43,11 @@ from peer.objects.multipart.parts import MAX_PARTS
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.upload import Sealed
 
-JSON_BYTES: Final = 2 << 20
+MAX_BODY_BYTES: Final = 2 << 20
 """Enough for a list of 10,000 parts."""
 SHA256: Final = "sha256"
 """The name under which a part's SHA-256 is stored, as for S3 clients."""
-BUCKETS_MOST: Final = 50
-"""Buckets that one request looks through for the sender's own uploads."""
+MAX_BUCKETS_PER_PAGE: Final = 50
 _PATH: Final = "/v1/buckets/{bucket}/uploads/{key}"
 
 UploadId: TypeAlias = Annotated[str, Meta(min_length=1, description="The upload's id.")]
@@ -148,33 +147,33 @@ async def list_own_uploads(
     The list goes bucket by bucket, and skips what the sender may not list. A page may be empty although more follow.
     """
     shows = call.permit.shows
-    listed, rest = await call.objects.buckets.list(bucket, BUCKETS_MOST, shows)
-    names = [one.name for one in listed if one.name != rest]
+    listed, next_bucket = await call.objects.buckets.list(bucket, MAX_BUCKETS_PER_PAGE, shows)
+    names = [record.name for record in listed if record.name != next_bucket]
     if bucket and shows(bucket):
         names.insert(0, bucket)
     elif bucket:
         after, after_upload = b"", ""  # they are a position in the bucket that is skipped
-    found: list[OwnUpload] = []
+    uploads: list[OwnUpload] = []
     for name in names:
-        if len(found) == limit:
-            return OwnUploads(found, NextOwnUploads(name))
+        if len(uploads) == limit:
+            return OwnUploads(uploads, NextOwnUploads(name))
         try:
             permit = await call.need(Action.ListOwnUploads, name)
             page = await permit.objects.multipart.uploads(
-                name, after_key=after, after_upload=after_upload, limit=limit - len(found),
+                name, after_key=after, after_upload=after_upload, limit=limit - len(uploads),
                 user=call.principal.caller.user, shows=partial(shows, name),
             )  # fmt: skip
-        except (NotFound, Forbidden, BucketClosed):  # the first: deleted meanwhile
+        except (NotFound, Forbidden, BucketClosed):  # NotFound: the bucket was deleted meanwhile
             continue
         finally:
             after, after_upload = b"", ""
-        found += [
-            OwnUpload(text_of(one.key), one.id, iso_time(one.begun_us), name, split(one.metadata)[1])
-            for one in page.uploads
+        uploads += [
+            OwnUpload(text_of(item.key), item.id, iso_time(item.begun_us), name, split(item.metadata)[1])
+            for item in page.uploads
         ]
         if page.next is not None:
-            return OwnUploads(found, NextOwnUploads(name, text_of(page.next[0]), page.next[1]))
-    return OwnUploads(found, None if rest is None else NextOwnUploads(rest))
+            return OwnUploads(uploads, NextOwnUploads(name, text_of(page.next[0]), page.next[1]))
+    return OwnUploads(uploads, None if next_bucket is None else NextOwnUploads(next_bucket))
 
 
 @route(
@@ -192,14 +191,14 @@ async def list_uploads(
         user=permit.only_uploads_of,
     )  # fmt: skip
     return Uploads(
-        [Upload(text_of(one.key), one.id, iso_time(one.begun_us)) for one in page.uploads],
-        [text_of(one) for one in page.prefixes],
+        [Upload(text_of(upload.key), upload.id, iso_time(upload.begun_us)) for upload in page.uploads],
+        [text_of(common) for common in page.prefixes],
         None if page.next is None else NextUploads(text_of(page.next[0]), page.next[1]),
     )
 
 
 @route(
-    f"POST {_PATH}", "complete_upload", Action.PutObject, by_handler=True, most=JSON_BYTES,
+    f"POST {_PATH}", "complete_upload", Action.PutObject, by_handler=True, max_body_bytes=MAX_BODY_BYTES,
     headers=[*CONDITIONS, *STORED, CUT], errors=[409, 412],
     answers=[Answer(200, "The new upload, or the completed object with its ETag.", [VERSION])],
 )  # fmt: skip
@@ -216,14 +215,14 @@ async def change_upload(
     if upload is None:
         return await _begin(call, bucket, key)
     permit = await call.need(Action.PutObject, bucket, key, params=Params(upload=upload))
-    asked = await body()
+    completion = await body()
     head = await permit.objects.multipart.complete(
-        bucket, key, upload, None if asked.parts is None else [_requested(one) for one in asked.parts],
+        bucket, key, upload, None if completion.parts is None else [_parse_part(part) for part in completion.parts],
         conditions=await permit.guarded(write_conditions(call.request.headers)),
-        own=None if asked.metadata is None else own_metadata(asked.metadata),
+        own=None if completion.metadata is None else parse_user_metadata(completion.metadata),
     )  # fmt: skip
-    told = {"ETag": f'"{head.etag}"'} | version_header(head)
-    return Reply(Stored(key.decode(), head.size, head.etag), headers=told)
+    headers = {"ETag": f'"{head.etag}"'} | version_header(head)
+    return Reply(Stored(key.decode(), head.size, head.etag), headers=headers)
 
 
 async def _begin(call: Call, bucket: str, key: bytes) -> NewUpload:
@@ -234,7 +233,7 @@ async def _begin(call: Call, bucket: str, key: bytes) -> NewUpload:
     return NewUpload(key.decode(), await permit.objects.multipart.create(bucket, key, attributes))
 
 
-def _requested(part: WantedPart) -> RequestedPart:
+def _parse_part(part: WantedPart) -> RequestedPart:
     etags = parse_etags(part.etag, "etag")
     if len(etags) != 1:
         raise invalid_argument("parts: an entry has one etag")
@@ -281,9 +280,9 @@ async def get_upload(
     permit = await call.need(Action.ListMultipartUploadParts, bucket, key, params=Params(upload=upload))
     page = await permit.objects.multipart.parts(bucket, key, upload, after=after, limit=limit)
     record = page.upload
-    headers, own = split(record.metadata)
+    headers, metadata = split(record.metadata)
     return Parts(
-        record.content_type, headers, own, record.tags or {}, [_part(one) for one in page.parts], page.next
+        record.content_type, headers, metadata, record.tags or {}, [_part(p) for p in page.parts], page.next
     )
 
 

@@ -80,27 +80,27 @@ async def list_versions(
         bucket, prefix=prefix, delimiter=delimiter, after_key=after, after_version=after_version, limit=limit
     )
     key, version = page.next or (None, "")
-    sight = Visibility(call.context.gate, call.principal, call)
-    versions = [await _version(one, sight) for one in page.entries]
-    prefixes = [text_of(one) for one in page.prefixes]
+    visibility = Visibility(call.context.gate, call.principal, call)
+    versions = [await _version(entry, visibility) for entry in page.entries]
+    prefixes = [text_of(common) for common in page.prefixes]
     return Versions(versions, prefixes, None if key is None else text_of(key), version or None)
 
 
-async def _version(listed: Listed, sight: Visibility) -> Version:
+async def _version(listed: Listed, visibility: Visibility) -> Version:
     head = listed.head
 
-    async def shown(names: Iterable[FormerName | Destination]) -> list[OtherName]:
+    async def visible(names: Iterable[FormerName | Destination]) -> list[OtherName]:
         return [
-            OtherName(it.bucket, text_of(it.key), it.version)
-            for it in names
-            if await sight.has(it.bucket, it.key)
+            OtherName(name.bucket, text_of(name.key), name.version)
+            for name in names
+            if await visibility.has(name.bucket, name.key)
         ]
 
-    went, origin = head.destination, head.origin
-    moved_to = await shown([went]) if went else []
+    destination, origin = head.destination, head.origin
+    moved_to = await visible([destination]) if destination else []
     etag, content_type = (None, None) if head.is_marker else (head.etag, head.content_type)
     return Version(
         text_of(listed.key), head.version, listed.latest, head.is_marker, head.has_moved, head.size, etag,
         iso_time(head.modified_us), content_type, moved_to[0] if moved_to else None,
-        await shown(origin.former) if origin else [], fields.BATCH.of(head.more) or UNSET,
+        await visible(origin.former) if origin else [], fields.BATCH.of(head.more) or UNSET,
     )  # fmt: skip

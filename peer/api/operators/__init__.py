@@ -12,5 +12,5 @@ encryption  /v1/cluster/encryption
 restore     /v1/restore
 targets     /v1/targets: webhooks that buckets may notify
 audit       /v1/audit
-dev         /v1/dev: failures on purpose
+dev         /v1/dev: fault injection
 """

@@ -1,4 +1,4 @@
-"""Changes of the ring, and commands to background workers, for operators. Each is noted in the journal."""
+"""Changes of the ring, and commands to background workers, for operators. Each is recorded in the journal."""
 
 from __future__ import annotations
 
@@ -71,13 +71,13 @@ NodeOrMachine = Annotated[
 @ring_route("POST /v1/cluster/nodes/{node}/drain", 413)
 async def drain_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) -> RingChange:
     """Move all data off a peer or machine, which stays in the ring and can be given its share again."""
-    return await _without_body(call, "drain", call.context.ring.drain, node, plan)
+    return await _change_node(call, "drain", call.context.ring.drain, node, plan)
 
 
 @ring_route("POST /v1/cluster/nodes/{node}/undrain", 413)
 async def undrain_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) -> RingChange:
     """Give a draining or leaving peer or machine its share again."""
-    return await _without_body(call, "undrain", call.context.ring.undrain, node, plan)
+    return await _change_node(call, "undrain", call.context.ring.undrain, node, plan)
 
 
 @ring_route("POST /v1/cluster/nodes/{node}/remove", 413)
@@ -86,18 +86,18 @@ async def remove_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) ->
 
     A living peer leaves once it has handed over its data. A dead peer leaves at once.
     """
-    return await _without_body(call, "remove", call.context.ring.remove, node, plan)
+    return await _change_node(call, "remove", call.context.ring.remove, node, plan)
 
 
 @ring_route("POST /v1/cluster/nodes/{node}/set")
 async def set_node(call: Call, node: NodeName, body: Later[NodeChange], *, plan: Plan = False) -> RingChange:
     """Change the capacity or the zone of a peer."""
     with noted(call, "set", plan):
-        wanted = await body()
-        told = [f"capacity {size_text(wanted.capacity_bytes)}"] if wanted.capacity_bytes else []
-        told += [f"zone {wanted.zone}"] if wanted.zone else []
-        call.audit_detail = f"{_named(call, node)} ({'; '.join(told)})"
-        return await call.context.ring.change_member(node, wanted.capacity_bytes, wanted.zone, plan=plan)
+        change = await body()
+        details = [f"capacity {size_text(change.capacity_bytes)}"] if change.capacity_bytes else []
+        details += [f"zone {change.zone}"] if change.zone else []
+        call.audit_detail = f"{_peer_name(call, node)} ({'; '.join(details)})"
+        return await call.context.ring.change_member(node, change.capacity_bytes, change.zone, plan=plan)
 
 
 @ring_route("POST /v1/cluster/ring/replicas")
@@ -168,11 +168,11 @@ async def command_workers(
         return await _limit_bandwidth(call, worker, bytes_per_s)
     elif per_second is None:
         raise invalid_argument("per_second is a number of items, 0 for no limit")
-    which = "all workers" if worker == ALL else f"the worker {worker[:80]}"
+    subject = "all workers" if worker == ALL else f"the worker {worker[:80]}"
     rate = (
         f" to {per_second:g} items a second" if per_second else " to no limit" if verb == "throttle" else ""
     )
-    call.audit_detail = f"{which} on {'all peers' if node is None else _named(call, node)}{rate}"
+    call.audit_detail = f"{subject} on {'all peers' if node is None else _peer_name(call, node)}{rate}"
     with noted(call, verb):
         return await call.context.workers.command(verb, worker, node, per_second or 0.0)
 
@@ -188,28 +188,27 @@ async def _limit_bandwidth(call: Call, worker: str, bytes_per_s: int) -> Workers
         return await call.context.workers.limit_bandwidth(bytes_per_s)
 
 
-async def _without_body(
+async def _change_node(
     call: Call, action: str, change: Callable[..., Awaitable[RingChange]], node: str, plan: bool
 ) -> RingChange:
     body = await read_json(call)
-    call.audit_detail = _named(call, node)
+    call.audit_detail = _peer_name(call, node)
     with noted(call, action, plan):
         if body:
             raise invalid_argument(f"{action} takes no body")
         return await change(node, plan=plan)
 
 
-def _named(call: Call, node: str) -> str:
-    """The name of the peer that is given by its id or as "self"; anything else as it is."""
+def _peer_name(call: Call, node: str) -> str:
+    """Resolve a peer's id, or "self", to its name. Anything else is returned unchanged."""
     replica = call.context.replica
     id = replica.me if node == "self" else node
-    return next((one.name for one in replica.epoch.members if one.id == id), node[:80])
+    return next((member.name for member in replica.epoch.members if member.id == id), node[:80])
 
 
 @contextmanager
 def noted(call: Call, code: str, plan: bool = False) -> Iterator[None]:
-    """Write an operator's request and its result into the journal, and mark it for the audit log (`Call.audit`), unless
-    `plan` (a dry run).
+    """Record an operator's request and its result in the journal and the audit log, unless it is a dry run (`plan`).
 
     The journal's code is `code` if the block succeeds. An AtollError other than Unavailable appends "_refused". Any
     other exception appends "_unknown", because the change may still take effect. Exceptions are raised again.

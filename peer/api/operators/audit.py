@@ -11,7 +11,7 @@ from peer.accounts.wording import sentence
 from peer.api.arguments import time_us
 from peer.api.context import Call
 from peer.api.declare import route
-from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
+from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, next_of, start_of
 from peer.base.shapes import Time, about
 from peer.base.times import DAY_US, iso_time
 
@@ -53,7 +53,7 @@ async def search_audit(
     user: Annotated[str, about("Only entries about what this user did, or what was done to this user.")] = "",
     kind: Annotated[str, about("Only entries whose kind begins with this text.")] = "",
     after: After = "",
-    limit: Limit = PAGE_MOST,
+    limit: Limit = MAX_PAGE_SIZE,
 ) -> AuditEvents:
     """Search the audit log of sign-ins, failures, and changes to accounts and to the cluster.
 

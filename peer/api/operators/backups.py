@@ -21,7 +21,7 @@ from peer.reports.backups import BackupReport
 from peer.reports.report import Report
 from peer.status.backups import BackupHealth, evaluate_backups
 
-Named: TypeAlias = Annotated[str, about("A backup's name.", pattern=f"^{NAME.pattern}$")]
+BackupName: TypeAlias = Annotated[str, about("A backup's name.", pattern=f"^{NAME.pattern}$")]
 AtTarget: TypeAlias = Annotated[
     bool,
     about(
@@ -55,28 +55,28 @@ async def list_backups(call: Call, *, at_target: AtTarget = False) -> records.Ba
     if at_target and backups:
         await call.context.backups.want_claims()
     await call.context.backups.look_at_targets()
-    return {"backups": await _described(call, backups, at_target)}
+    return {"backups": await _entries(call, backups, at_target)}
 
 
 @route(
     "PUT /v1/backups/{backup}", "change_cluster", Action.Operate, audit="backup.set", what="the backup",
-    most=512 * 1024, errors=[404, REFUSED, (424, "BackupTargetFailed: the target did not pass the test.")],
+    max_body_bytes=512 * 1024, errors=[404, REFUSED, (424, "BackupTargetFailed: the target did not pass the test.")],
 )  # fmt: skip
-async def set_backup(call: Call, name: Named, body: Later[BackupToSet]) -> BackupAsSet:
+async def set_backup(call: Call, name: BackupName, body: Later[BackupToSet]) -> BackupAsSet:
     """Add a backup, or change the given fields of one.
 
     The peer first tests the target by writing, listing and reading, unless only the buckets or the bandwidth limit change.
     """
     with noted(call, "backup_set"):
-        backup = await call.context.backup_setup.apply(name, wish := await body())
-    answer = cast(BackupAsSet, (await _described(call, [backup]))[0])
-    if wish.confirm and (warning := (backup.more or {}).get(WARNING)):
+        backup = await call.context.backup_setup.apply(name, settings := await body())
+    answer = cast(BackupAsSet, (await _entries(call, [backup]))[0])
+    if settings.confirm and (warning := (backup.more or {}).get(WARNING)):
         answer["warning"] = warning
     return answer
 
 
 @route("DELETE /v1/backups/{backup}", "change_cluster", Action.Operate, audit="backup.remove", errors=[404])
-async def remove_backup(call: Call, name: Named) -> None:
+async def remove_backup(call: Call, name: BackupName) -> None:
     """End a backup. Nothing is deleted at its target."""
     with noted(call, "backup_remove"):
         await call.context.backup_setup.remove(name)
@@ -90,39 +90,40 @@ async def remove_backup(call: Call, name: Named) -> None:
         " no earlier than this one.",
     )],
 )  # fmt: skip
-async def check_backup(call: Call, name: Named, body: CheckToBegin) -> records.Backup:
+async def check_backup(call: Call, name: BackupName, body: CheckToBegin) -> records.Backup:
     """Start a check of a backup, which compares the target with the cluster and reads data back."""
     backups = call.context.backups
     asked_us = await backups.check(name, body.all)
-    (told,) = await _described(call, [await backups.table.find(name)])
-    if told["check"] is None or told["check"]["asked"] < iso_time(asked_us):
-        told["check"] = _waiting(asked_us, body.all)
-    return told
+    (entry,) = await _entries(call, [await backups.table.find(name)])
+    if entry["check"] is None or entry["check"]["asked"] < iso_time(asked_us):
+        entry["check"] = _pending_check(asked_us, body.all)
+    return entry
 
 
-async def _described(call: Call, backups: list[Backup], at_target: bool = False) -> list[records.Backup]:
-    """The states are polled anew, so `as_of` is later than the request."""
+async def _entries(call: Call, backups: list[Backup], at_target: bool = False) -> list[records.Backup]:
+    """Polls the peers again, so that `as_of` is later than the request."""
     for _ in range(2):
-        infos = list((await call.context.cluster.poll_reports(force=True)).values()) if backups else []
+        reports = list((await call.context.cluster.poll_reports(force=True)).values()) if backups else []
         snapshot = call.context.cluster.snapshot()
-        known = {
-            one.name: one
-            for one in evaluate_backups(infos, snapshot.machines, snapshot.describe(snapshot.unwritable))
+        states = {
+            health.name: health
+            for health in evaluate_backups(reports, snapshot.machines, snapshot.describe(snapshot.unwritable))
         }
         if all(
-            one.name in known and known[one.name].report["created_us"] == one.created_us for one in backups
+            backup.name in states and states[backup.name].report["created_us"] == backup.created_us
+            for backup in backups
         ):
             notes = await omission_notes(call)
-            return [_whole(one, known[one.name], infos, at_target, notes) for one in backups]
+            return [_entry(backup, states[backup.name], reports, at_target, notes) for backup in backups]
         await call.context.backups.wake()
     raise Unavailable("the peers have not read the backups yet; try again")
 
 
-def _whole(
-    backup: Backup, health: BackupHealth, infos: list[Report], at_target: bool, notes: list[records.Reason]
+def _entry(
+    backup: Backup, health: BackupHealth, reports: list[Report], at_target: bool, notes: list[records.Reason]
 ) -> records.Backup:
     report = health.report
-    every = [one for info in infos for one in info.get("backups", ()) if one["name"] == backup.name]
+    per_peer = [b for peer in reports for b in peer.get("backups", ()) if b["name"] == backup.name]
     keep_from_us = (backup.more or {}).get(KEEP_FROM, 0)
     comparing, up_to_us = report["comparing"], report["claimed_us"] if at_target else report["complete_us"]
     return {
@@ -146,7 +147,7 @@ def _whole(
         "same_disk": health.same_disk,
         "waiting": report["waiting"],
         "oldest": report["oldest"] or None,
-        "sent_bytes": sum(one["sent_bytes"] for one in every),
+        "sent_bytes": sum(b["sent_bytes"] for b in per_peer),
         "comparison": comparing and {
             "keys": comparing["keys"], "bytes": comparing["bytes"], "listed": comparing["listed"],
             "done_keys": comparing["done_keys"], "done_bytes": comparing["done_bytes"],
@@ -154,14 +155,14 @@ def _whole(
         },
         "compared": iso_time(report["compared_us"]) if report["compared_us"] else None,
         "notes": notes,
-        "check": _check(report),
+        "check": _check_entry(report),
     }  # fmt: skip
 
 
-def _check(report: BackupReport) -> records.BackupCheck | None:
+def _check_entry(report: BackupReport) -> records.BackupCheck | None:
     check = report["checking"] or report["checked"]
     if not report["checking"] and report["asked_us"] > (check["asked_us"] if check else 0):
-        return _waiting(report["asked_us"], report.get("asked_all", False))
+        return _pending_check(report["asked_us"], report.get("asked_all", False))
     return check and {
         "asked": iso_time(check["asked_us"] or check["began_us"]),
         "ended": iso_time(check["ended_us"]) if check["ended_us"] else None,
@@ -178,7 +179,7 @@ def _check(report: BackupReport) -> records.BackupCheck | None:
     }
 
 
-def _waiting(asked_us: int, everything: bool) -> records.BackupCheck:
+def _pending_check(asked_us: int, everything: bool) -> records.BackupCheck:
     return {
         "asked": iso_time(asked_us), "ended": None, "all": everything, "keys": 0, "read_keys": 0, "read_bytes": 0,
         "found": 0, "mended": 0, "uncopied": 0, "unread": 0, "findings": [],

@@ -11,7 +11,7 @@ from peer.access.actions import Action
 from peer.api.context import Call, is_outside_vpn
 from peer.api.declare import Answer, route
 from peer.api.operators.omissions import omission_notes
-from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
+from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, next_of, start_of
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
 from peer.errors import invalid_argument
@@ -20,7 +20,7 @@ from peer.objects.names import check_key
 from peer.reports import records
 from peer.status.timeline.journal import KEPT, MAIL
 
-MOST_CHUNKS = 1 << 40
+MAX_CHUNKS = 1 << 40
 NodeName = Annotated[str, about("A peer's id or name, or `self`.")]
 
 
@@ -30,12 +30,12 @@ async def overview(call: Call) -> records.Cluster:
     if call.context.backups.known:
         await call.context.backups.look_at_targets()
         await call.context.cluster.poll_reports(force=True)  # an earlier poll would lack the result
-    told = await call.context.cluster.overview(named=call.principal.operator)
+    state = await call.context.cluster.overview(named=call.principal.operator)
     if call.principal.operator and (notes := call.context.cluster.notes() + await omission_notes(call)):
-        told["notes"] = notes + told.get("notes", [])
+        state["notes"] = notes + state.get("notes", [])
     if is_outside_vpn(call):
-        told["outside_vpn"] = True
-    return told
+        state["outside_vpn"] = True
+    return state
 
 
 @route("GET /v1/cluster/nodes", "view_cluster", Action.ViewCluster)
@@ -70,7 +70,7 @@ async def lookup(
     chunks: Annotated[
         bool, about("Also report which peers hold a copy of the object and of its chunks.")
     ] = False,
-    from_: Annotated[int, Meta(ge=0, le=MOST_CHUNKS), about("The number of the first chunk to report.")] = 0,
+    from_: Annotated[int, Meta(ge=0, le=MAX_CHUNKS), about("The number of the first chunk to report.")] = 0,
 ) -> records.Lookup:
     """Look up the peers that own an object name."""
     if key is not None:
@@ -102,18 +102,18 @@ class DamagedObjects(Struct):
 
 
 @route("GET /v1/cluster/damaged", "view_cluster", Action.Operate)
-async def damaged(call: Call, *, after: After = "", limit: Limit = PAGE_MOST) -> DamagedObjects:
+async def damaged(call: Call, *, after: After = "", limit: Limit = MAX_PAGE_SIZE) -> DamagedObjects:
     """List the objects of all tenants whose bytes no peer has any more, by bucket and name.
 
     Scrubs and failed gets find such objects. An entry disappears when its version is repaired, replaced or deleted.
     """
     with call.permit.everywhere():
-        entries, rest = await call.objects.damage.page(start_of(after), limit)
+        entries, next_start = await call.objects.damage.page(start_of(after), limit)
     objects = [
-        DamagedObject(one.bucket, one.key.decode(), one.version, version_at(one.place), one.size, iso_time(one.found_us))
-        for one in entries
+        DamagedObject(row.bucket, row.key.decode(), row.version, version_at(row.place), row.size, iso_time(row.found_us))
+        for row in entries
     ]  # fmt: skip
-    return DamagedObjects(objects, next_of(rest))
+    return DamagedObjects(objects, next_of(next_start))
 
 
 @route("GET /v1/cluster/views", "view_cluster", Action.ViewCluster)
@@ -129,10 +129,10 @@ async def log(call: Call, *, limit: Annotated[int, Meta(ge=1, le=KEPT)] = KEPT) 
     The answer has the newest entries of all peers that answer, merged by time. Each peer keeps its last 1,000 entries in
     memory, so a restart empties its journal. Only operators see the entries that hold mails.
     """
-    told = await call.context.cluster_journal.listed(limit)
+    journal = await call.context.cluster_journal.listed(limit)
     if not call.principal.operator:
-        told["events"] = [one for one in told["events"] if one["code"] != MAIL]
-    return told
+        journal["events"] = [event for event in journal["events"] if event["code"] != MAIL]
+    return journal
 
 
 @route("GET /v1/cluster/history", "view_cluster", Action.ViewCluster, returns=records.History)

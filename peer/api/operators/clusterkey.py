@@ -59,7 +59,7 @@ async def rotate_cluster_key(call: Call, body: KeyRotation) -> KeyRotated:
         raise invalid_argument("`start` is not the `next` of an earlier answer") from None
     with noted(call, "rotate_key"):
         key, is_new, away = (b"", False, []) if start else await rotation.switch()
-        counts, following = await rotation.reseal(start)
+        counts, cursor = await rotation.reseal(start)
     return KeyRotated(
-        key.hex(), is_new, away, counts[RESEALED], counts[UNREADABLE], following.hex() if following else None
+        key.hex(), is_new, away, counts[RESEALED], counts[UNREADABLE], cursor.hex() if cursor else None
     )

@@ -1,4 +1,4 @@
-"""/v1/dev: failures on purpose, in clusters that `atoll dev` runs. For operators.
+"""/v1/dev: fault injection in clusters that `atoll dev` runs. For operators.
 
 DEV-1  Operators can bring peers back after they have stopped a majority, although no peer can check a session then. They
     get a ticket of the running `atoll dev` beforehand, and only `atoll dev` checks it.
@@ -55,9 +55,8 @@ class Said(Struct):
     said: str
 
 
-async def holder(call: Call, ticket: str) -> Principal:
-    """Return an anonymous operator as the sender of a request with a ticket. Raises Denied for a wrong ticket, NotFound
-    if `atoll dev` did not start this peer, and Unavailable if it does not answer."""
+async def check_ticket(call: Call, ticket: str) -> Principal:
+    """Return an anonymous operator. Raises Denied, NotFound outside of `atoll dev`, or Unavailable."""
     try:
         await call.context.lab.ask({"verb": "check", "ticket": ticket})
     except Conflict as error:
@@ -72,9 +71,9 @@ async def holder(call: Call, ticket: str) -> Principal:
 async def show_dev(call: Call) -> Dev:
     """Show the faults that were caused on purpose, in a cluster that `atoll dev` runs."""
     lab = call.context.lab
-    told: dict[str, Any] = await lab.ask({"verb": "show"}) if lab.exists else {"peers": [], "ticket": ""}
-    peers = [DevPeer(one["name"], one["state"], one["since"]) for one in told["peers"]]
-    return Dev(lab.exists, iso_time(call.context.replica.env.wall_us()), peers, told["ticket"])
+    reply: dict[str, Any] = await lab.ask({"verb": "show"}) if lab.exists else {"peers": [], "ticket": ""}
+    peers = [DevPeer(peer["name"], peer["state"], peer["since"]) for peer in reply["peers"]]
+    return Dev(lab.exists, iso_time(call.context.replica.env.wall_us()), peers, reply["ticket"])
 
 
 @route(
@@ -97,7 +96,7 @@ async def break_peer(
     if verb not in ("add", "reset") and peer is None:
         raise invalid_argument("the body: peer is missing")
     operation = call.request.headers.get("x-atoll-operation", "")[:64]
-    told = await call.context.lab.ask({"verb": verb, "peer": peer or "", "operation": operation})
-    message = f"{told['said']}, at the request of {call.principal.name}"
+    reply = await call.context.lab.ask({"verb": verb, "peer": peer or "", "operation": operation})
+    message = f"{reply['said']}, at the request of {call.principal.name}"
     call.context.journal.note(WARNING, ADMIN, f"dev_{verb}", message)
-    return Said(told["said"])
+    return Said(reply["said"])

@@ -95,23 +95,23 @@ async def rotate_master(call: Call, body: Nothing) -> Rotated:
 async def encryption(call: Call) -> Encryption:
     """Show whether new buckets are encrypted, and which peers have the master key."""
     policy = await call.objects.keys.policy()
-    infos = await call.context.cluster.poll_reports()
-    due = None if policy is None else await _due_mark(call)
+    reports = await call.context.cluster.poll_reports()
+    expected_mark = None if policy is None else await _expected_mark(call)
     nodes = []
     for member in call.context.replica.epoch.members:
-        info = infos.get(member.id, {})
-        told = info.get("encryption") or {}
-        workers = info.get("healing", {}).get("workers", ())
-        done: dict[str, int] = next((one["detail"] for one in workers if one["name"] == Upkeep.name), {})
+        report = reports.get(member.id, {})
+        state = report.get("encryption") or {}
+        workers = report.get("healing", {}).get("workers", ())
+        detail: dict[str, int] = next((w["detail"] for w in workers if w["name"] == Upkeep.name), {})
         nodes.append(
             NodeEncryption(
                 name=member.name,
-                masters=list(told.get("masters", ())),
-                answered=member.id in infos,
-                problem=str(told.get("problem", "")),
-                rewritten=int(done.get("encrypted", 0)),
-                left=int(done.get("plain", 0)),
-                checked=told.get("checked", "") == due,
+                masters=list(state.get("masters", ())),
+                answered=member.id in reports,
+                problem=str(state.get("problem", "")),
+                rewritten=int(detail.get("encrypted", 0)),
+                left=int(detail.get("plain", 0)),
+                checked=state.get("checked", "") == expected_mark,
             )
         )
     return Encryption(
@@ -121,8 +121,8 @@ async def encryption(call: Call) -> Encryption:
     )
 
 
-async def _due_mark(call: Call) -> str | None:
-    """The mark of a peer that has checked all buckets that are encrypted now; None if they cannot be listed."""
+async def _expected_mark(call: Call) -> str | None:
+    """The mark that a peer reports once it has checked all encrypted buckets; None if they cannot be listed."""
     encrypted: list[bytes] = []
     after: str | None = ""
     while after is not None:
@@ -137,19 +137,19 @@ async def _due_mark(call: Call) -> str | None:
 async def encrypt_bucket(
     context: ApiContext, objects: Objects, name: str, *, may_end_backup: bool = False
 ) -> None:
-    """Switch a bucket's encryption on. Raises as `need_masters`, and Conflict if only plain backups copy the bucket."""
-    # First, so that others learn nothing about master keys.
+    """Switch a bucket's encryption on. Raises the errors of `need_masters`, and Conflict if only plain backups copy it."""
+    # Find the bucket first, so that a sender without access learns nothing about master keys.
     bucket = await objects.buckets.find(name, fresh=True)
     await _shared_master(context, objects)
     if not bucket.key_number and not may_end_backup:
-        await _keep_backed_up(context, name)
+        await _check_backup_coverage(context, name)
     await objects.keys.set_up()
     await ENCRYPTION.change(objects, context, name, Encrypted(True))
-    with suppress(AtollError):  # upkeep begins by itself (UPKEEP-5)
+    with suppress(AtollError):  # only saves time: upkeep also starts by itself (UPKEEP-5)
         await context.workers.command("start", Upkeep.name, None, 0.0)
 
 
-async def _keep_backed_up(context: ApiContext, name: str) -> None:
+async def _check_backup_coverage(context: ApiContext, name: str) -> None:
     backups = await BackupTable(context.replica).all()
     recipients = [backup.recipient for backup in backups if not backup.buckets or name in backup.buckets]
     if recipients and not any(recipients):
@@ -163,24 +163,26 @@ async def _keep_backed_up(context: ApiContext, name: str) -> None:
 
 
 async def need_masters(call: Call) -> bytes:
-    """Return the fingerprint of this peer's newest master key. Raises MissingMaster if this peer has none, and Conflict
-    if another living peer lacks the newest one, because that peer could not serve what is encrypted next. The peers are
-    asked anew; those that do not answer are not checked."""
+    """Return the fingerprint of this peer's newest master key. Raises MissingMaster if it has none.
+
+    Raises Conflict if another peer that answers lacks that key, because it could not serve what is encrypted next.
+    """
     return await _shared_master(call.context, call.objects)
 
 
 async def _shared_master(context: ApiContext, objects: Objects) -> bytes:
     keys = objects.keys
-    prints = keys.masters.fingerprints
-    if not prints:
+    fingerprints = keys.masters.fingerprints
+    if not fingerprints:
         await keys.check_master()
         raise missing_master(keys.lacking) if keys.knows_of_master else MissingMaster(FIRST_KEY_STEPS)
-    newest = prints[0].hex()
-    infos = await context.cluster.poll_reports(force=True)
+    newest = fingerprints[0].hex()
+    reports = await context.cluster.poll_reports(force=True)
     lacking = [
         member.name
         for member in context.replica.epoch.members
-        if member.id in infos and newest not in (infos[member.id].get("encryption") or {}).get("masters", ())
+        if member.id in reports
+        and newest not in (reports[member.id].get("encryption") or {}).get("masters", ())
     ]
     if lacking:
         raise Conflict(
@@ -189,4 +191,4 @@ async def _shared_master(context: ApiContext, objects: Objects) -> bytes:
             code="EncryptionKeyMissing",
             status=409,
         )
-    return prints[0]
+    return fingerprints[0]

@@ -19,20 +19,17 @@ from peer.reports.records import EVENTS
 from peer.status.timeline.events import TYPES
 
 RETRY_MS = 2000
-CHECKED_EVERY_S = 0.8
+CHECK_INTERVAL_S = 0.8
 """How often the listener's rights are checked. Cached records of accounts are `fresh.TTL_S` old at most, so a stream ends
 within 5 s of a revocation."""
-
-
-CHECK_S = 0.3
-"""How long a check may hold up the stream of a listener that has a pass for the views."""
+CHECK_TIMEOUT_S = 0.3
+"""How long a check may delay the stream of a listener that has a view pass."""
 
 
 class _Listener:
     """The listener of one stream, whose rights are checked repeatedly."""
 
     def __init__(self, call: Call) -> None:
-        """Note the rights with which the stream begins, and the pass for the views if the request has one."""
         self._credentials = call.context.accounts.credentials
         self._principal = call.principal
         self._view = call.request.headers.get(VIEW)
@@ -40,18 +37,17 @@ class _Listener:
         self._replica = call.context.replica
         self._root = self._replica.epoch.root_secret_key
 
-    async def may_go_on(self) -> bool:
-        """Whether the listener still has the rights with which the stream began; False after any change of them.
+    async def is_still_authorized(self) -> bool:
+        """Whether the listener's rights are unchanged since the stream began.
 
-        If reading the listener's account raises an AtollError, the result is whether it has sent a valid pass for the
-        views (PASS-3). A listener with a pass waits at most CHECK_S for the read, and is then judged by the pass, too.
-        The read goes on, and a later call returns its result.
+        If the account cannot be read, a valid view pass decides, since it works without a majority (PASS-3). A listener
+        with a pass waits at most CHECK_TIMEOUT_S for the read. The read continues, and a later call returns its result.
         """
         if self._principal is ROOT and self._replica.epoch.root_secret_key != self._root:
             return False
         if self._check is None:
             self._check = asyncio.ensure_future(self._credentials.has_same_rights(self._principal))
-        await asyncio.wait((self._check,), timeout=None if self._view is None else CHECK_S)
+        await asyncio.wait((self._check,), timeout=None if self._view is None else CHECK_TIMEOUT_S)
         if self._check.done():
             check, self._check = self._check, None
             try:
@@ -63,8 +59,7 @@ class _Listener:
         except Denied:
             return False
 
-    def leave(self) -> None:
-        """Cancel a check that is under way."""
+    def close(self) -> None:
         if self._check is not None:
             self._check.cancel()
 
@@ -96,13 +91,13 @@ async def stream(
     slowly misses occurrences, the oldest first, and the event `lost` says how many. The stream ends when the peer stops or
     the client's rights change; then connect again, to any peer. A peer serves at most 64 such clients.
     """
-    wanted = [kind for kind in types.split(",") if kind] or TYPES
-    if unknown := set(wanted).difference(TYPES):
+    selected = [kind for kind in types.split(",") if kind] or TYPES
+    if unknown := set(selected).difference(TYPES):
         raise invalid_argument(f"types: {min(unknown)[:40]!r} is none of {', '.join(TYPES)}")
     events, requests = call.context.events, call.context.requests
-    subscription = events.subscribe(wanted, mails=call.principal.operator)
+    subscription = events.subscribe(selected, mails=call.principal.operator)
     now = asyncio.get_running_loop().time
-    check_s = now() + CHECKED_EVERY_S
+    next_check_s = now() + CHECK_INTERVAL_S
     transfer = Transfer(call.request, call.context.transfers)
     listener = _Listener(call)
     try:
@@ -119,13 +114,13 @@ async def stream(
             await transfer.send(response, piece)
             requests.stream_bytes_out += len(piece)
             piece = await subscription.next()
-            if now() >= check_s:
-                check_s = now() + CHECKED_EVERY_S
-                if not await listener.may_go_on():
+            if now() >= next_check_s:
+                next_check_s = now() + CHECK_INTERVAL_S
+                if not await listener.is_still_authorized():
                     break
         await response.write_eof()
         return response
     finally:
         transfer.done()
-        listener.leave()
+        listener.close()
         events.leave(subscription)

@@ -1,4 +1,4 @@
-"""What monitoring and load balancers ask of one peer: /health, /ready, /health/cluster, /metrics, /ca.pem."""
+"""Routes for monitoring and load balancers: /health, /ready, /health/cluster, /metrics, /ca.pem."""
 
 from __future__ import annotations
 
@@ -89,16 +89,17 @@ async def ready(
 
     Under `atoll serve`, the check passes if the machine has finished its start and one of its peers is ready.
     """
-    found = _readiness(call.context, reads)
-    if found.ready and call.request.headers.get("User-Agent") != "atoll":  # Atoll's tools route no requests
+    readiness = _readiness(call.context, reads)
+    # Checks by Atoll's own tools do not count, because they are not load balancers.
+    if readiness.ready and call.request.headers.get("User-Agent") != "atoll":
         call.context.stop_notice.note_passed_check(time.monotonic(), by_balancer=reads)
-    return Reply(found, 200 if found.ready else 503)
+    return Reply(readiness, 200 if readiness.ready else 503)
 
 
 def _readiness(context: ApiContext, reads: bool = False) -> Ready:
     cluster, shared = context.cluster, context.shared
     reasons, full = cluster.ready(for_reads=reads)[1], cluster.disk_full
-    if context.replica.is_leaving:  # no fault, so status and metrics do not report it as one
+    if context.replica.is_leaving:  # not a fault, so status and metrics do not report it
         reasons = [*reasons, "leaving the ring"]
     if reasons and shared is not None and shared.sibling_is_ready():
         reasons, full = [], False

@@ -11,14 +11,14 @@ from peer.errors import AtollError
 from peer.reports import records
 
 MAX_NAMED = 20
-LIST_S = 2.0
+LIST_TIMEOUT_S = 2.0
 
 
 async def omission_notes(call: Call) -> list[records.Reason]:
-    """For operators: it names buckets of all tenants. Status must answer also if the buckets cannot be listed."""
+    """Only for operators, because it names buckets of all tenants. A failed listing becomes a note, not an error."""
     backups = call.context.backups
     try:
-        async with asyncio.timeout(LIST_S):
+        async with asyncio.timeout(LIST_TIMEOUT_S):
             omission = await backups.omission(list(backups.known.values()))
     except (AtollError, TimeoutError):
         message = "The buckets cannot be listed now, so some may be without a backup."
@@ -29,6 +29,6 @@ async def omission_notes(call: Call) -> list[records.Reason]:
 
 def _omission_text(omission: Omission) -> str:
     named, more = omission.buckets[:MAX_NAMED], omission.buckets[MAX_NAMED:]
-    which = listed([*named, counted(len(more), "other")] if more else named)
-    todo = f"run `atoll backup add {omission.widen} --all`" if omission.widen else "add an encrypted backup"
-    return f"No backup copies the {'buckets' if named[1:] else 'bucket'} {which}. To copy all, {todo}."
+    names = listed([*named, counted(len(more), "other")] if more else named)
+    remedy = f"run `atoll backup add {omission.widen} --all`" if omission.widen else "add an encrypted backup"
+    return f"No backup copies the {'buckets' if named[1:] else 'bucket'} {names}. To copy all, {remedy}."

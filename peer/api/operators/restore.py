@@ -1,4 +1,4 @@
-"""/v1/restore: takes in what `atoll backup restore` has read from a backup. For operators."""
+"""/v1/restore: receives what `atoll backup restore` has read from a backup. For operators."""
 
 from __future__ import annotations
 
@@ -32,11 +32,11 @@ from peer.objects.versions.from_backup import Content, Saved
 
 MAX_STEP_VALUES: Final = 1_000_000
 """A step may describe many objects of 10,000 parts each."""
-LINE_MOST: Final = 8 * 1024 * 1024
-KEYS_AT_ONCE: Final = 16
+MAX_LINE_BYTES: Final = 8 * 1024 * 1024
+KEY_CONCURRENCY: Final = 16
 OVER_QUOTA: Final = "the quota of the {} is exceeded now, so uploads are refused; raise it, or delete files"
-READ_BYTES: Final = 1 << 30
-"""The most that one step reads to find damage; its client waits meanwhile."""
+MAX_READ_BYTES: Final = 1 << 30
+"""A step reads at most this much to find damage, because its client waits meanwhile."""
 
 
 @route(
@@ -53,32 +53,32 @@ async def restore(call: Call) -> Outcomes:
     if the entries have at most 1 GiB together.
     """
     with Body(call.request, call.context.transfers) as body:
-        rest, began_s = _Rest(body), call.context.replica.env.now()
-        step = await rest.step()
+        reader, began_s = _StepReader(body), call.context.replica.env.now()
+        step = await reader.step()
         if call.context.replica.env.now() - began_s >= SLOW_BODY_S:
-            # Content may follow the step, so this request cannot start again as others do.
-            given = call.request.headers.get("Authorization")
-            call.act_for(await call.context.accounts.credentials.check(given))
+            # Slow requests are normally restarted to check their credentials again. This one may have content to come.
+            authorization = call.request.headers.get("Authorization")
+            call.act_for(await call.context.accounts.credentials.check(authorization))
             call.permit = await call.need(Action.Operate)
         _audit(call, step)
         written: dict[tuple[str, bytes], Amount] = {}
         with call.permit.everywhere():
             if step.step in ("version", "mend"):
-                outcomes = await _versions(call, step, rest, written)
+                outcomes = await _restore_versions(call, step, reader, written)
             elif step.step == "delete":
                 outcomes = await in_batches(partial(_delete, call, step.dry), step.entries)
             else:
-                outcomes = await _catalog(call, step)
+                outcomes = await _restore_catalog(call, step)
         if over := await call.context.accounts.quotas.release_blocks(written):
             last = next(outcome for outcome in reversed(outcomes) if outcome.outcome == "restored")
             last.why = "; ".join(filter(None, (last.why, OVER_QUOTA.format(" and the ".join(sorted(over))))))
-        while await rest.read():  # a client reads no answer before it has sent all
+        while await reader.read():  # a client does not read the response until it has sent everything
             pass
         return Outcomes(outcomes)
 
 
 def _audit(call: Call, step: Step) -> None:
-    """Audit the first step of a restore. For a single bucket, that is the bucket's."""
+    """Audit only the first step of a restore, and the steps that delete objects or open a bucket early."""
     if step.dry:
         return
     if step.step == "begin":
@@ -93,21 +93,20 @@ def _audit(call: Call, step: Step) -> None:
         call.audit("backup.restore", (step.note.into or step.entries[0].key)[:200])
 
 
-async def _catalog(call: Call, step: Step) -> list[Outcome]:
+async def _restore_catalog(call: Call, step: Step) -> list[Outcome]:
     context = call.context
     return await CatalogRestore(
         context.replica, call.objects, context.accounts, partial(need_masters, call)
     ).run(step)
 
 
-async def _versions(
-    call: Call, step: Step, rest: _Rest, written: dict[tuple[str, bytes], Amount]
+async def _restore_versions(
+    call: Call, step: Step, reader: _StepReader, written: dict[tuple[str, bytes], Amount]
 ) -> list[Outcome]:
-    """Restore the versions of a key one after the other, and several keys at once. Bad input changes nothing.
-    `written` gets what they add, by bucket and user."""
-    keys: dict[tuple[str, str], list[tuple[int, Entry, Saved]]] = {}
-    read = sum(entry.size or 0 for entry in step.entries) <= READ_BYTES
-    for at, entry in enumerate(step.entries):
+    """Validate all entries, then restore each key's versions in order. Adds the new usage to `written`."""
+    by_key: dict[tuple[str, str], list[tuple[int, Entry, Saved]]] = {}
+    may_read = sum(entry.size or 0 for entry in step.entries) <= MAX_READ_BYTES
+    for index, entry in enumerate(step.entries):
         check_bucket_name(entry.area)
         check_key(entry.key.encode())
         saved = parse_state(
@@ -118,37 +117,37 @@ async def _versions(
             call.objects.chunk_bytes,
             elsewhere=entry.elsewhere,
         )
-        keys.setdefault((entry.area, entry.key), []).append((at, entry, saved))
+        by_key.setdefault((entry.area, entry.key), []).append((index, entry, saved))
     content = None
-    if await rest.has_more():
+    if await reader.has_more():
         if len(step.entries) != 1 or not step.entries[0].size:
             raise invalid_argument("content may follow only a step with one entry, which has a size")
-        content = Content(rest, step.entries[0].hash)
+        content = Content(reader, step.entries[0].hash)
     outcomes: dict[int, Outcome] = {}
-    waiting = iter(keys.values())
+    waiting = iter(by_key.values())
 
     async def work() -> None:
         for versions in waiting:
-            for at, entry, saved in versions:
-                outcomes[at] = await _version(call, entry, saved, content, step, read)
-                if outcomes[at].outcome == "restored":
+            for index, entry, saved in versions:
+                outcomes[index] = await _restore_version(call, entry, saved, content, step, may_read)
+                if outcomes[index].outcome == "restored":
                     account = entry.area, USER.of(saved.head.more) or b""
                     written[account] = written.get(account, NOTHING).plus(Amount(entry.size or 0, 1))
 
-    tasks = [asyncio.ensure_future(work()) for _ in range(min(KEYS_AT_ONCE, len(keys)))]
+    tasks = [asyncio.ensure_future(work()) for _ in range(min(KEY_CONCURRENCY, len(by_key)))]
     try:
         await asyncio.gather(*tasks)
     finally:
         await cancel_all(*tasks)
-    return [outcomes[at] for at in range(len(step.entries))]
+    return [outcomes[index] for index in range(len(step.entries))]
 
 
-async def _version(
-    call: Call, entry: Entry, saved: Saved, content: Content | None, step: Step, read: bool
+async def _restore_version(
+    call: Call, entry: Entry, saved: Saved, content: Content | None, step: Step, may_read: bool
 ) -> Outcome:
     try:
         result = await call.objects.restoring.put(
-            entry.area, entry.key.encode(), saved, content, current=entry.current, dry=step.dry, read=read,
+            entry.area, entry.key.encode(), saved, content, current=entry.current, dry=step.dry, read=may_read,
             only_mend=step.step == "mend", destination=step.note.destination,
         )  # fmt: skip
     except NotFound as error:
@@ -166,7 +165,7 @@ async def _version(
 
 
 async def _delete(call: Call, dry: bool, entry: Entry) -> Outcome:
-    """Delete a key's object if it is this very version."""
+    """Delete the key's object only if it is exactly the entry's version."""
     name = entry.area, entry.key.encode()
     with suppress(NotFound):
         head = (await call.objects.find(*name, customer=STORED)).head
@@ -178,8 +177,8 @@ async def _delete(call: Call, dry: bool, entry: Entry) -> Outcome:
     return Outcome("there")
 
 
-class _Rest:
-    """A body whose first line is read apart."""
+class _StepReader:
+    """Reads the step from the body's first line, and then the content that follows it."""
 
     def __init__(self, body: Body) -> None:
         self._body = body
@@ -190,9 +189,9 @@ class _Rest:
         while not ended and (piece := await self._body.read()):
             first, ended, self._ahead = piece.partition(b"\n")
             line += first
-            if len(line) > LINE_MOST:
+            if len(line) > MAX_LINE_BYTES:
                 raise Invalid(
-                    f"a step has at most {LINE_MOST:,} bytes; send fewer entries",
+                    f"a step has at most {MAX_LINE_BYTES:,} bytes; send fewer entries",
                     code="EntityTooLarge",
                     status=413,
                 )

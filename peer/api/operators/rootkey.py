@@ -1,7 +1,7 @@
 """/v1/root-key: replaces the root key, or switches it off.
 
 ROOT-1  The key is part of the epoch, so a peer refuses the former one as soon as it has the new epoch. A peer that lacks
-    it still accepts that key, but cannot change the key on its behalf: a change holds only for the key that the peer knew
+    it still accepts that key, but cannot change the key on its behalf: a change applies only to the key that the peer knew
     when it checked the sender.
 """
 
@@ -54,16 +54,16 @@ async def set_root_key(call: Call, body: RootKey) -> RootKeyChanged:
     by_machine = call.principal is ROOT and not call.context.accounts.credentials.is_root(header)
     call.audit("root.recover" if by_machine else "root.replace", body.access_key[:128])
     with noted(call, "root_key"):
-        known, secret = await _known(call), body.secret_key
+        epoch, secret = await _authenticated_epoch(call), body.secret_key
         if not ID.fullmatch(body.access_key):
             raise invalid_argument("an access key has 3 to 128 letters, digits and ._+@~-")
-        if not (MIN_SECRET <= len(secret) <= MAX_SECRET and all("!" <= one <= "~" for one in secret)):
+        if not (MIN_SECRET <= len(secret) <= MAX_SECRET and all("!" <= char <= "~" for char in secret)):
             raise invalid_argument(
                 f"a secret has {MIN_SECRET} to {MAX_SECRET} printable ASCII characters, and no blanks"
             )
-        if body.access_key != known.root_access_key:
+        if body.access_key != epoch.root_access_key:
             await call.context.accounts.keys.check_unused(body.access_key)
-        return await _change(call, known, body.access_key, secret)
+        return await _replace_key(call, epoch, body.access_key, secret)
 
 
 @route(
@@ -78,8 +78,8 @@ async def switch_root_key_off(call: Call) -> RootKeyChanged:
     """
     call.audit("root.off", "root")
     with noted(call, "root_key"):
-        known = await _known(call)
-        if known.root_access_key and not (
+        epoch = await _authenticated_epoch(call)
+        if epoch.root_access_key and not (
             call.principal.session or await _has_operator(call.context.accounts)
         ):
             raise Conflict(
@@ -88,20 +88,20 @@ async def switch_root_key_off(call: Call) -> RootKeyChanged:
                 code="NoOperator", status=409,
             )  # fmt: skip
         # The unknown secret keeps anything that is derived from it unguessable.
-        secret = secrets.token_hex(20) if known.root_access_key else known.root_secret_key
-        return await _change(call, known, "", secret)
+        secret = secrets.token_hex(20) if epoch.root_access_key else epoch.root_secret_key
+        return await _replace_key(call, epoch, "", secret)
 
 
-async def _known(call: Call) -> Epoch:
-    """The epoch under which the sender's credentials hold. They are checked again: the body may have come slowly."""
-    known = call.context.replica.epoch
-    need(known, IDENTITY_LEVEL)
+async def _authenticated_epoch(call: Call) -> Epoch:
+    """Return the current epoch, after checking the credentials again, because the body may have arrived slowly."""
+    epoch = call.context.replica.epoch
+    need(epoch, IDENTITY_LEVEL)
     await call.context.accounts.credentials.check(call.request.headers.get("Authorization"))
-    return known
+    return epoch
 
 
-async def _change(call: Call, known: Epoch, access_key: str, secret_key: str) -> RootKeyChanged:
-    await call.context.replica.change_ring(lambda base: rekeyed(base, known, access_key, secret_key))
+async def _replace_key(call: Call, epoch: Epoch, access_key: str, secret_key: str) -> RootKeyChanged:
+    await call.context.replica.change_ring(lambda base: rekeyed(base, epoch, access_key, secret_key))
     links = call.context.accounts.links
     try:
         return RootKeyChanged(await links.revoke_all(ROOT_USER))
@@ -111,17 +111,17 @@ async def _change(call: Call, known: Epoch, access_key: str, secret_key: str) ->
 
 async def _has_operator(accounts: Accounts) -> bool:
     async for user in accounts.tables.users.each():
-        if user.role == OPERATOR and user.state == ACTIVE and await _gets_in(accounts, user):
+        if user.role == OPERATOR and user.state == ACTIVE and await _can_authenticate(accounts, user):
             return True
     return False
 
 
-async def _gets_in(accounts: Accounts, user: User) -> bool:
+async def _can_authenticate(accounts: Accounts, user: User) -> bool:
     tenant = await accounts.tenants.get(user.tenant)
     if user.is_limited or tenant is None or tenant.state != ACTIVE:
         return False
     if user.password or user.sso:
         return True
-    lasting = [key.id for key in await accounts.keys.of(user.id) if not key.until_us]
-    holders = [await accounts.credentials.of_key(one) for one in lasting]
-    return any(one is not None and one.principal.operator for one in holders)
+    permanent_keys = [key.id for key in await accounts.keys.of(user.id) if not key.until_us]
+    credentials = [await accounts.credentials.of_key(key_id) for key_id in permanent_keys]
+    return any(credential is not None and credential.principal.operator for credential in credentials)

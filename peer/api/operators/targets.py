@@ -15,13 +15,13 @@ from peer.accounts.tables import Page
 from peer.alerts.service import TEST_TARGET
 from peer.api.context import Call
 from peer.api.declare import route
-from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
+from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, next_of, start_of
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.notifications import targets as stored
 from peer.objects.callers import OPERATORS
 
-Named: TypeAlias = Annotated[str, about("The name of a webhook target.")]
+TargetName: TypeAlias = Annotated[str, about("The name of a webhook target.")]
 Local: TypeAlias = Annotated[
     bool, about("Whether the webhook may have an address of the peers' own machines, or a link-local one.")
 ]
@@ -76,32 +76,31 @@ class Delivery(Struct):
 
 
 @route("GET /v1/targets", "view_account", Action.Authenticated)
-async def list_targets(call: Call, *, after: After = "", limit: Limit = PAGE_MOST) -> Targets:
+async def list_targets(call: Call, *, after: After = "", limit: Limit = MAX_PAGE_SIZE) -> Targets:
     """List the webhook targets that the notification rules of your buckets may name.
 
     Operators get all targets, with their addresses.
     """
     if call.principal.operator:
         page = await call.context.targets.page(start_of(after), limit)
-        found = [
-            Target(one.name, one.url, one.local, await _owner(call, one), iso_time(one.created_us))
-            for one in page.records
+        entries = [
+            Target(t.name, t.url, t.local, await _tenant(call, t), iso_time(t.created_us))
+            for t in page.records
         ]
     else:
-        page = await _serving(call, start_of(after), limit)
-        found = [Target(one.name) for one in page.records]
-    return Targets(found, next_of(page.next))
+        page = await _usable_targets(call, start_of(after), limit)
+        entries = [Target(t.name) for t in page.records]
+    return Targets(entries, next_of(page.next))
 
 
-async def _serving(call: Call, start: bytes, limit: int) -> Page[stored.Target]:
-    """Return a page of the targets that serve the sender's tenant. Its `next` is such a target, too, so the sender
-    learns no names of others."""
-    found: list[stored.Target] = []
-    rest: bytes | None = start
-    while rest is not None and len(found) <= limit:
-        targets, rest = await call.context.targets.page(rest)
-        found += [target for target in targets if target.serves(call.principal.caller.tenant)]
-    return Page(found[:limit], found[limit].name.encode() if len(found) > limit else None)
+async def _usable_targets(call: Call, start: bytes, limit: int) -> Page[stored.Target]:
+    """A page of the targets that the sender's tenant may use. `next` is one of those too, so no other names leak."""
+    usable: list[stored.Target] = []
+    cursor: bytes | None = start
+    while cursor is not None and len(usable) <= limit:
+        targets, cursor = await call.context.targets.page(cursor)
+        usable += [target for target in targets if target.serves(call.principal.caller.tenant)]
+    return Page(usable[:limit], usable[limit].name.encode() if len(usable) > limit else None)
 
 
 @route(
@@ -112,12 +111,12 @@ async def create_target(call: Call, body: TargetToCreate) -> NewTarget:
     """Allow a webhook as a target of notifications. Only this answer has the secret that signs them."""
     call.audit("target.create", body.name)
     tenant = None if body.tenant is None else (await call.context.accounts.tenants.find(body.tenant)).id
-    one, secret = await call.context.targets.create(body.name, body.url, local=body.local, tenant=tenant)
-    return NewTarget(one.name, one.url, one.local, await _owner(call, one), iso_time(one.created_us), secret)
+    new, secret = await call.context.targets.create(body.name, body.url, local=body.local, tenant=tenant)
+    return NewTarget(new.name, new.url, new.local, await _tenant(call, new), iso_time(new.created_us), secret)
 
 
 @route("DELETE /v1/targets/{target}", "change_account", Action.Operate, audit="target.delete")
-async def delete_target(call: Call, name: Named) -> None:
+async def delete_target(call: Call, name: TargetName) -> None:
     """Delete a webhook target.
 
     Events that wait for the target are dropped a moment later, unless it has been created again by then.
@@ -126,7 +125,7 @@ async def delete_target(call: Call, name: Named) -> None:
 
 
 @route("POST /v1/targets/{target}/test", "change_account", Action.Operate)
-async def test_target(call: Call, name: Named) -> Delivery:
+async def test_target(call: Call, name: TargetName) -> Delivery:
     """Send an `s3:TestEvent` from the answering peer to a webhook target.
 
     With the name `@alert`, the peer sends a test message to the receivers of its `--alert` instead.
@@ -142,11 +141,11 @@ async def test_target(call: Call, name: Named) -> Delivery:
     return Delivery(not problem, problem)
 
 
-async def _owner(call: Call, target: stored.Target) -> str | None:
+async def _tenant(call: Call, target: stored.Target) -> str | None:
     """The name of a target's tenant; its id in hex if it is gone, and None if the target serves all."""
     if target.tenant is None:
         return None
-    found = await call.context.accounts.tenants.get(target.tenant)
+    owner = await call.context.accounts.tenants.get(target.tenant)
     return (
-        OPERATORS_TENANT.name if target.tenant == OPERATORS else found.name if found else target.tenant.hex()
+        OPERATORS_TENANT.name if target.tenant == OPERATORS else owner.name if owner else target.tenant.hex()
     )

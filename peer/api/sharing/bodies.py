@@ -9,7 +9,7 @@ from msgspec import UNSET, Struct, UnsetType
 from peer.base.shapes import Count, Time, about
 from peer.errors import invalid_argument
 
-RECEIVE_MOST: Final = 10**15
+MAX_RECEIVE_BYTES: Final = 10**15
 
 
 def is_folder(key: str) -> bool:
@@ -39,7 +39,7 @@ class NewShare(Struct):
     """Instead of a link: share with this group, as NAME in your tenant or as TENANT/NAME."""
     edit: bool = False
     """The user or group may also store, rename and delete. The bucket must keep versions."""
-    receive: Annotated[int, about(minimum=1, maximum=RECEIVE_MOST)] | None = None
+    receive: Annotated[int, about(minimum=1, maximum=MAX_RECEIVE_BYTES)] | None = None
     """Make a link that shows nothing, and receives files into the folder `prefix`: at most this many bytes, and 10,000
     files."""
 
@@ -57,11 +57,11 @@ class NewShare(Struct):
         if not is_folder(self.prefix or ""):
             raise invalid_argument("a folder that is shared with people ends with a slash")
         if self.key is not None and self.key.endswith("/"):
-            # Its editor could lead another share to that folder (`announce_moves`).
+            # Otherwise the recipient could redirect another share to that folder (`announce_moves`).
             raise invalid_argument("a key that ends with a slash is a folder; give it as prefix")
 
     def _check_receiving(self, size: int) -> None:
-        if not 1 <= size <= RECEIVE_MOST:
+        if not 1 <= size <= MAX_RECEIVE_BYTES:
             raise invalid_argument("a link can receive from 1 byte to 1 PB")
         if self.prefix is None or not is_folder(self.prefix):
             raise invalid_argument("a link receives into a folder; give a prefix that ends with a slash")

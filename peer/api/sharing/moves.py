@@ -18,7 +18,7 @@ from peer.api.sharing.parties import link_context, maker_of, recipient_of
 from peer.errors import invalid_argument
 from peer.moves import links
 
-STEPS_MOST: Final = 1000
+MAX_STEPS: Final = 1000
 
 
 class Step(Struct):
@@ -34,7 +34,7 @@ class Step(Struct):
 
 class Moves(Struct):
     bucket: str
-    steps: Annotated[list[Step], Meta(max_length=STEPS_MOST)]
+    steps: Annotated[list[Step], Meta(max_length=MAX_STEPS)]
     stage: Literal["plan", "begin", "end"]
     """`plan` changes nothing. Send `begin` before the first object is moved or deleted, and again when you resume. Send
     `end` when you stop."""
@@ -88,18 +88,18 @@ async def announce_moves(call: Call, body: Moves) -> AllConcerned:
         folders = [(source.id, step.key.encode()) for step in body.steps if is_folder(step.key)]
         await call.context.mover.refuse_if_moving(folders)
     obstacles = dict(await links.announce(ctx, sender, source, target, steps, body.stage))
-    sight, is_own = Visibility(call.context.gate, sender, call), source.tenant == sender.caller.tenant
-    seen = {
-        key for key in {one.link.key for one in obstacles} if is_own and await sight.has(source.name, key)
+    visibility, is_own = Visibility(call.context.gate, sender, call), source.tenant == sender.caller.tenant
+    visible = {
+        key for key in {f.link.key for f in obstacles} if is_own and await visibility.has(source.name, key)
     }
 
-    async def shown(one: Follower) -> Concerned | None:
-        link = one.link
+    async def describe(follower: Follower) -> Concerned | None:
+        link = follower.link
         to = await recipient_of(call, link)
         if link.to is not None and to is UNSET:
             return None
-        return Concerned(id_text(link), maker_of(call, one), text_of(link.key), obstacles[one], to)
+        return Concerned(id_text(link), maker_of(call, follower), text_of(link.key), obstacles[follower], to)
 
     return AllConcerned(
-        await map_links(shown, [one for one in obstacles if one.link.key in seen and one.opens(source)])
+        await map_links(describe, [f for f in obstacles if f.link.key in visible and f.opens(source)])
     )

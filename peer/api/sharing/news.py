@@ -1,7 +1,7 @@
 """/v1/shares/seen: which shares, and which files from guests, a user has not looked at yet.
 
-A *mark* is a hash of a share, or of a link with the number of its files. The user's record lists the marks that it has seen.
-So no clock matters, sharing writes nothing for the members of a group, and what arrives while the user looks stays new.
+A *mark* is a hash of a share, or of a link with the number of its files. The user's record lists the marks seen so far.
+This needs no clock and no write for each member of a group, and a file that arrives while the user looks stays new.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from peer.api.declare import route
 from peer.api.sharing.bodies import Share
 
 MAX_NEW: Final = 250
-"""Of a list, only so many entries can be new: the latest."""
+"""Only the latest entries of a list can be marked as new."""
 MAX_SEEN: Final = 4 * MAX_NEW
 
 
@@ -46,7 +46,7 @@ async def see_shares(call: Call, body: Seen) -> None:
 
 
 async def with_news(call: Call, shares: list[Share], links: Sequence[Link]) -> list[Share]:
-    """Set `new` in the descriptions of these links, the latest of which comes first."""
+    """Set `new` in `shares`, which must be sorted newest first."""
     caller = call.principal.caller
     if caller.user and caller.has_record and (marks := _marks(links, caller.user)):
         seen = set(value_of(await call.context.accounts.users.get(caller.user), SEEN) or ())

@@ -1,4 +1,4 @@
-"""Who asks about a share, who made it, and who receives it."""
+"""Identifies the sender of a request, and a share's creator and recipient."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def link_context(call: Call) -> LinkContext:
 
 
 def maker_of(call: Call, follower: Follower) -> str | None:
-    """The name of the link's user; None if that is the sender."""
+    """The name of the link's creator; None if that is the sender."""
     return None if follower.user is None or follower.link.user == sender_id(call) else follower.user.name
 
 

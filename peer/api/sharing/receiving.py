@@ -1,9 +1,9 @@
-"""Stores what a guest sends to a link that receives files. `guests` has the route, `peer.accounts.intake` the size.
+"""Stores the files that guests send to an upload link. `guests` has the route, and `peer.accounts.intake` the quota.
 
 DROP-1  Such a link shows nothing of its folder, and no answer depends on the names in it. Its token is longer than those
-    of other links, so an earlier version, which would open it for reading, takes it for no token.
+    of other links, so older versions, which would open the link for reading, reject the token.
 DROP-2  A guest never replaces a file, nor takes the name of a folder or of a deleted file that can be restored. The
-    guest's file gets a random addition to its name instead, also if the name is taken while the bytes come.
+    guest's file gets a random suffix instead, even if the name is taken during the upload.
 """
 
 from __future__ import annotations
@@ -38,42 +38,44 @@ from peer.objects.names import check_key
 from peer.objects.store import DeleteMarker, ObjectPut
 from peer.objects.upload import EmptyBody
 
-NAME_BYTES: Final = 240
-"""With the addition, a name fits into the 255 bytes of file systems."""
-ENDING_BYTES: Final = 16
-_UNFIT: Final = re.compile(rf"[/\\\x00-\x1f\x7f-\x9f\u2028\u2029{TURNS}]|^\.")
-_HARMLESS: Final = ("LinkEnded", "LinkFull", "LinkBusy", "IncompleteBody", "BadDigest", "InvalidDigest")
-_NEW: Final = Conditions(if_none_match=frozenset("*"))
+MAX_NAME_BYTES: Final = 240
+"""Even with the random suffix, a name fits into the 255 bytes that file systems allow."""
+MAX_EXTENSION_BYTES: Final = 16
+_UNSAFE_CHARACTERS: Final = re.compile(rf"[/\\\x00-\x1f\x7f-\x9f\u2028\u2029{TURNS}]|^\.")
+_SAFE_CODES: Final = ("LinkEnded", "LinkFull", "LinkBusy", "IncompleteBody", "BadDigest", "InvalidDigest")
+_ONLY_NEW: Final = Conditions(if_none_match=frozenset("*"))
 
 
-def names_for(given: bytes) -> tuple[str, str]:
-    """The name of a guest's file, and that for a clash. Neither is a path, hidden, or too long."""
-    name = _UNFIT.sub("_", unicodedata.normalize("NFC", given.decode("utf-8", "replace")).strip())
-    stem, ending = os.path.splitext(name.rstrip(". "))
+def names_for(requested: bytes) -> tuple[str, str]:
+    """Return a guest file's name, and a fallback for a collision. Neither is a path, hidden, or too long."""
+    name = _UNSAFE_CHARACTERS.sub(
+        "_", unicodedata.normalize("NFC", requested.decode("utf-8", "replace")).strip()
+    )
+    stem, extension = os.path.splitext(name.rstrip(". "))
     if not stem:
         raise invalid_argument("the file has no name; with curl, end the link with a slash")
-    if len(ending.encode()) > ENDING_BYTES:
-        stem, ending = stem + ending, ""
-    stem = stem.encode()[: NAME_BYTES - len(ending.encode())].decode("utf-8", "ignore")
-    return stem + ending, f"{stem} ({secrets.token_hex(4)}){ending}"
+    if len(extension.encode()) > MAX_EXTENSION_BYTES:
+        stem, extension = stem + extension, ""
+    stem = stem.encode()[: MAX_NAME_BYTES - len(extension.encode())].decode("utf-8", "ignore")
+    return stem + extension, f"{stem} ({secrets.token_hex(4)}){extension}"
 
 
 def _type_for(name: str) -> str:
-    """By the name alone, and never a type that can have scripts."""
-    shown = type_of(name, DEFAULT_TYPE)
-    return DEFAULT_TYPE if shown.endswith("+xml") else shown
+    """Derive the content type from the name alone, and never choose one that can contain scripts."""
+    content_type = type_of(name, DEFAULT_TYPE)
+    return DEFAULT_TYPE if content_type.endswith("+xml") else content_type
 
 
-async def keep_folder(permit: Permit, link: Link) -> None:
-    """Store the object that stands for the link's folder: a link can follow a rename only with an object (GUEST-5)."""
-    with suppress(AtollError):  # it is there; or else the link works without it
+async def create_folder_marker(permit: Permit, link: Link) -> None:
+    """Create the folder's marker object, because a link can follow a rename only if its folder has an object (GUEST-5)."""
+    with suppress(AtollError):  # the marker may exist already, and the link works without it
         await permit.objects.write(
-            link.bucket, link.key, EmptyBody(), ObjectPut(Attributes(DEFAULT_TYPE), 0, _NEW)
+            link.bucket, link.key, EmptyBody(), ObjectPut(Attributes(DEFAULT_TYPE), 0, _ONLY_NEW)
         )
 
 
-class Arrival:
-    """One file on its way. It is also the body that is stored, and renews its room as it is read."""
+class GuestUpload:
+    """A guest's upload of one file. It also wraps the request body, to renew its reservation as it is read."""
 
     def __init__(self, call: Call, ctx: LinkContext, link: Link, name: bytes) -> None:
         self._call = call
@@ -88,61 +90,61 @@ class Arrival:
         self.size = size
         operation = operation_of(headers) or secrets.token_bytes(8)
         mark = hashlib.sha256(b"%b%d/%b" % (operation, size, name)).digest()[:8]
-        self._room = Reservation(ctx.replica.env, ctx.accounts.tables.links, link, size, mark)
+        self._reservation = Reservation(ctx.replica.env, ctx.accounts.tables.links, link, size, mark)
         self._keys: list[bytes] = []
-        self._commits = False
+        self._is_committing = False
 
     @property
     def left(self) -> int:
-        return self._room.left
+        return self._reservation.left
 
     async def store(self) -> None:
-        """Raises errors that are fit for a guest."""
+        """Raises only errors that are safe to show to a guest."""
         try:
             await self._put()
         except AlreadyStored:
-            await self._room.end(stored=False)
+            await self._reservation.end(stored=False)
         except AtollError as error:
-            if not self._commits or error.state_changed is False:
-                await self._room.end(stored=False)
-            raise _for_guest(error) from None
+            if not self._is_committing or error.state_changed is False:
+                await self._reservation.end(stored=False)
+            raise _redact_error(error) from None
         else:
-            await self._room.end(stored=True)
+            await self._reservation.end(stored=True)
             self._ctx.accounts.notices.arrived(self._link)
 
     async def _put(self) -> None:
         request = self._call.request
-        permit = await self._enter(await self._room.hold())
+        permit = await self._authorize(await self._reservation.hold())
         with Body(request, self._call.context.transfers) as self._body:
             self._body.expect(md5_in(request.headers), sha256_in(request.headers))
             attributes = Attributes(_type_for(self._names[0]), more=fields.AUTHOR.into(None, fields.GUEST))
-            put = ObjectPut(attributes, self.size, _NEW, keys=self._counted)
+            put = ObjectPut(attributes, self.size, _ONLY_NEW, keys=self._prepare_commit)
             await permit.objects.write(self._link.bucket, self._keys[0], self, put)
 
     async def read(self, *, few: bool = False) -> bytes:
-        await self._room.renew()
+        await self._reservation.renew()
         return await self._body.read(few=few)
 
     def holds_buffer(self, yes: bool) -> None:
         self._body.holds_buffer(yes)
 
-    async def _counted(self) -> list[bytes]:
-        """An upload may take hours, so the link's rights and folder are looked at again."""
+    async def _prepare_commit(self) -> list[bytes]:
+        """An upload may take hours, so the link's rights and folder are checked again before the commit."""
         bucket = self._link.bucket_id
-        await self._enter(await self._room.count())
+        await self._authorize(await self._reservation.count())
         if self._link.bucket_id != bucket:
             raise Unavailable("the folder was moved")
-        self._commits = True
+        self._is_committing = True
         return self._keys
 
-    async def _enter(self, link: Link) -> Permit:
-        """Act for the link's user, who must be allowed both names (DROP-1), and choose the keys to try."""
+    async def _authorize(self, link: Link) -> Permit:
+        """Act for the link's creator, and choose the keys to try. Both are checked, so a denial leaks no name (DROP-1)."""
         call = self._call
         self._link = link = await settled(self._ctx, link)
         if link.lost_files:
             raise files_gone()
-        granted = Grant(link.bucket, link.key.decode(), False, True)
-        principal = await self._ctx.accounts.credentials.without_session(link.user, (granted,), link)
+        grant = Grant(link.bucket, link.key.decode(), False, True)
+        principal = await self._ctx.accounts.credentials.without_session(link.user, (grant,), link)
         if principal is None:
             raise no_link()
         call.act_for(principal)
@@ -157,8 +159,8 @@ class Arrival:
         return permit
 
     async def _is_taken(self, permit: Permit) -> bool:
-        """Looks at everything whatever it finds, so that the time tells little."""
-        link, name, found = self._link, self._names[0], []
+        """Does all lookups whatever they find, so that the timing reveals little."""
+        link, name, taken = self._link, self._names[0], []
         for spelling in {name, unicodedata.normalize("NFD", name)}:
             key = link.key + spelling.encode()
             below = await list_objects(
@@ -166,26 +168,26 @@ class Arrival:
             )  # fmt: skip
             try:
                 await permit.objects.find(link.bucket, key, inline=False)
-                found.append(True)
+                taken.append(True)
             except Invalid as error:
-                found.append(isinstance(error, DeleteMarker) or bool(below.objects))
-        return any(found)
+                taken.append(isinstance(error, DeleteMarker) or bool(below.objects))
+        return any(taken)
 
 
-def _for_guest(error: AtollError) -> AtollError:
-    """The error in words that name no bucket, key, user or limit of the owner."""
-    if error.code in _HARMLESS:
+def _redact_error(error: AtollError) -> AtollError:
+    """Reword the error so that it names no bucket, key, user or limit of the owner."""
+    if error.code in _SAFE_CODES:
         return error
     if isinstance(error, NotFound):
         return no_link()
     if error.code == "QuotaExceeded" or isinstance(error, Full):
-        words = "there is no room for this file; tell the person who sent the link"
+        message = "there is no room for this file; tell the person who sent the link"
     elif isinstance(error, Denied):
-        words = "this file may not be stored through the link; tell the person who sent it"
+        message = "this file may not be stored through the link; tell the person who sent it"
     elif isinstance(error, Invalid) and not isinstance(error, Conflict):
-        words = "this file is too large, or its name too long"
+        message = "this file is too large, or its name too long"
     elif error.state_changed is False:
         return Unavailable("the file cannot be stored at the moment; try again in a minute")
     else:
-        words = "it is not certain that the file has arrived; send it again"
-    return type(error)(words, code=error.code, status=error.status)
+        message = "it is not certain that the file has arrived; send it again"
+    return type(error)(message, code=error.code, status=error.status)

@@ -23,9 +23,9 @@ from peer.api.arguments import time_us
 from peer.api.context import Call, links_url
 from peer.api.data.objects import text_of
 from peer.api.declare import Later, route
-from peer.api.sharing.bodies import RECEIVE_MOST as RECEIVE_MOST  # released, like those of `moves`
+from peer.api.sharing.bodies import MAX_RECEIVE_BYTES as RECEIVE_MOST  # noqa: F401 (released, like those of `moves`)
 from peer.api.sharing.bodies import NewShare, Share, ShareChange, SharedWith, Shares
-from peer.api.sharing.moves import STEPS_MOST as STEPS_MOST
+from peer.api.sharing.moves import MAX_STEPS as STEPS_MOST  # noqa: F401
 from peer.api.sharing.moves import AllConcerned as AllConcerned
 from peer.api.sharing.moves import Concerned as Concerned
 from peer.api.sharing.moves import Moves as Moves
@@ -33,7 +33,7 @@ from peer.api.sharing.moves import Step as Step
 from peer.api.sharing.moves import announce_moves as announce_moves
 from peer.api.sharing.news import with_news
 from peer.api.sharing.parties import link_context, maker_of, recipient_of, sender_id
-from peer.api.sharing.receiving import keep_folder
+from peer.api.sharing.receiving import create_folder_marker
 from peer.base.shapes import about
 from peer.base.times import SECOND_US, iso_time
 from peer.bucketsettings.table import TITLE
@@ -43,10 +43,9 @@ from peer.objects.levels import need
 from peer.objects.names import check_key
 from ring.levels import SHARES_LEVEL
 
-LIFE_S: Final = 7 * 86_400
-"""A link ends after this time if the request does not give another one."""
+DEFAULT_LIFE_S: Final = 7 * 86_400
 
-Named = Annotated[str, about("The link's id, or the token in its address.")]
+ShareId = Annotated[str, about("The link's id, or the token in its address.")]
 
 
 @route(
@@ -70,89 +69,87 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
     With `receive`, guests upload files instead (sendToLinkBelow), which count as yours. You must be allowed to list the
     folder and to store in it. A missing folder is created.
     """
-    user, asked = _user(call), await body()
-    if asked.is_for_people:
+    user, spec = _sender_user_id(call), await body()
+    if spec.is_for_people:
         need(call.context.replica.epoch, SHARES_LEVEL)
-    if asked.expires is not None or asked.forever or asked.is_for_people:
-        until_us = await _until(call, asked.expires)
+    if spec.expires is not None or spec.forever or spec.is_for_people:
+        until_us = await _parse_expiry(call, spec.expires)
     else:
-        until_us = await _with_key(call, call.context.replica.env.wall_us() + LIFE_S * SECOND_US)
-    name = (asked.key or asked.prefix or "").encode()
-    if name or asked.key is not None:
+        until_us = await _cap_expiry(call, call.context.replica.env.wall_us() + DEFAULT_LIFE_S * SECOND_US)
+    name = (spec.key or spec.prefix or "").encode()
+    if name or spec.key is not None:
         check_key(name)
-    if asked.key is None:
-        permit = await call.need(Action.ListBucket, asked.bucket, params=Params(prefix=name, delimiter=b"/"))
+    if spec.key is None:
+        permit = await call.need(Action.ListBucket, spec.bucket, params=Params(prefix=name, delimiter=b"/"))
     else:
-        permit = await call.need(Action.GetObject, asked.bucket, name, asked.version)
-        found = await permit.objects.find(asked.bucket, name, inline=False, version=asked.version)
+        permit = await call.need(Action.GetObject, spec.bucket, name, spec.version)
+        found = await permit.objects.find(spec.bucket, name, inline=False, version=spec.version)
         if found.head.needs_key:
             raise KeyNeeded(
                 "the file is encrypted with a key of its client (SSE-C), which Atoll does not keep, so nobody could open"
                 " it; share a copy that is stored without such a key"
             )
     target = LinkTarget(
-        await permit.objects.buckets.find(asked.bucket), name, asked.key is None, asked.version or ""
+        await permit.objects.buckets.find(spec.bucket), name, spec.key is None, spec.version or ""
     )
     if target.bucket.tenant != call.principal.caller.tenant:
         raise Denied("what is shared with you cannot be passed on; ask its owner to share it")
-    if asked.is_for_people:
-        return await _share_with(call, asked, target, until_us)
-    call.audit("share.create", f"{asked.bucket}/{text_of(name)}")
-    call.audit_detail = "by a link that receives files" if asked.receive else "by a link"
-    storing = await call.need(Action.PutObject, asked.bucket, name or b"file") if asked.receive else None
+    if spec.is_for_people:
+        return await _share_with(call, spec, target, until_us)
+    call.audit("share.create", f"{spec.bucket}/{text_of(name)}")
+    call.audit_detail = "by a link that receives files" if spec.receive else "by a link"
+    writer = await call.need(Action.PutObject, spec.bucket, name or b"file") if spec.receive else None
     link = await call.context.accounts.links.create(
         user,
         target,
         until_us=until_us,
-        password=asked.password or "",
-        most=asked.downloads or 0,
+        password=spec.password or "",
+        most=spec.downloads or 0,
         narrowing=narrowing(call.principal, call.principal.caller.tenant),
-        receive=asked.receive or 0,
+        receive=spec.receive or 0,
     )
-    if storing and name:
-        await keep_folder(storing, link)
-    return _share(call, link)
+    if writer and name:
+        await create_folder_marker(writer, link)
+    return _entry(call, link)
 
 
-async def _share_with(call: Call, asked: NewShare, target: LinkTarget, until_us: int) -> Share:
-    user, accounts, tenant = _user(call), call.context.accounts, call.principal.caller.tenant
-    whom = asked.user if asked.group is None else f"group {asked.group}"
-    _audit_share(call, "share.create", f"{asked.bucket}/{text_of(target.key)}", whom or "", edit=asked.edit)
-    if asked.edit:
-        await _need_versions(call, asked.bucket)
+async def _share_with(call: Call, spec: NewShare, target: LinkTarget, until_us: int) -> Share:
+    user, accounts, tenant = _sender_user_id(call), call.context.accounts, call.principal.caller.tenant
+    who = spec.user if spec.group is None else f"group {spec.group}"
+    _audit_share(call, "share.create", f"{spec.bucket}/{text_of(target.key)}", who or "", edit=spec.edit)
+    if spec.edit:
+        await _need_versions(call, spec.bucket)
     accounts.links.check_expiry(until_us)
     narrowed = narrowing(call.principal, tenant)
     async with accounts.throttles.trying("recipient", user, MAX_WRONG_NAMES):
-        if asked.group is None:
-            to = await accounts.shares.user_called(asked.user or "")
+        if spec.group is None:
+            to = await accounts.shares.user_called(spec.user or "")
         else:
-            to = await accounts.shares.group_called(asked.group, tenant)
+            to = await accounts.shares.group_called(spec.group, tenant)
         if to.user == user:
             raise invalid_argument("you have these files already; name somebody else")
-        own = [
-            one for one in await accounts.links.of(user) if one.to == to and is_within(one, call.principal)
-        ]
-        for known in (one.link for one in await all_settled(link_context(call), own)):
-            is_same = (known.bucket_id, known.key, known.is_prefix) == (target.bucket.id, *target[1:3])
-            if is_same and not known.lost_files:
-                keeps_end = asked.expires is None and not asked.forever
-                if keeps_end and not known.has_expired(call.context.replica.env.wall_us()):
-                    until_us = await _with_key(call, known.until_us)
-                share = await accounts.links.change(user, id_text(known), until_us=until_us, edit=asked.edit)
+        own = [s for s in await accounts.links.of(user) if s.to == to and is_within(s, call.principal)]
+        for old in (f.link for f in await all_settled(link_context(call), own)):
+            is_same = (old.bucket_id, old.key, old.is_prefix) == (target.bucket.id, *target[1:3])
+            if is_same and not old.lost_files:
+                keeps_expiry = spec.expires is None and not spec.forever
+                if keeps_expiry and not old.has_expired(call.context.replica.env.wall_us()):
+                    until_us = await _cap_expiry(call, old.until_us)
+                share = await accounts.links.change(user, id_text(old), until_us=until_us, edit=spec.edit)
                 break
         else:
-            share = await accounts.shares.create(user, target, to, asked.edit, until_us, narrowed)
+            share = await accounts.shares.create(user, target, to, spec.edit, until_us, narrowed)
             accounts.notices.shared(user, call.principal.name, to)
-    return _share(call, share, to=await recipient_of(call, share))
+    return _entry(call, share, to=await recipient_of(call, share))
 
 
-def _audit_share(call: Call, kind: str, name: str, whom: str, *, edit: bool) -> None:
+def _audit_share(call: Call, kind: str, name: str, recipient: str, *, edit: bool) -> None:
     call.audit(kind, name)
-    call.audit_detail = f"with {whom[:80]} to {'edit' if edit else 'view'}"
+    call.audit_detail = f"with {recipient[:80]} to {'edit' if edit else 'view'}"
 
 
 async def _need_versions(call: Call, bucket: str) -> None:
-    """Editors must destroy nothing for good."""
+    """Recipients may edit only where versions are kept, so that they cannot destroy anything permanently."""
     if (await call.context.gate.look(bucket, fresh=True))[0].versioning != ENABLED:
         raise Conflict(
             f"others may edit only where what they replace or delete can be restored, and bucket {bucket!r} keeps no"
@@ -173,43 +170,43 @@ async def list_shares(
     Expired links stay in the list for a month. Without `bucket`, an access key with policies finds only the links that
     inherit its limits.
     """
-    user, links = _user(call), call.context.accounts.links
+    user, links = _sender_user_id(call), call.context.accounts.links
     if received:
-        return Shares([one for one in await _received(call) if bucket in (None, one.bucket)])
+        return Shares([share for share in await _received(call) if bucket in (None, share.bucket)])
     if bucket is None:
-        found = await all_settled(
-            link_context(call), [one for one in await links.of(user) if is_within(one, call.principal)]
+        followers = await all_settled(
+            link_context(call), [link for link in await links.of(user) if is_within(link, call.principal)]
         )
     else:
-        known = await _bucket(call, bucket)
-        found = await all_settled(link_context(call), await links.into(known, user, fresh=False))
-        found = [one for one in found if one.link.bucket_id == known.id and one.opens(known)]
-        sight = Visibility(call.context.gate, call.principal, call)
-        found = [
-            one
-            for one in found
-            if (one.link.user == user and is_within(one.link, call.principal))
-            or await sight.has(bucket, one.link.key)
+        record = await _own_bucket(call, bucket)
+        followers = await all_settled(link_context(call), await links.into(record, user, fresh=False))
+        followers = [f for f in followers if f.link.bucket_id == record.id and f.opens(record)]
+        visibility = Visibility(call.context.gate, call.principal, call)
+        followers = [
+            f
+            for f in followers
+            if (f.link.user == user and is_within(f.link, call.principal))
+            or await visibility.has(bucket, f.link.key)
         ]
-    found.sort(key=lambda one: one.link.created_us, reverse=True)
+    followers.sort(key=lambda f: f.link.created_us, reverse=True)
 
-    buckets = await _buckets_named(call, {one.link.bucket for one in found})
+    buckets = await _buckets_named(call, {f.link.bucket for f in followers})
 
-    async def described(one: Follower) -> Share | None:
-        if one.link.to is not None and not people:
+    async def describe(f: Follower) -> Share | None:
+        if f.link.to is not None and not people:
             return None
-        if (to := await recipient_of(call, one.link)) is UNSET and one.link.to is not None:
-            await call.context.accounts.shares.revoke(one.link)  # its recipient is gone for good
+        if (to := await recipient_of(call, f.link)) is UNSET and f.link.to is not None:
+            await call.context.accounts.shares.revoke(f.link)  # its recipient was deleted
             return None
-        share = _share(call, one.link, maker_of(call, one), to)
-        if _has_lost_bucket(call, one.link, buckets):
+        share = _entry(call, f.link, maker_of(call, f), to)
+        if _has_lost_bucket(call, f.link, buckets):
             share.files_gone = True
-        elif one.user is None and not share.expired:  # it has ended with the key that made it, by now
+        elif f.user is None and not share.expired:  # it has ended with the access key that created it
             share.expired, share.expires = True, iso_time(call.context.replica.env.wall_us() - SECOND_US)
         return share
 
-    own = [one.link for one in found if one.link.user == user]
-    return Shares(await with_news(call, await map_links(described, found), own))
+    own = [f.link for f in followers if f.link.user == user]
+    return Shares(await with_news(call, await map_links(describe, followers), own))
 
 
 async def _buckets_named(call: Call, names: set[str]) -> dict[str, Bucket]:
@@ -230,20 +227,20 @@ def _has_lost_bucket(call: Call, link: Link, buckets: dict[str, Bucket]) -> bool
 
 
 async def _received(call: Call) -> list[Share]:
-    found = await following.received(link_context(call), call.principal.caller)
-    found.sort(key=lambda one: one.link.created_us, reverse=True)
+    followers = await following.received(link_context(call), call.principal.caller)
+    followers.sort(key=lambda f: f.link.created_us, reverse=True)
     permit = await call.need(Action.Authenticated, "")
-    buckets = await _buckets_named(call, {one.link.bucket for one in found if permit.shows(one.link.bucket)})
+    buckets = await _buckets_named(call, {f.link.bucket for f in followers if permit.shows(f.link.bucket)})
     shares = []
-    for one in found:
-        link, bucket = one.link, buckets.get(one.link.bucket)
-        if bucket and bucket.id == link.bucket_id and one.opens(bucket) and link.user != sender_id(call):
-            to = SharedWith(user=call.principal.name) if _is_given(call, link) else UNSET
-            share = _share(call, link, maker_of(call, one), to)
+    for f in followers:
+        link, bucket = f.link, buckets.get(f.link.bucket)
+        if bucket and bucket.id == link.bucket_id and f.opens(bucket) and link.user != sender_id(call):
+            to = SharedWith(user=call.principal.name) if _is_shared_with_sender(call, link) else UNSET
+            share = _entry(call, link, maker_of(call, f), to)
             share.edit = link.edit and bucket.versioning == ENABLED
             share.title = UNSET if link.key else (bucket.more or {}).get(TITLE.name, UNSET)
             shares.append(share)
-    return await with_news(call, shares, [one.link for one in found])
+    return await with_news(call, shares, [f.link for f in followers])
 
 
 @route(
@@ -253,77 +250,77 @@ async def _received(call: Call) -> list[Share]:
         (409, "LinkEnded: the link's files are gone. NeedsVersioning: `edit` needs a bucket that keeps versions."),
     ],
 )  # fmt: skip
-async def change_share(call: Call, share: Named, body: ShareChange) -> Share:
+async def change_share(call: Call, share: ShareId, body: ShareChange) -> Share:
     """Change a link's expiry or password, or a share's expiry or `edit`.
 
     You can change a link even after it has expired. Its address stays the same, and all peers apply the change within 5
     seconds. A change of a share with people applies at once.
     """
-    user = _user(call)
+    user = _sender_user_id(call)
     call.audit("share.change", share if len(share) == ID_CHARACTERS else "")
-    links, key_ends_us = call.context.accounts.links, await _with_key(call, 0)
-    known = await links.find(user, share)
-    need_within(known, call.principal)
-    if (body.edit if known.to is None else body.password) is not UNSET:
+    links, key_expiry_us = call.context.accounts.links, await _cap_expiry(call, 0)
+    old = await links.find(user, share)
+    need_within(old, call.principal)
+    if (body.edit if old.to is None else body.password) is not UNSET:
         raise invalid_argument("only a link has a password, and only a share with people `edit`")
-    if known.to is not None:
-        await _audit_known(call, "share.change", known, edit=known.edit if body.edit is UNSET else body.edit)
-    if key_ends_us and body.expires is UNSET and not 0 < known.until_us <= key_ends_us:
+    if old.to is not None:
+        await _audit_existing(call, "share.change", old, edit=old.edit if body.edit is UNSET else body.edit)
+    if key_expiry_us and body.expires is UNSET and not 0 < old.until_us <= key_expiry_us:
         raise Denied(
             "this lasts longer than your access key; sign in to change it, or also give an earlier end"
         )
-    known = await following.settled(link_context(call), known)
-    if _has_lost_bucket(call, known, await _buckets_named(call, {known.bucket})):
+    old = await following.settled(link_context(call), old)
+    if _has_lost_bucket(call, old, await _buckets_named(call, {old.bucket})):
         raise Conflict(
             "this has ended, because its bucket was removed or is another tenant's; share the files again",
             code="LinkEnded",
             status=409,
         )
     if body.edit is True:
-        await _need_versions(call, known.bucket)
+        await _need_versions(call, old.bucket)
     link = await links.change(
         user,
         share,
-        until_us=None if body.expires is UNSET else await _until(call, body.expires),
+        until_us=None if body.expires is UNSET else await _parse_expiry(call, body.expires),
         password=None if body.password is UNSET else body.password or "",
         edit=None if body.edit is UNSET else body.edit,
     )
-    return _share(call, link, to=await recipient_of(call, link))
+    return _entry(call, link, to=await recipient_of(call, link))
 
 
 @route("DELETE /v1/shares/{share}", "change_account", Action.Authenticated)
-async def revoke_share(call: Call, share: Named) -> None:
+async def revoke_share(call: Call, share: ShareId) -> None:
     """Revoke a link, or end a share with people.
 
     Within 5 seconds no peer opens the link. A share ends at once. You can also end a share of another member of your tenant
     if you could have made it, and a share that was given to you, but not one that was given to your group.
     """
-    user, accounts = _user(call), call.context.accounts
+    user, accounts = _sender_user_id(call), call.context.accounts
     call.audit("share.revoke", share if len(share) == ID_CHARACTERS else "")
-    known = await accounts.shares.find(share)
-    declines = known is not None and _is_given(call, known) and not call.principal.makers
-    if known is None or not (known.user == user or declines or await _could_make(call, known)):
-        known = await accounts.links.find(user, share)
-    if known.user == user:
-        need_within(known, call.principal)
-    if known.to is None:
+    link = await accounts.shares.find(share)
+    declines = link is not None and _is_shared_with_sender(call, link) and not call.principal.makers
+    if link is None or not (link.user == user or declines or await _could_create(call, link)):
+        link = await accounts.links.find(user, share)
+    if link.user == user:
+        need_within(link, call.principal)
+    if link.to is None:
         return await accounts.links.revoke(user, share)
-    await _audit_known(call, "share.revoke", known, edit=known.edit)
-    await accounts.shares.revoke(known)
+    await _audit_existing(call, "share.revoke", link, edit=link.edit)
+    await accounts.shares.revoke(link)
     if declines:
-        await accounts.notices.mute(known.user, user)
+        await accounts.notices.mute(link.user, user)
 
 
-def _is_given(call: Call, share: Link) -> bool:
+def _is_shared_with_sender(call: Call, share: Link) -> bool:
     return share.to == Recipient(sender_id(call))
 
 
-async def _could_make(call: Call, share: Link) -> bool:
-    if call.principal.makers:  # a key with policies manages only what it binds
+async def _could_create(call: Call, share: Link) -> bool:
+    if call.principal.makers:  # a key with policies manages only the links that inherit its limits
         return False
     try:
         share = await following.settled(link_context(call), share)
-        if (await _bucket(call, share.bucket)).id != share.bucket_id:
+        if (await _own_bucket(call, share.bucket)).id != share.bucket_id:
             return False
         if share.is_prefix:
             await call.need(Action.ListBucket, share.bucket, params=Params(prefix=share.key, delimiter=b"/"))
@@ -334,20 +331,20 @@ async def _could_make(call: Call, share: Link) -> bool:
     return True
 
 
-async def _audit_known(call: Call, kind: str, share: Link, *, edit: bool) -> None:
+async def _audit_existing(call: Call, kind: str, share: Link, *, edit: bool) -> None:
     to = await recipient_of(call, share)
-    whom = (to.user or f"group {to.group}") if to else "nobody"
-    _audit_share(call, kind, f"{share.bucket}/{text_of(share.key)}", whom, edit=edit)
+    recipient = (to.user or f"group {to.group}") if to else "nobody"
+    _audit_share(call, kind, f"{share.bucket}/{text_of(share.key)}", recipient, edit=edit)
 
 
-async def _bucket(call: Call, name: str) -> Bucket:
-    """A bucket of the sender's own tenant, also for operators."""
+async def _own_bucket(call: Call, name: str) -> Bucket:
+    """Find a bucket in the sender's own tenant, even if the sender is an operator."""
     permit = await call.need(Action.DescribeBucket, name)
     await call.context.gate.find(call.principal, name, fresh=True)
     return await permit.objects.buckets.find(name)
 
 
-def _user(call: Call) -> bytes:
+def _sender_user_id(call: Call) -> bytes:
     """The sender's user id; ROOT_USER for the root key. Raises Denied for an access key with grants."""
     if call.principal is ROOT:
         return ROOT_USER
@@ -355,25 +352,25 @@ def _user(call: Call) -> bytes:
     return call.principal.caller.user
 
 
-async def _until(call: Call, expires: str | None) -> int:
-    """When the link ends, in µs since 1970; 0 for never."""
-    return await _with_key(call, 0 if expires is None else time_us(expires, "the share: expires"))
+async def _parse_expiry(call: Call, expires: str | None) -> int:
+    """Return the link's expiry in µs since 1970; 0 for never."""
+    return await _cap_expiry(call, 0 if expires is None else time_us(expires, "the share: expires"))
 
 
-async def _with_key(call: Call, until_us: int) -> int:
-    """A link ends with the access key that makes or prolongs it, at the latest."""
-    used = await call.context.accounts.keys.cached(call.principal.access_key)
-    ends_us = 0 if used is None else used.until_us
-    return min(until_us or ends_us, ends_us) if ends_us else until_us
+async def _cap_expiry(call: Call, until_us: int) -> int:
+    """A link cannot outlive the access key that creates or extends it."""
+    key = await call.context.accounts.keys.cached(call.principal.access_key)
+    expiry_us = 0 if key is None else key.until_us
+    return min(until_us or expiry_us, expiry_us) if expiry_us else until_us
 
 
-def _share(call: Call, link: Link, other: str | None = None, to: SharedWith | UnsetType = UNSET) -> Share:
-    shown = other is None and link.to is None and is_within(link, call.principal)
+def _entry(call: Call, link: Link, creator: str | None = None, to: SharedWith | UnsetType = UNSET) -> Share:
+    shows_url = creator is None and link.to is None and is_within(link, call.principal)
     intake = Intake.of(link) if link.receives else None
     return Share(
         id=id_text(link),
-        url=f"{links_url(call)}/s/{call.context.accounts.links.token_of(link)}" if shown else "",
-        user=UNSET if other is None else other,
+        url=f"{links_url(call)}/s/{call.context.accounts.links.token_of(link)}" if shows_url else "",
+        user=UNSET if creator is None else creator,
         bucket=link.bucket,
         key=UNSET if link.is_prefix else text_of(link.key),
         prefix=text_of(link.key) if link.is_prefix else UNSET,

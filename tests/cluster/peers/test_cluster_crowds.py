@@ -231,7 +231,7 @@ def test_stalled_archives_make_room_for_another(tmp_path: Path) -> None:
     limits = "--idle-body", "1h", "--idle-body-pressed", "100ms"
     with serving(tmp_path, "plain", *limits) as world, contextlib.ExitStack() as stack:
         target = ways(world, "GET")["zip"]
-        for _ in range(ArchiveNames.MOST // RESERVED_NAMES):
+        for _ in range(ArchiveNames.MAX_NAMES // RESERVED_NAMES):
             connection = stack.enter_context(contextlib.closing(target.begin(world)))
             assert stack.enter_context(connection.getresponse()).status == 200
         wait_until(lambda: world.call("HEAD", target.path).status == 200, "there is room")
