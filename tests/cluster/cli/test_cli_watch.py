@@ -24,7 +24,7 @@ from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 from tools.cli.cluster import text as cluster_text
 from tools.cli.cluster import watch
-from tools.cli.cluster.changes import SELDOM_S, STALE_S, Change, Changes
+from tools.cli.cluster.changes import MAX_INTERVAL_S, STALE_S, Change, Changes
 from tools.clikit.profiles import write_profile
 
 STAMP = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ"
@@ -207,7 +207,7 @@ def test_progress_is_printed_at_growing_intervals(listener: Listener) -> None:
         if listener.hear("cluster", moving(left), 1.0):
             told_s.append(listener.now)
     gaps = [after - before for before, after in pairwise(told_s)]
-    assert told_s[0] <= 2 and gaps == sorted(gaps) and max(gaps) == SELDOM_S and 60 <= len(told_s) <= 70
+    assert told_s[0] <= 2 and gaps == sorted(gaps) and max(gaps) == MAX_INTERVAL_S and 60 <= len(told_s) <= 70
     assert [change.kind for change in listener.hear("cluster", HEALTHY)] == ["verdict", "reason_over"]
 
 

@@ -19,12 +19,11 @@ from tools.clikit.session import connect
 
 
 class Moment(click.ParamType):  # type: ignore[type-arg]  # generic only in newer versions
-    """A date or time in UTC, or how long ago, as in 2h or 7d."""
+    """An ISO time (UTC unless it has a zone), or how long ago, as in 2h or 7d."""
 
     name = "TIME"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> datetime:
-        """Parse an ISO time (UTC unless it has a zone), or a duration such as 7d, meaning that long ago."""
         if isinstance(value, datetime):
             return value
         try:
@@ -78,7 +77,6 @@ def _text(row: dict[str, Any]) -> str:
 def _rows(
     client: Client, since: datetime, until: datetime | None, user: str | None, kind: str | None
 ) -> Iterator[dict[str, Any]]:
-    """Yield each matching audit entry. Pages are fetched as they are needed."""
     after: str | None = None
     while True:
         rows, after = client.audit(since, until, user=user, kind=kind, after=after)

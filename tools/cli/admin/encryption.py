@@ -62,14 +62,12 @@ def rotate() -> None:
 
 
 def _show(state: dict[str, Any]) -> None:
-    """Print the state of encryption in the chosen output format. A table shows whether new buckets are encrypted, which
-    master key is in use, and a line for each peer."""
     master = state.get("master")
     lines = [
         ("new buckets", "encrypted" if state.get("new_buckets") else "plain"),
         ("master key", str(master or "none is in use")),
     ]
-    lines += [(str(node["name"]), _of(node, master)) for node in state.get("nodes", ())]
+    lines += [(str(node["name"]), _peer_text(node, master)) for node in state.get("nodes", ())]
     if master:
         unchecked = ", ".join(node["name"] for node in state["nodes"] if not node.get("checked"))
         unsure = f"some may be plain: not checked yet by {unchecked}; `atoll repair start upkeep` checks now"
@@ -77,15 +75,13 @@ def _show(state: dict[str, Any]) -> None:
     emit_one(state, "on" if state.get("new_buckets") else "off", lines)
 
 
-def _of(node: dict[str, Any], master: str | None) -> str:
-    """In words: whether a peer has the cluster's master key, or else which keys it has, and how far it has encrypted
-    older objects. `master`: the id of the master key that the cluster uses; None if it uses none."""
+def _peer_text(node: dict[str, Any], master_id: str | None) -> str:
     if not node.get("answered"):
         return "did not answer"
     masters = node.get("masters") or ()
     if not masters:
         return f"no master key{': ' if node.get('problem') else ''}{node.get('problem') or ''}"
-    text = "has the master key" if master in masters else f"has {' '.join(masters)}"
+    text = "has the master key" if master_id in masters else f"has {' '.join(masters)}"
     if rewritten := node.get("rewritten"):
         text += f"; has encrypted {rewritten:,} older objects"
     if left := node.get("left"):

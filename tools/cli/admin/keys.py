@@ -110,32 +110,32 @@ def create(
     expires = None if life is None else datetime.now(UTC) + timedelta(seconds=life)
     if policy_file == secret_file == "-":
         raise click.UsageError("only one of --policy-file and --secret-file can read stdin")
-    own = Document("", "") if policy_file is None else read_policy(policy_file)
+    inline_policy = Document("", "") if policy_file is None else read_policy(policy_file)
     rights: dict[str, Any] = {
         "unlock": unlock,
         "policies": at_creation("--policy", policies),
-        "policy": own.text or None,
+        "policy": inline_policy.text or None,
     }
-    with connect() as client, _explaining_access_key(), own.located():
+    with connect() as client, _explaining_access_key(), inline_policy.located():
         if given is None:
-            made = client.create_access_key(
+            created = client.create_access_key(
                 label=label, expires=expires, grants=grants or None, user=user, **rights
             )
-            warning = made.warning
+            warning = created.warning
         else:
             assert secret_file is not None and user is not None
-            gave = client.give_access_key(
+            result = client.give_access_key(
                 given, read_secret(secret_file), user=user, label=label, lifetime_s=life, grants=grants, **rights
             )  # fmt: skip
-            made, warning = gave.key, gave.warning
+            created, warning = result.key, result.warning
     lines = [
-        ("access key", made.access_key),
-        ("secret key", made.secret_key or "as given"),
-        ("user", made.user),
-        ("allows", _allowed(made)),
-        ("expires", "never" if made.expires is None else time_text(made.expires)),
+        ("access key", created.access_key),
+        ("secret key", created.secret_key or "as given"),
+        ("user", created.user),
+        ("allows", _allowed(created)),
+        ("expires", "never" if created.expires is None else time_text(created.expires)),
     ]
-    emit_one(made.to_json(), made.access_key, lines)
+    emit_one(created.to_json(), created.access_key, lines)
     if warning:
         note(clean(f"warning: {warning}"))
     if current().output == "table" and given is None:
@@ -151,7 +151,7 @@ def create(
 def list_keys(user: str | None, everybody: bool) -> None:
     """List your access keys."""
     with connect() as client:
-        found = client.access_keys(user=user, everybody=everybody)
+        infos = client.access_keys(user=user, everybody=everybody)
     columns = [
         Column("KEY", lambda row: row["access_key"]),
         Column("USER", lambda row: row["user"]),
@@ -159,7 +159,7 @@ def list_keys(user: str | None, everybody: bool) -> None:
         Column("ALLOWS", lambda row: _allowed(KeyInfo.from_json(row))),
         Column("LABEL", lambda row: Prose(row["label"])),
     ]
-    emit((one.to_json() for one in found), columns, lambda row: str(row["access_key"]))
+    emit((info.to_json() for info in infos), columns, lambda row: str(row["access_key"]))
 
 
 @key.command()
@@ -174,9 +174,9 @@ def revoke(keys: tuple[str, ...]) -> None:
     The command stops at the first error, so the keys after that one stay valid.
     """
     with connect() as client:
-        for one in keys:
-            client.revoke_access_key(one)
-            note(clean(f"access key {one} revoked"))
+        for access_key in keys:
+            client.revoke_access_key(access_key)
+            note(clean(f"access key {access_key} revoked"))
     note(
         "keys, links and shares that were made with a key without policies stay valid; after a leak,"
         " check `atoll key list` and `atoll share list` as its user"
@@ -189,7 +189,7 @@ key.add_command(key_root)
 def _actions(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     from peer.access.actions import Action
 
-    names = {one.policy_name(version) for one in Action if one.has_rules for version in (None, "")}
+    names = {action.policy_name(version) for action in Action if action.has_rules for version in (None, "")}
     names |= {"s3:CreateBucket", "s3:ListAllMyBuckets"}
     written = names if ":" in incomplete else {name.removeprefix("s3:") for name in names}
     return sorted(name for name in written if name.lower().startswith(incomplete.lower()))
@@ -213,13 +213,13 @@ def check(checked: str, action: str, target: str | None) -> None:
     """
     bucket, name = ("", "") if target is None else split_target(target.removeprefix("arn:aws:s3:::"))
     with connect() as client:
-        found = client.check_access_key(checked, action, bucket, name)
-    verdict = "allowed" if found.allowed else "refused"
+        result = client.check_access_key(checked, action, bucket, name)
+    verdict = "allowed" if result.allowed else "refused"
     if current().output == "table":
-        write(clean(f"{verdict}: {found.reason}"))
+        write(clean(f"{verdict}: {result.reason}"))
     else:
-        emit_one(found.to_json(), verdict, [])
-    if not found.allowed:
+        emit_one(result.to_json(), verdict, [])
+    if not result.allowed:
         click.get_current_context().exit(DENIED)
 
 
@@ -246,7 +246,6 @@ def grants_of(read_only: bool, read: Sequence[str], write: Sequence[str]) -> lis
 
 
 def _expires(row: Row) -> str:
-    """When an access key expires, in words."""
     moment = parse_time(row["expires"]) if row["expires"] else None
     if moment and moment <= datetime.now(UTC):
         return "expired"
@@ -256,7 +255,7 @@ def _expires(row: Row) -> str:
 
 
 def _allowed(info: KeyInfo) -> str:
-    """What a key allows, as text. Its user's policies hold as well."""
+    """Describe what a key allows. Its user's policies apply as well."""
     names = [*info.policies, *["of its own"] * bool(info.policy)]
     limits = [
         "policy " + " or ".join(names) if names else "",
@@ -270,9 +269,10 @@ def _granted(info: KeyInfo) -> str:
         return ""
     write = "write, unlock" if info.unlock else "write"
     verbs = {(True, True): f"read, {write}", (True, False): "read", (False, True): write}
-    return "; ".join(f"{verbs.get((one.read, one.write), 'nothing')} {_place(one)}" for one in info.grants)
+    return "; ".join(
+        f"{verbs.get((grant.read, grant.write), 'nothing')} {_place(grant)}" for grant in info.grants
+    )
 
 
 def _place(grant: Grant) -> str:
-    """The part of the store for which a grant is valid, as text."""
     return f"{grant.bucket or 'all buckets'}{f'/{grant.prefix}' if grant.prefix else ''}"

@@ -36,18 +36,21 @@ def login(user: str | None, password_file: str | None, sso: bool) -> None:
     is none for that host and cluster; the first profile becomes the default. ATOLL_PASSWORD may hold the password.
     """
     settings = current()
-    found = replace(resolve(settings), access_key=None, secret_key=None, token=None)
+    profile = replace(resolve(settings), access_key=None, secret_key=None, token=None)
     if sso:
-        token, how = _by_browser(found, user), "through the provider"
+        token, how = _sign_in_with_browser(profile, user), "through the provider"
     else:
         user = user or _ask("Name or e-mail address")
         password = read_secret(password_file) if password_file else os.environ.get("ATOLL_PASSWORD")
-        with client_of(found, settings) as client:
-            token, how = client.sign_in(user, password or _ask("Password", hidden=True), _code), f"as {user}"
-    name = found.name or settings.profile or _name_of(found.endpoints[0])
+        with client_of(profile, settings) as client:
+            token, how = (
+                client.sign_in(user, password or _ask("Password", hidden=True), _ask_second_factor),
+                f"as {user}",
+            )
+    name = profile.name or settings.profile or _profile_name(profile.endpoints[0])
     if name not in read_profiles().usable:
         first = not read_profiles().usable
-        profiles.write_profile(name, found.endpoints, None, None, first, ca_file=found.ca_file)
+        profiles.write_profile(name, profile.endpoints, None, None, first, ca_file=profile.ca_file)
     profiles.set_token(name, token)
     note(f"signed in {how}; the profile {name} keeps the session until `atoll logout`")
 
@@ -62,10 +65,10 @@ def logout(everywhere: bool) -> None:
     If no peer answers, the session stays valid and stays in the profile.
     """
     settings = current()
-    found = resolve(settings)
-    if found.token is None:
+    profile = resolve(settings)
+    if profile.token is None:
         raise NotFound("this profile has no session", code="NoSuchSession")
-    with client_of(found, settings) as client:
+    with client_of(profile, settings) as client:
         try:
             client.sign_out(everywhere=everywhere)
         except (Denied, NotFound) as problem:  # the session has ended already
@@ -73,34 +76,37 @@ def logout(everywhere: bool) -> None:
                 raise Denied(
                     f"other sessions may still be valid: {problem}", code=problem.code, status=problem.status
                 ) from None
-    profiles.set_token(found.name, None)
+    profiles.set_token(profile.name, None)
 
 
-def _by_browser(found: Profile, provider: str | None) -> str:
+def _sign_in_with_browser(profile: Profile, provider: str | None) -> str:
     from tools.cli.admin import login_sso  # its HTTP server is slow to import
 
-    with client_of(found, current()) as client:
+    with client_of(profile, current()) as client:
         names = client.sign_in_providers()
         # The browser cannot try the next peer by itself.
         url = next(
-            (one for one in found.endpoints if members_of(replace(found, endpoints=(one,)), brief=True)), None
+            (
+                endpoint
+                for endpoint in profile.endpoints
+                if members_of(replace(profile, endpoints=(endpoint,)), brief=True)
+            ),
+            None,
         )
-        return login_sso.sign_in(client, normal_url(url or found.endpoints[0]), names, provider)
+        return login_sso.sign_in(client, normal_url(url or profile.endpoints[0]), names, provider)
 
 
-def _code(factors: tuple[str, ...]) -> str:
-    """Ask for the code of a second factor."""
+def _ask_second_factor(factors: tuple[str, ...]) -> str:
     where = {"email": "mailed to you", "totp": "of your authenticator app", "hook": "sent to you"}
-    return _ask(f"Code, {' or '.join(where.get(one, one) for one in factors)}")
+    return _ask(f"Code, {' or '.join(where.get(factor, factor) for factor in factors)}")
 
 
-def _ask(what: str, *, hidden: bool = False) -> str:
-    """Ask the user for a value. Raises Invalid if there is no terminal, or if questions are turned off."""
+def _ask(prompt: str, *, hidden: bool = False) -> str:
     if current().no_input or not sys.stdin.isatty():
-        raise Invalid(f"{what}: cannot ask here; run this in a terminal, or use an access key")
-    return str(click.prompt(what, hide_input=hidden, err=True))
+        raise Invalid(f"{prompt}: cannot ask here; run this in a terminal, or use an access key")
+    return str(click.prompt(prompt, hide_input=hidden, err=True))
 
 
-def _name_of(url: str) -> str:
+def _profile_name(url: str) -> str:
     """The name of a new profile for an address: its host and port, as in 10-0-0-1-7401."""
     return re.sub(r"[^A-Za-z0-9_-]+", "-", urlsplit(url).netloc).strip("-") or "atoll"

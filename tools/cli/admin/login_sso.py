@@ -1,7 +1,7 @@
 """The part of `atoll login --sso` that waits for the browser.
 
-The browser ends at a port of this machine with a code. That works once, and only with a secret that never leaves this
-process before it redeems the code.
+The browser is redirected to a port of this machine with a code. The code works once, and only together with a secret
+that stays in this process until it redeems the code.
 """
 
 from __future__ import annotations
@@ -38,21 +38,21 @@ Answers = queue.Queue[Mapping[str, str]]
 
 
 def sign_in(client: Client, url: str, names: list[str], provider: str | None) -> str:
-    """Sign in through one of the providers `names`, and return the session's token. `url`: where the browser begins."""
-    name = _chosen(names, provider)
+    """Sign in through one of the providers `names`, starting at the peer `url`. Returns the session's token."""
+    name = _choose_provider(names, provider)
     verifier = secrets.token_urlsafe(32)
     answers: Answers = queue.Queue(100)
     with _listener(answers) as server:
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         try:
             to = f"~command/{server.server_port}/{hashlib.sha256(verifier.encode()).hexdigest()}"
-            _invite(f"{url}/v1/auth/sso?{urlencode({'provider': name, 'to': to})}", answers)
+            _open_browser(f"{url}/v1/auth/sso?{urlencode({'provider': name, 'to': to})}", answers)
             return _redeem(client, answers, verifier)
         finally:
             server.shutdown()
 
 
-def _chosen(names: list[str], asked: str | None) -> str:
+def _choose_provider(names: list[str], asked: str | None) -> str:
     if not names:
         raise NotFound("this cluster has no provider to sign in with; leave out --sso", code="NoSuchProvider")
     if asked is None and len(names) > 1:
@@ -66,7 +66,7 @@ def _chosen(names: list[str], asked: str | None) -> str:
     return asked or names[0]
 
 
-def _invite(address: str, answers: Answers) -> None:
+def _open_browser(address: str, answers: Answers) -> None:
     note(f"sign in within {WAIT_S // 60} minutes at\n  {address}")
     if can_ask():
         note(
@@ -97,8 +97,8 @@ def _redeem(client: Client, answers: Answers, verifier: str) -> str:
             note("that code is used up, or of another sign-in; open the address again")
 
 
-def _offer(answers: Answers, address: str) -> Mapping[str, str]:
-    """Pass on the query of an address and return it, if it has a code or an error."""
+def _queue_answer(answers: Answers, address: str) -> Mapping[str, str]:
+    """Queue and return the query of an address, if it has a code or an error."""
     with suppress(ValueError, queue.Full):
         query = dict(parse_qsl(urlsplit(address.strip()).query))
         if "code" in query or "error" in query:
@@ -111,7 +111,7 @@ def _read_pasted(answers: Answers) -> None:
     # Not sys.stdin: a thread that waits in it keeps the interpreter from ending.
     with suppress(OSError):
         while line := os.read(0, 4096):
-            if not _offer(answers, line.decode(errors="replace")):
+            if not _queue_answer(answers, line.decode(errors="replace")):
                 note("paste the whole address, which begins with http://127.0.0.1")
 
 
@@ -126,7 +126,7 @@ def _listener(answers: Answers) -> ThreadingHTTPServer:
             self.send_header("Cache-Control", "no-store")
             self.end_headers()
             self.wfile.write(b"Atoll: you can close this page, and go back to the terminal.\n")
-            _offer(answers, self.path)  # last, as the command may end at once
+            _queue_answer(answers, self.path)  # last, as the command may end at once
 
         def log_message(self, format: str, *args: Any) -> None:
             pass

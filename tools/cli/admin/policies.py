@@ -1,4 +1,4 @@
-"""`atoll policy` and `atoll group`: what narrows the rights of users and access keys."""
+"""`atoll policy` and `atoll group`: limit the rights of users and access keys."""
 
 from __future__ import annotations
 
@@ -40,8 +40,8 @@ def group_option(help: str) -> Callable[[F], F]:
 
 
 def at_creation(flag: str, given: Sequence[str]) -> list[str] | None:
-    """The names for something new. An empty one is refused, so that an unset variable does not lift the limit."""
-    if not all(names_in([one]) for one in given):
+    """Parse the policies or groups of a new user or key. Refuses "", so an unset variable cannot lift the limit."""
+    if not all(names_in([value]) for value in given):
         raise click.UsageError(f"{flag} is empty; give a name, or leave the option out")
     return names_in(given) or None
 
@@ -73,9 +73,9 @@ def set_policy(name: str, file: str, tenant: str | None) -> None:
     """
     document = read_policy(file)
     with connect() as client, document.located():
-        made = client.set_policy(name, document.text, tenant=tenant)
-    emit_one(made.to_json(), made.name, [("policy", made.name), ("tenant", made.tenant)])
-    _tell("policy", made)
+        saved = client.set_policy(name, document.text, tenant=tenant)
+    emit_one(saved.to_json(), saved.name, [("policy", saved.name), ("tenant", saved.tenant)])
+    _note_result("policy", saved)
 
 
 @policy.command()
@@ -86,11 +86,11 @@ def set_policy(name: str, file: str, tenant: str | None) -> None:
 def show(name: str, tenant: str | None) -> None:
     """Print a policy, in the form that `atoll policy set` reads."""
     with connect() as client:
-        found = _named("policy", name, client.policies(tenant=tenant), tenant)
+        info = _find_by_name("policy", name, client.policies(tenant=tenant), tenant)
     if current().output == "table":
-        write(clean_lines(found.text.replace("\r\n", "\n").expandtabs(4).rstrip()))
+        write(clean_lines(info.text.replace("\r\n", "\n").expandtabs(4).rstrip()))
     else:
-        emit_one(found.to_json(), found.name, [])
+        emit_one(info.to_json(), info.name, [])
 
 
 @policy.command("list")
@@ -100,13 +100,13 @@ def show(name: str, tenant: str | None) -> None:
 def list_policies(tenant: str | None) -> None:
     """List the policies of a tenant, and the built-in ones."""
     with connect() as client:
-        found = client.policies(tenant=tenant)
+        infos = client.policies(tenant=tenant)
     columns = [
         Column("NAME", lambda row: row["name"]),
         Column("TENANT", lambda row: "(built in)" if row["built_in"] else row["tenant"]),
     ]
-    emit((one.to_json() for one in found), columns, lambda row: str(row["name"]))
-    _hint_at_others(tenant)
+    emit((info.to_json() for info in infos), columns, lambda row: str(row["name"]))
+    _note_other_tenants(tenant)
 
 
 @policy.command("delete")
@@ -139,10 +139,14 @@ def group() -> None:
 def set_group(name: str, policies: tuple[str, ...], tenant: str | None) -> None:
     """Create a group, or replace its policies. `atoll user set USER --group NAME` makes a user a member."""
     with connect() as client:
-        made = client.set_group(name, names_in(policies), tenant=tenant)
-    lines = [("group", made.name), ("tenant", made.tenant), ("policies", ", ".join(made.policies) or "none")]
-    emit_one(made.to_json(), made.name, lines)
-    _tell("group", made)
+        saved = client.set_group(name, names_in(policies), tenant=tenant)
+    lines = [
+        ("group", saved.name),
+        ("tenant", saved.tenant),
+        ("policies", ", ".join(saved.policies) or "none"),
+    ]
+    emit_one(saved.to_json(), saved.name, lines)
+    _note_result("group", saved)
 
 
 @group.command("list")
@@ -152,15 +156,15 @@ def set_group(name: str, policies: tuple[str, ...], tenant: str | None) -> None:
 def list_groups(tenant: str | None) -> None:
     """List the groups of a tenant, with their members."""
     with connect() as client:
-        found = client.groups(tenant=tenant)
+        infos = client.groups(tenant=tenant)
     columns = [
         Column("NAME", lambda row: row["name"]),
         Column("TENANT", lambda row: row["tenant"]),
         Column("POLICIES", lambda row: ", ".join(row["policies"]) or "none"),
         Column("MEMBERS", lambda row: ", ".join(row.get("members", ())) or "none"),
     ]
-    emit((one.to_json() for one in found), columns, lambda row: str(row["name"]))
-    _hint_at_others(tenant)
+    emit((info.to_json() for info in infos), columns, lambda row: str(row["name"]))
+    _note_other_tenants(tenant)
 
 
 @group.command("delete")
@@ -173,14 +177,14 @@ def delete_groups(names: tuple[str, ...], tenant: str | None) -> None:
     _delete("group", names, tenant, Client.groups, Client.delete_group)
 
 
-def _tell(kind: str, made: PolicyInfo | GroupInfo) -> None:
-    if made.new:
-        note(clean(f"{kind} {made.name} created in tenant {made.tenant}"))
-    if made.warning:
-        note(clean(f"warning: {made.warning}"))
+def _note_result(kind: str, saved: PolicyInfo | GroupInfo) -> None:
+    if saved.new:
+        note(clean(f"{kind} {saved.name} created in tenant {saved.tenant}"))
+    if saved.warning:
+        note(clean(f"warning: {saved.warning}"))
 
 
-def _hint_at_others(tenant: str | None) -> None:
+def _note_other_tenants(tenant: str | None) -> None:
     if tenant is None and current().output == "table":
         note("this is only your own tenant; operators see another with --tenant NAME, of `atoll tenant list`")
 
@@ -189,22 +193,22 @@ def _delete(
     kind: str,
     names: Sequence[str],
     tenant: str | None,
-    listed: Callable[..., Any],
+    list_all: Callable[..., Any],
     delete: Callable[..., Any],
 ) -> None:
     with connect() as client:
         for name in names:
-            found = _named(kind, name, listed(client, tenant=tenant), tenant)
-            confirm(clean(f"Delete {kind} {found.name}?"))
-            delete(client, found.name, tenant=tenant)
-            note(clean(f"{kind} {found.name} deleted"))
+            info = _find_by_name(kind, name, list_all(client, tenant=tenant), tenant)
+            confirm(clean(f"Delete {kind} {info.name}?"))
+            delete(client, info.name, tenant=tenant)
+            note(clean(f"{kind} {info.name} deleted"))
 
 
-def _named(kind: str, name: str, known: Sequence[Any], tenant: str | None) -> Any:
-    for one in known:
-        if [one.name] == names_in([name]):
-            return one
-    near = difflib.get_close_matches(name, [one.name for one in known], 1)
+def _find_by_name(kind: str, name: str, known: Sequence[Any], tenant: str | None) -> Any:
+    for info in known:
+        if [info.name] == names_in([name]):
+            return info
+    near = difflib.get_close_matches(name, [info.name for info in known], 1)
     where = f"tenant {tenant}" if tenant else "your tenant"
     advice = (
         f"did you mean {near[0]}?" if near else f"`atoll {kind} list --tenant NAME` lists those of a tenant"

@@ -30,7 +30,7 @@ class Document(NamedTuple):
     text: str
     source: str
     lines_before: int | None = 0
-    """In the source, before the text. None if the source has it encoded, so that the lines do not correspond."""
+    """Lines of the source before the text. None if the source has the text encoded, so that lines do not correspond."""
 
     @contextmanager
     def located(self) -> Iterator[None]:
@@ -38,11 +38,11 @@ class Document(NamedTuple):
         try:
             yield
         except AtollError as error:
-            if found := POLICY_LINE.search(str(error)):
-                number = int(found[1])
-                said = str(error).replace(found[0], f"line {number + (self.lines_before or 0)}", 1)
+            if match := POLICY_LINE.search(str(error)):
+                number = int(match[1])
+                message = str(error).replace(match[0], f"line {number + (self.lines_before or 0)}", 1)
                 source = self.source if self.lines_before is not None else f"the policy inside {self.source}"
-                error.args = (f"{source}: {said}{_quoted(self.text, number)}",)
+                error.args = (f"{source}: {message}{_quote_line(self.text, number)}",)
             raise
 
 
@@ -54,18 +54,18 @@ def read_policy(name: str) -> Document:
 def policy_in(text: str, source: str) -> Document:
     """The policy in a JSON text, without what `mc` and `aws` print around it."""
     before: int | None = 0
-    found = _parsed(text, source)
-    while "Statement" not in found and (
-        name := next((n for n in _WRAPPERS if _is_inner(found.get(n))), None)
+    parsed = _parsed(text, source)
+    while "Statement" not in parsed and (
+        name := next((n for n in _WRAPPERS if _is_inner(parsed.get(n))), None)
     ):
-        if isinstance(inner := found[name], str):
+        if isinstance(inner := parsed[name], str):
             text, before = inner if inner.lstrip().startswith("{") else unquote(inner), None
         else:
             start, end = _span(text, inner)
             before = None if before is None else before + text.count("\n", 0, start)
             first, newline, rest = text[start:end].partition("\n")
             text = first + newline + textwrap.dedent(rest)
-        found = _parsed(text, f"the policy inside {source}")
+        parsed = _parsed(text, f"the policy inside {source}")
     return Document(text.rstrip(), source, before)
 
 
@@ -80,8 +80,8 @@ def _is_inner(value: Any) -> bool:
 
 
 def _span(text: str, inner: dict[str, Any]) -> tuple[int, int]:
-    """Where the JSON of `inner` is in that of the object around it."""
-    for start in (found.end() for found in re.finditer(r'"\s*:\s*(?={)', text)):
+    """The start and end of the JSON of `inner` in `text`."""
+    for start in (match.end() for match in re.finditer(r'"\s*:\s*(?={)', text)):
         with suppress(ValueError):
             value, end = json.JSONDecoder().raw_decode(text, start)
             if value == inner:
@@ -91,17 +91,17 @@ def _span(text: str, inner: dict[str, Any]) -> tuple[int, int]:
 
 def _parsed(text: str, source: str) -> dict[str, Any]:
     try:
-        found = parse_json(text, source)
+        parsed = parse_json(text, source)
     except BadDocument as error:
         if not isinstance(problem := error.syntax, json.JSONDecodeError):
             raise
-        raise Invalid(f"{error}{_quoted(text, problem.lineno)}") from None
-    if not isinstance(found, dict):
+        raise Invalid(f"{error}{_quote_line(text, problem.lineno)}") from None
+    if not isinstance(parsed, dict):
         raise Invalid(f'{source} holds no policy, which begins as in {{"Statement": [')
-    return found
+    return parsed
 
 
-def _quoted(text: str, number: int) -> str:
+def _quote_line(text: str, number: int) -> str:
     """Only a policy is quoted: another kind of file may hold a secret."""
     line = "".join(text.split("\n")[number - 1 : number]).strip()
     return f"\n    {line}" if 1 < len(line) <= SHOWN_CHARACTERS and "Statement" in text else ""

@@ -103,32 +103,31 @@ def set_provider(name: str, secret_file: str | None, provider_ca_file: str | Non
     """
     changes = _changes(given, secret_file, provider_ca_file)
     with connect() as client:
-        known = next((one for one in client.providers() if one["name"] == name), {})
+        known = next((entry for entry in client.providers() if entry["name"] == name), {})
         if not known and "issuer" not in changes:
             raise Invalid(f"there is no provider {name!r} yet; give its --issuer")
         kept = {field: value for field, value in known.items() if field not in SHOWN_ONLY}
         try:
-            made = client.set_provider(name, **kept | changes)
+            saved = client.set_provider(name, **kept | changes)
         except Invalid as problem:
             moved = known.get("has_secret") and changes.get("issuer", known["issuer"]) != known["issuer"]
             if moved and "secret" not in changes and problem.code == "InvalidArgument":
                 raise Invalid(f"{problem}, with --secret-file", code=problem.code) from None
             raise
-    emit_one(made, made["name"], _rows(made))
-    if "warning" in made:
-        note(clean(f"warning: {made['warning']}"))
-    if not made["rules"]:
+    emit_one(saved, saved["name"], _rows(saved))
+    if "warning" in saved:
+        note(clean(f"warning: {saved['warning']}"))
+    if not saved["rules"]:
         note("it has no --rule yet, so it lets nobody in")
     note(
-        f"{'register each redirect URL at the provider; ' * bool(made['redirect_urls'])}`atoll doctor` tries it"
+        f"{'register each redirect URL at the provider; ' * bool(saved['redirect_urls'])}`atoll doctor` tries it"
     )
 
 
 def _changes(given: dict[str, Any], secret_file: str | None, ca_file: str | None) -> dict[str, Any]:
-    """The options that were given, as fields of a provider."""
     changes = {field: value for field, value in given.items() if value not in (None, ())}
     for field in changes.keys() & {"rules", "audiences", "scopes"}:
-        changes[field] = [one for one in changes[field] if one]
+        changes[field] = [item for item in changes[field] if item]
     if "rules" in changes:
         changes["rules"] = list(map(rule_in, changes["rules"]))
     if "scopes" in changes:
@@ -143,22 +142,21 @@ def _changes(given: dict[str, Any], secret_file: str | None, ca_file: str | None
     return changes
 
 
-def _rows(made: dict[str, Any]) -> list[tuple[str, str]]:
-    """The settings of a provider, as labels and values."""
+def _rows(saved: dict[str, Any]) -> list[tuple[str, str]]:
     rows = [
-        ("provider", made["name"]),
-        ("issuer", made["issuer"]),
-        ("client id", made["client_id"] or "none"),
-        ("secret", "is set" if made["has_secret"] else "none"),
-        ("label", Prose(made["label"]) or "none: no button on the sign-in page"),
+        ("provider", saved["name"]),
+        ("issuer", saved["issuer"]),
+        ("client id", saved["client_id"] or "none"),
+        ("secret", "is set" if saved["has_secret"] else "none"),
+        ("label", Prose(saved["label"]) or "none: no button on the sign-in page"),
     ]
-    if lapse_s := made.get("lapse_s"):
+    if lapse_s := saved.get("lapse_s"):
         rows.append(("lapse", f"{seconds_text(lapse_s)} after a person's last sign-in"))
-    elif made["label"]:
+    elif saved["label"]:
         rows.append(("lapse", "never: people who leave keep their keys; see --lapse"))
-    rows += [("audience", audience) for audience in made["audiences"]]
-    rows += [("rule", rule_text(rule)) for rule in made["rules"]]
-    return rows + [("redirect URL", url) for url in made["redirect_urls"]]
+    rows += [("audience", audience) for audience in saved["audiences"]]
+    rows += [("rule", rule_text(rule)) for rule in saved["rules"]]
+    return rows + [("redirect URL", url) for url in saved["redirect_urls"]]
 
 
 @provider.command("list")
@@ -167,7 +165,7 @@ def _rows(made: dict[str, Any]) -> list[tuple[str, str]]:
 def list_providers() -> None:
     """List the providers. `-o json` has all their settings but the secret."""
     with connect() as client:
-        found = client.providers()
+        rows = client.providers()
     columns = [
         Column("NAME", lambda row: row["name"]),
         Column("ISSUER", lambda row: row["issuer"]),
@@ -175,7 +173,7 @@ def list_providers() -> None:
         Column("AUDIENCES", lambda row: " ".join(row["audiences"]) or "-"),
         Column("RULES", lambda row: "; ".join(map(rule_text, row["rules"])) or "-"),
     ]
-    emit(found, columns, lambda row: str(row["name"]))
+    emit(rows, columns, lambda row: str(row["name"]))
 
 
 @provider.command()

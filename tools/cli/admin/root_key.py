@@ -1,4 +1,4 @@
-"""`atoll key root` and `atoll recover root`: another root key, or none."""
+"""`atoll key root` and `atoll recover root`: replace or disable the root key."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tools.clikit.rules import excludes
 from tools.clikit.session import client_of, confirm, note, resolve
 
 Keys = tuple[str, str]
-_ENDS = "Programs that use it are refused from then on, and its share links end. Go on?"
+_QUESTION = "Programs that use it are refused from then on, and its share links end. Go on?"
 
 
 @click.command("root")
@@ -40,25 +40,27 @@ def key_root(replace: bool, off: bool) -> int:
     if not (replace or off):
         raise click.UsageError("give --replace or --off")
     settings = current()
-    found = resolve(settings)
-    with client_of(found, settings) as client:
+    profile = resolve(settings)
+    with client_of(profile, settings) as client:
         if off:
             _warn_of_providers(client)
-            confirm(f"The root key will be switched off. {_ENDS}")
+            confirm(f"The root key will be switched off. {_QUESTION}")
             return _switch_off(client)
-        confirm(f"The root key will be replaced. {_ENDS}")
+        confirm(f"The root key will be replaced. {_QUESTION}")
         is_root, keys = _is_root(client), new_root_key()
         try:
-            ended = client.set_root_key(*keys)
+            revoked_links = client.set_root_key(*keys)
         except Unavailable as problem:
-            ended = _confirmed(
-                dataclasses.replace(found, access_key=keys[0], secret_key=keys[1], token=None), keys, problem
+            revoked_links = _retry_with_new_key(
+                dataclasses.replace(profile, access_key=keys[0], secret_key=keys[1], token=None),
+                keys,
+                problem,
             )
     _show(keys)
     note(RENEW_ADVICE)
     if is_root:
-        _update_profile(found, keys)
-    return _report(ended)
+        _update_profile(profile, keys)
+    return _report(revoked_links)
 
 
 @click.command("root")
@@ -91,9 +93,9 @@ def recover_root(data: Path) -> int:
             raise Unavailable(
                 f"the peer of {data} does not answer at {local_url(peer)}; it must run, so start it first"
             ) from None
-        confirm(f"A new root key will replace the former one, if there is any. {_ENDS}")
+        confirm(f"A new root key will replace the former one, if there is any. {_QUESTION}")
         try:
-            ended = client.set_root_key(*keys)
+            revoked_links = client.set_root_key(*keys)
         except AtollError as problem:
             if not isinstance(problem, Conflict | Unavailable) and problem.code != "NotImplemented":
                 raise
@@ -107,16 +109,16 @@ def recover_root(data: Path) -> int:
             return PARTLY
     _show(keys)
     note(RENEW_ADVICE)
-    _pass_on(local_url(peer), keys)
-    return _report(ended)
+    _update_disabled_profiles(local_url(peer), keys)
+    return _report(revoked_links)
 
 
-def _pass_on(url: str, keys: Keys) -> None:
-    """Give a recovered key to the profiles of this peer that were written while it was off, and say how others get it."""
+def _update_disabled_profiles(url: str, keys: Keys) -> None:
+    """Store a recovered key in this peer's profiles that were written while the root key was off."""
     with suppress(Invalid):  # the key is shown, also if the profiles cannot be read or changed
-        for one in read_profiles().usable.values():
-            if one.access_key == ROOT_OFF and url in one.endpoints:
-                _update_profile(one, keys)
+        for profile in read_profiles().usable.values():
+            if profile.access_key == ROOT_OFF and url in profile.endpoints:
+                _update_profile(profile, keys)
     note(
         f"to put it into a profile: `atoll profile add NAME --endpoint {url} --credentials-file FILE`, with the founding"
         " peer's root.json, or a JSON file with access_key and secret_key"
@@ -126,12 +128,12 @@ def _pass_on(url: str, keys: Keys) -> None:
 def _warn_of_providers(client: Client) -> None:
     with suppress(Unavailable):
         operators = [
-            one
-            for one in client.users()
-            if (one.role, one.state) == ("operator", "active")
-            and not (one.policies or one.groups or one.confined)
+            user
+            for user in client.users()
+            if (user.role, user.state) == ("operator", "active")
+            and not (user.policies or user.groups or user.confined)
         ]
-        if any(one.sso for one in operators) and not any(one.password for one in operators):
+        if any(user.sso for user in operators) and not any(user.password for user in operators):
             note(
                 "warning: no active operator has a password, so none can sign in while the provider is down; make one"
                 " with `atoll user create NAME --role operator`"
@@ -148,16 +150,16 @@ def _is_root(client: Client) -> bool:
 
 def _switch_off(client: Client) -> int:
     try:
-        ended = client.switch_root_key_off()
+        revoked_links = client.switch_root_key_off()
     except Unavailable:
         note("the root key may be off nevertheless; run this again, as an operator")
         raise
     emit_one({"root_key": "off"}, "off", [("root key", "off")])
     note("`atoll recover root --data DIR` on a peer's machine makes a new one")
-    return _report(ended)
+    return _report(revoked_links)
 
 
-def _confirmed(new: Profile, keys: Keys, problem: Unavailable) -> int | None:
+def _retry_with_new_key(new: Profile, keys: Keys, problem: Unavailable) -> int | None:
     """Repeat a request of unknown outcome with the new key. If that fails, show the key, and raise `problem`."""
     with suppress(Denied, Unavailable), client_of(new, current()) as client:
         return client.set_root_key(*keys)
@@ -182,10 +184,10 @@ def _update_profile(used: Profile, keys: Keys) -> None:
         note(f"the profile {stored.name} has the new key")
 
 
-def _report(ended: int | None) -> int:
-    if ended is None:
+def _report(revoked_links: int | None) -> int:
+    if revoked_links is None:
         note("share links of the former key may be left; run this again when `atoll status` is healthy")
         return PARTLY
-    if ended:
-        note(f"{count_text(ended, 'share link')} of the former key ended")
+    if revoked_links:
+        note(f"{count_text(revoked_links, 'share link')} of the former key ended")
     return 0

@@ -34,9 +34,9 @@ def target() -> None:
 def create(name: str, url: str, local: bool, tenant: str | None) -> None:
     """Allow a webhook. The secret that signs its requests is shown only now."""
     with connect() as client:
-        made = client.create_target(name, url, local=local, tenant=tenant)
-    lines = [("target", made.name), ("url", made.url), ("secret", str(made.secret))]
-    emit_one(made.to_json(), made.name, lines)
+        created = client.create_target(name, url, local=local, tenant=tenant)
+    lines = [("target", created.name), ("url", created.url), ("secret", str(created.secret))]
+    emit_one(created.to_json(), created.name, lines)
     if current().output == "table":
         note("keep the secret: it is not shown again")
 
@@ -47,14 +47,14 @@ def create(name: str, url: str, local: bool, tenant: str | None) -> None:
 def list_targets() -> None:
     """List the targets. Users who are not operators see only the names of those that they may use."""
     with connect() as client:
-        found = client.targets()
+        infos = client.targets()
     columns = [
         Column("NAME", lambda row: row["name"]),
         Column("URL", lambda row: row["url"]),
         Column("FOR", lambda row: row["tenant"] or "all tenants"),
         Column("LOCAL", lambda row: "yes" if row["local"] else "no"),
     ]
-    emit((one.to_json() for one in found), columns, lambda row: str(row["name"]))
+    emit((info.to_json() for info in infos), columns, lambda row: str(row["name"]))
 
 
 @target.command()

@@ -49,14 +49,14 @@ def create(name: str, **fields: Any) -> None:
 def list_tenants() -> None:
     """List the tenants."""
     with connect() as client:
-        found = client.tenants()
+        infos = client.tenants()
     columns = [
         Column("NAME", lambda row: row["name"]),
         Column("STATE", lambda row: row["state"]),
         Column("LIMITS", lambda row: limits_text(row["limits"]["bytes"], row["limits"]["objects"])),
         Column("CREATED", lambda row: _created(parse_time(row["created"]))),
     ]
-    emit((one.to_json() for one in found), columns, lambda row: str(row["name"]))
+    emit((info.to_json() for info in infos), columns, lambda row: str(row["name"]))
 
 
 @tenant.command()
@@ -102,7 +102,6 @@ def delete(names: tuple[str, ...]) -> None:
 
 
 def _show(info: TenantInfo) -> None:
-    """Print one tenant in the chosen output format."""
     lines = [
         ("tenant", info.name),
         ("state", info.state),
@@ -113,5 +112,5 @@ def _show(info: TenantInfo) -> None:
 
 
 def _created(moment: datetime) -> str:
-    """A tenant's creation time as text; "with the cluster" for time 0, which the operators' tenant has."""
+    """The operators' tenant has the creation time 0."""
     return time_text(moment) if moment.timestamp() else "with the cluster"

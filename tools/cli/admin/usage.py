@@ -24,7 +24,7 @@ def usage(everybody: bool) -> None:
     saves of a bucket's SIZE. In a terminal, OLD and UNFINISHED are the old versions and unfinished uploads in it.
     """
     with connect() as client:
-        found = client.usage(everybody=everybody)
+        infos = client.usage(everybody=everybody)
     columns = [
         Column("WHAT", lambda row: row["kind"]),
         Column("NAME", lambda row: row["name"]),
@@ -43,11 +43,11 @@ def usage(everybody: bool) -> None:
     ]
     details = {"OLD": "old_bytes", "UNFINISHED": "part_bytes"} if is_for_people() else {}
     for title, field in {"SAVED": "saved_bytes", **details}.items():
-        if any(getattr(one, field) for one in found):
+        if any(getattr(info, field) for info in infos):
             columns.append(Column(title, partial(_size, field), right=True))
-    rows = (one.to_json() | {field: getattr(one, field) for field in details.values()} for one in found)
+    rows = (info.to_json() | {field: getattr(info, field) for field in details.values()} for info in infos)
     emit(rows, columns, lambda row: str(row["name"]))
-    if not all(one.complete for one in found):
+    if not all(info.complete for info in infos):
         note("some peers are still counting after a start; ask again in a moment")
 
 
@@ -56,7 +56,6 @@ def _size(field: str, row: Row) -> str:
 
 
 def _used(row: Row) -> str:
-    """How much of the limit is used, for bytes or objects, whichever is nearer to its limit. "-" if there is no
-    limit."""
+    """The percentage used of the limit on bytes or on objects, whichever is higher."""
     share = UsageInfo.from_json(row["kind"], row, complete=True).used
     return "-" if share is None else f"{100 * share:.0f} %"

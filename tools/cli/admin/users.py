@@ -20,7 +20,7 @@ from tools.clikit.rules import COMMAND, Case, excludes, needs
 from tools.clikit.session import confirm, connect, note, read_secret
 
 ROLE = click.Choice(["user", "viewer", "operator"])
-_INHERITED = (
+_NAME_REUSE_WARNING = (
     "Whoever takes it gets what policies give by name, such as a home folder; a disabled user keeps it"
 )
 _LAPSED = "lapsed: no key or link works until the next sign-in"
@@ -84,7 +84,7 @@ def create(name: str, password_file: str | None, no_password: bool, **fields: An
 def list_users(tenant: str | None, search: str | None) -> None:
     """List the users."""
     with connect() as client:
-        found = client.users(tenant=tenant, search=search)
+        infos = client.users(tenant=tenant, search=search)
     columns = [
         Column("NAME", lambda row: row["name"]),
         Column("ROLE", lambda row: row["role"]),
@@ -96,9 +96,9 @@ def list_users(tenant: str | None, search: str | None) -> None:
             "SIGNED IN", lambda row: time_text(parse_time(row["signed_in"])) if row["signed_in"] else "never"
         ),
     ]
-    if any(one.policies or one.groups or one.confined for one in found):
+    if any(info.policies or info.groups or info.confined for info in infos):
         columns.append(Column("POLICIES", lambda row: _policies(UserInfo.from_json(row))))
-    emit((one.to_json() for one in found), columns, lambda row: str(row["name"]))
+    emit((info.to_json() for info in infos), columns, lambda row: str(row["name"]))
 
 
 @user.command()
@@ -144,7 +144,7 @@ def set_(name: str, **fields: Any) -> None:
     A user of the operators' tenant who loses the role of operator moves to a new tenant, unless you give --tenant. A
     tenant that was created for the user is deleted if the user leaves it empty.
     """
-    fields |= {one: names_in(fields[one]) if fields[one] else None for one in ("policies", "groups")}
+    fields |= {field: names_in(fields[field]) if fields[field] else None for field in ("policies", "groups")}
     with connect() as client:
         changed = client.change_user(name, **fields)
     _show(changed)
@@ -185,8 +185,10 @@ def link(name: str, invite: bool, mail: bool) -> None:
     It works for 15 minutes, without the password. A second factor is still asked for.
     """
     with connect() as client:
-        made = client.make_sign_in_link(name, invite=invite, mail=mail)
-    emit_one(made.to_json(), made.url, [("link", made.url), ("works until", time_text(made.expires))])
+        created = client.make_sign_in_link(name, invite=invite, mail=mail)
+    emit_one(
+        created.to_json(), created.url, [("link", created.url), ("works until", time_text(created.expires))]
+    )
     if mail:
         note(clean(f"the invitation was mailed to {name}"))
 
@@ -226,14 +228,13 @@ def delete(names: tuple[str, ...]) -> None:
         for name in names:
             info = client.user(name)
             if info.policies or info.groups:
-                note(clean(f"warning: the name {info.name} becomes free. {_INHERITED}"))
+                note(clean(f"warning: the name {info.name} becomes free. {_NAME_REUSE_WARNING}"))
             confirm(f"Delete user {clean(info.name)}, with all access keys and links?")
             client.delete_user(name)
             note(clean(f"user {name} deleted; any buckets stay with the tenant {info.tenant}"))
 
 
 def _set_state(names: Sequence[str], state: str) -> None:
-    """Set each user to `state`: "active" or "disabled". The first error stops the rest."""
     with connect() as client:
         for name in names:
             changed = client.change_user(name, state=state)
@@ -241,7 +242,6 @@ def _set_state(names: Sequence[str], state: str) -> None:
 
 
 def _password(file: str | None, prompt: str) -> str:
-    """The password from `file`, else from ATOLL_PASSWORD, else from a prompt. Raises UsageError if it cannot prompt."""
     import os
 
     if file is not None:
@@ -254,7 +254,6 @@ def _password(file: str | None, prompt: str) -> str:
 
 
 def _show(info: UserInfo) -> None:
-    """Print one user in the chosen output format."""
     lines = [
         ("user", info.name),
         ("role", info.role),
@@ -262,7 +261,7 @@ def _show(info: UserInfo) -> None:
         ("tenant", info.tenant),
         ("e-mail", info.email or "none"),
         ("phone", info.phone or "none"),
-        ("signs in with", " and ".join(_ways(info))),
+        ("signs in with", " and ".join(_sign_in_methods(info))),
         ("policies", _policies(info)),
         ("limits", limits_text(info.max_bytes, info.max_objects)),
         ("created", time_text(info.created)),
@@ -282,8 +281,7 @@ def _policies(info: UserInfo) -> str:
     return named or "none"
 
 
-def _ways(info: UserInfo) -> list[str]:
-    """What a user needs to sign in, in words."""
+def _sign_in_methods(info: UserInfo) -> list[str]:
     if info.sso:
         return ["single sign-on, through a provider"]
     if not info.password:

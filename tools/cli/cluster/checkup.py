@@ -28,18 +28,19 @@ if TYPE_CHECKING:
 CHECKS = {"clock_skew": "clocks", "tls_certificate": "certificates", "disk_full": "space"}
 """Health codes that are shown under another check than `health`."""
 VERDICTS = {"healthy": OK, "degraded": WARNING}
-ASKED_AT_ONCE = 16
+MAX_PARALLEL_REQUESTS = 16
 SOON = timedelta(days=14)
 """How long before an access key expires a warning is shown."""
-MOST_NAMED = 10
+MAX_NAMED = 10
 
 
 def of_cluster(
     client: Client, connect_to: Callable[[str], Client], connect_as: Callable[[str], Client]
 ) -> Iterator[Finding]:
-    """Run all checks. `connect_to` makes a client that uses only the given URL and does not retry; `connect_as`
-    one that has the keys, too. If the cluster's state cannot be read, there is only one finding: the error, or the
-    verdict alone if access is denied."""
+    """Run all checks. If the cluster's state cannot be read, there is only one finding.
+
+    `connect_to` makes a client for a single URL that does not retry. `connect_as` does the same, with credentials.
+    """
     try:
         info = client.cluster()
     except Denied as problem:
@@ -52,12 +53,12 @@ def of_cluster(
         return
     cluster = text.judged(info.raw)
     yield from health(cluster)
-    yield from _reach(client)
-    certificates = _certificates_of(client, info.nodes)
+    yield from _peer_reachability(client)
+    certificates = _fetch_certificates(client, info.nodes)
     if not cluster.get("outside_vpn"):
-        yield from _from_here(info, connect_to, certificates)
+        yield from _api_reachability(info, connect_to, certificates)
     compared = clocks(cluster, datetime.now(UTC))
-    if compared.state != OK or all(one["code"] != "clock_skew" for one in cluster["warnings"]):
+    if compared.state != OK or all(warning["code"] != "clock_skew" for warning in cluster["warnings"]):
         yield compared
     yield versions(cluster["nodes"])
     yield from space(cluster["nodes"], cluster["room"].get("remedy", "") if "room" in cluster else "")
@@ -68,8 +69,7 @@ def of_cluster(
 
 
 def _verdict(client: Client, problem: Denied) -> Finding:
-    """The verdict alone, which a peer gives without valid keys. If that request fails, too, a finding that reports
-    `problem`."""
+    """Report only the verdict, which a peer gives even without valid keys."""
     try:
         verdict = client.health()
     except AtollError:
@@ -89,54 +89,53 @@ def health(cluster: Cluster) -> Iterator[Finding]:
     level = f"; the ring is at epoch {text.ring(cluster)}"
     after = text.upgrade(cluster) if state == OK else "the reasons follow"
     yield Finding("health", state, text.verdict(cluster) + level, after)
-    remedies = {one["code"]: one["remedy"] for one in cluster["summary"]["remedies"]}
+    remedies = {entry["code"]: entry["remedy"] for entry in cluster["summary"]["remedies"]}
     # In a drill, each of these lines ends with the name of a worker.
     workers = [line.removeprefix(PAUSED) for line in cluster["summary"]["advice"] if line.startswith(PAUSED)]
     otherwise = PAUSED + "; atoll repair resume".join(workers) if workers else BY_ITSELF
-    for one in (*cluster["reasons"], *cluster["warnings"]):
-        code = one["code"]
-        found = one.get("remedy") or remedies.get(code) or remedy_of(code) or otherwise
-        yield Finding(CHECKS.get(code, "health"), state if state != OK else WARNING, text.coded(one), found)
+    for reason in (*cluster["reasons"], *cluster["warnings"]):
+        code = reason["code"]
+        advice = reason.get("remedy") or remedies.get(code) or remedy_of(code) or otherwise
+        yield Finding(
+            CHECKS.get(code, "health"), state if state != OK else WARNING, text.coded(reason), advice
+        )
     yield from (Finding("note", OK, note["message"]) for note in cluster.get("notes", ()))
 
 
-def _reach(client: Client) -> Iterator[Finding]:
-    """One OK finding if the reported views of which peers are alive agree, even if some peers report none. Warnings if
-    the views differ or none can be fetched."""
+def _peer_reachability(client: Client) -> Iterator[Finding]:
+    """Check that the peers agree on who is alive. Peers that report no view are ignored."""
     try:
-        found = opinions.with_opinion(cast("Views", client.views()))["opinion"]
+        opinion = opinions.with_opinion(cast("Views", client.views()))["opinion"]
     except AtollError as problem:
         yield Finding("reach", WARNING, sentence(problem), "ask another peer with --endpoint")
         return
-    if found["agree"]:
-        yield Finding("reach", OK, found["sentences"][0])
+    if opinion["agree"]:
+        yield Finding("reach", OK, opinion["sentences"][0])
         return
-    for line in found["sentences"]:
-        way = "allow TCP and UDP to the peer ports, both ways; page 4 of `atoll top` shows which peers reach each other"
-        yield Finding("reach", WARNING, line, way)
+    for line in opinion["sentences"]:
+        advice = "allow TCP and UDP to the peer ports, both ways; page 4 of `atoll top` shows which peers reach each other"
+        yield Finding("reach", WARNING, line, advice)
 
 
-def _from_here(
+def _api_reachability(
     info: ClusterInfo, connect_to: Callable[[str], Client], certificates: Mapping[str, Certificate]
 ) -> Iterator[Finding]:
-    """A warning for each living peer whose API this machine cannot reach, otherwise one OK finding."""
     # The peers of one `atoll serve` share their address.
     living = list(
         {node.api_url: node for node in info.nodes if node.state == "alive" and node.api_url}.values()
     )
 
     def answers(node: NodeInfo) -> bool:
-        """Whether the peer's API answers this machine. An AtollError other than Unavailable counts as an answer."""
         try:
-            with connect_to(node.api_url) as one:
-                one.ready()
+            with connect_to(node.api_url) as client:
+                client.ready()
         except Unavailable as problem:
             return FOR_OTHER_NAMES in str(problem) and node.id in certificates  # `_certificates` judges that
         except AtollError:
             return True  # even an error is an answer, for example from a proxy
         return True
 
-    silent = [node for node, there in _each(living, answers) if not there]
+    silent = [node for node, reachable in _ask_each(living, answers) if not reachable]
     for node in silent:
         message = f"this machine cannot reach {_machine(node)} at {node.api_url}"
         yield Finding(
@@ -153,20 +152,18 @@ def _machine(node: NodeInfo) -> str:
     return str(node.raw["zone"]) if "disk" in node.raw else node.name
 
 
-def _each(nodes: Sequence[NodeInfo], ask: Callable[[NodeInfo], Any]) -> list[tuple[NodeInfo, Any]]:
-    """Ask something about each node, several at a time. Returns the nodes with their answers."""
-    with ThreadPoolExecutor(ASKED_AT_ONCE) as pool:
+def _ask_each(nodes: Sequence[NodeInfo], ask: Callable[[NodeInfo], Any]) -> list[tuple[NodeInfo, Any]]:
+    with ThreadPoolExecutor(MAX_PARALLEL_REQUESTS) as pool:
         return list(zip(nodes, pool.map(ask, nodes), strict=True))
 
 
 def clocks(cluster: Cluster, now: datetime) -> Finding:
-    """Warn if `now`, this machine's time, differs by more than MAX_SKEW_S from that of the peer that answered. Otherwise
-    the finding is OK and gives the largest skew between peers; `health` has the warnings about that skew."""
+    """Compare this machine's clock with that of the peer that answered. `health` warns about skew between peers."""
     ahead_s = (now - parse_time(cluster.get("time"))).total_seconds()
     skews = [abs(node.get("clock_skew_s") or 0.0) for node in cluster["nodes"]]
     if abs(ahead_s) > MAX_SKEW_S:
-        way = "ahead of" if ahead_s > 0 else "behind"
-        message = f"this machine's clock is {abs(ahead_s):,.0f} s {way} the cluster's: signed requests may be refused"
+        direction = "ahead of" if ahead_s > 0 else "behind"
+        message = f"this machine's clock is {abs(ahead_s):,.0f} s {direction} the cluster's: signed requests may be refused"
         return Finding("clocks", WARNING, message, "set the clock by NTP")
     return Finding(
         "clocks", OK, f"the peers' clocks differ by {max(skews, default=0.0):.1f} s at most, as far as known"
@@ -174,22 +171,20 @@ def clocks(cluster: Cluster, now: datetime) -> Finding:
 
 
 def versions(nodes: Sequence[Node]) -> Finding:
-    """A warning if the peers report different versions, otherwise an OK finding."""
-    found = {version: node["name"] for node in nodes if (version := node["version"])}
-    if len(found) > 1:
-        some = ", ".join(f"{version} on {name}" for version, name in sorted(found.items()))
+    name_by_version = {version: node["name"] for node in nodes if (version := node["version"])}
+    if len(name_by_version) > 1:
+        examples = ", ".join(f"{version} on {name}" for version, name in sorted(name_by_version.items()))
         return Finding(
             "versions",
             WARNING,
-            f"the peers run different versions: {some}",
+            f"the peers run different versions: {examples}",
             "upgrade those with older versions, one by one",
         )
-    return Finding("versions", OK, f"all peers run version {next(iter(found), '?')}")
+    return Finding("versions", OK, f"all peers run version {next(iter(name_by_version), '?')}")
 
 
 def space(nodes: Sequence[Node], todo: str = "") -> Iterator[Finding]:
-    """A warning for each peer that is judged short of space, otherwise one OK finding. Nothing if no peer reports its
-    usage."""
+    """Warn about each peer that is short of space. Yields nothing if no peer reports its usage."""
     known = [node for node in nodes if node["standing"]["space"] is not None]
     full = [node for node in known if node["standing"]["space"] != FINE]
     for node in full:
@@ -197,13 +192,13 @@ def space(nodes: Sequence[Node], todo: str = "") -> Iterator[Finding]:
         message = f"{name} uses {size_text(node['used_bytes'])}, and has {size_text(free_bytes(node))} free"
         yield Finding("space", WARNING, message, todo or "add a disk or a peer, or delete what is not needed")
     if known and not full:
-        most = max(100 * (used_part(node) or 0) for node in known)
+        max_percent = max(100 * (used_part(node) or 0) for node in known)
         noun = "data disk" if any("database_disk" in node for node in known) else "peer"
-        yield Finding("space", OK, f"no {noun} is more than {most:.0f} % full")
+        yield Finding("space", OK, f"no {noun} is more than {max_percent:.0f} % full")
 
 
 def coding(cluster: Cluster) -> Iterator[Finding]:
-    """The code with its space, and what may fail under it. Its faults are among the findings of `health`."""
+    """Describe the erasure code, its space and the failures it survives. `health` reports its faults."""
     if "coding" in cluster:
         state = {FINE: OK, URGENT: PROBLEM}.get(cluster["coding"]["look"], WARNING)
         message = f"{text.space(cluster, before='')}. {text.coding(cluster)}"
@@ -212,8 +207,7 @@ def coding(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _access_keys(client: Client) -> Iterator[Finding]:
-    """The findings of `expiring` for all users' keys, or for the user's own if that request fails. Nothing if both
-    fail."""
+    """Check the keys of all users, or only the caller's own if that request fails."""
     try:
         keys = client.access_keys(everybody=True)
     except AtollError:
@@ -225,15 +219,14 @@ def _access_keys(client: Client) -> Iterator[Finding]:
 
 
 def expiring(keys: Sequence[KeyInfo], now: datetime) -> Iterator[Finding]:
-    """Warn about access keys that expire within `SOON`, but not about expired ones. At most MOST_NAMED are named. If
-    there are keys and none expires soon, yield one OK finding."""
+    """Warn about access keys that expire within `SOON`, but not about expired ones."""
     soon = [key for key in keys if key.expires is not None and now <= key.expires < now + SOON]
-    for key in soon[:MOST_NAMED]:
+    for key in soon[:MAX_NAMED]:
         label = f" ({key.label})" if key.label else ""
         message = f"the access key {key.access_key}{label} of {key.user} expires on {key.expires:%Y-%m-%d}"
         yield Finding("access keys", WARNING, message, "create a new one in time: `atoll key create`")
-    if len(soon) > MOST_NAMED:
-        message = f"{len(soon) - MOST_NAMED:,} more access keys expire soon"
+    if len(soon) > MAX_NAMED:
+        message = f"{len(soon) - MAX_NAMED:,} more access keys expire soon"
         yield Finding("access keys", WARNING, message, "`atoll key list` shows them all")
     if keys and not soon:
         yield Finding("access keys", OK, "none expires soon")
@@ -242,65 +235,65 @@ def expiring(keys: Sequence[KeyInfo], now: datetime) -> Iterator[Finding]:
 def _providers(
     client: Client, nodes: Sequence[NodeInfo], connect_as: Callable[[str], Client]
 ) -> Iterator[Finding]:
-    """Each provider, as each living peer that this machine reaches finds it. Nothing for others than operators."""
+    """Check each provider from every living peer that this machine reaches. Only operators get findings."""
     try:
-        names = [one["name"] for one in client.providers()]
+        names = [provider["name"] for provider in client.providers()]
     except AtollError:
         return
 
     def ask(node: NodeInfo) -> Any:
-        with suppress(AtollError), connect_as(node.api_url) as one:
-            return one.providers(check=True)
+        with suppress(AtollError), connect_as(node.api_url) as peer_client:
+            return peer_client.providers(check=True)
         return None
 
     living = {node.api_url: node for node in nodes if names and node.state == "alive" and node.api_url}
-    found = {node.name: answer for node, answer in _each(list(living.values()), ask) if answer is not None}
-    if names and not found:  # as behind a proxy
+    answers = {
+        node.name: answer for node, answer in _ask_each(list(living.values()), ask) if answer is not None
+    }
+    if names and not answers:  # as behind a proxy
         try:
-            found = {"the peer that was asked": client.providers(check=True)}
+            answers = {"the peer that was asked": client.providers(check=True)}
         except AtollError as problem:
             yield Finding("providers", WARNING, sentence(problem), "ask another peer with --endpoint")
             return
     for name in names:
         peers: dict[str, list[str]] = {}
-        for peer, answer in found.items():
-            for said in (said for one in answer if one["name"] == name for said in one["problems"]):
-                peers.setdefault(said, []).append(peer)
-        for said, some in peers.items():
-            what, _, way = said.partition("; ")
-            where = f", from {', '.join(some[:MOST_NAMED])}" if len(some) < len(found) else ""
-            way = (
-                way
+        for peer, answer in answers.items():
+            for message in (
+                message for provider in answer if provider["name"] == name for message in provider["problems"]
+            ):
+                peers.setdefault(message, []).append(peer)
+        for message, affected in peers.items():
+            what, _, advice = message.partition("; ")
+            where = f", from {', '.join(affected[:MAX_NAMED])}" if len(affected) < len(answers) else ""
+            advice = (
+                advice
                 or "see that it runs, and that the peers reach it; `atoll provider list` shows its address"
             )
-            yield Finding("providers", PROBLEM, f"{name}{where}: {what}", way)
+            yield Finding("providers", PROBLEM, f"{name}{where}: {what}", advice)
         if not peers:
             yield Finding(
-                "providers", OK, f"{name} answers {count_text(len(found), 'peer')}, and fits its settings"
+                "providers", OK, f"{name} answers {count_text(len(answers), 'peer')}, and fits its settings"
             )
 
 
-def _certificates_of(client: Client, nodes: Sequence[NodeInfo]) -> dict[str, Certificate]:
-    """The certificates that the peers report, by their ids."""
-
+def _fetch_certificates(client: Client, nodes: Sequence[NodeInfo]) -> dict[str, Certificate]:
     def ask(node: NodeInfo) -> Any:
-        """Fetch the peer's `tls` record; None if it has none or the request fails."""
         try:
             return client.node(node.id).raw.get("tls")
         except AtollError:
             return None
 
-    return {node.id: tls for node, tls in _each(nodes, ask) if tls}
+    return {node.id: tls for node, tls in _ask_each(nodes, ask) if tls}
 
 
 def _certificates(
     nodes: Sequence[NodeInfo], certificates: Mapping[str, Certificate], connect_to: Callable[[str], Client]
 ) -> Iterator[Finding]:
-    """Warnings about addresses that clients will refuse, or else an OK finding with the earliest expiry; nothing without
-    TLS. If the expiry is near, it is among the warnings of `health`."""
+    """Warn about addresses that clients will refuse, or else report the earliest expiry. `health` warns if it is near."""
 
     def compare(node: NodeInfo) -> Finding | None:
-        ids = {one.id for one in nodes if one.api_url == node.api_url}
+        ids = {other.id for other in nodes if other.api_url == node.api_url}
 
         def answers_at(url: str) -> bool:
             with suppress(AtollError), connect_to(url) as client:
@@ -311,7 +304,7 @@ def _certificates(
 
     secured = [node for node in nodes if node.id in certificates]
     machines = {node.api_url: node for node in secured if node.state == "alive"}
-    warnings = [warning for _, warning in _each(list(machines.values()), compare) if warning]
+    warnings = [warning for _, warning in _ask_each(list(machines.values()), compare) if warning]
     yield from warnings
     if secured and not warnings:
         day, name = min((certificates[node.id]["not_after"][:10], node.name) for node in secured)

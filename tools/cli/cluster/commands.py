@@ -58,7 +58,7 @@ def node() -> None:
 def node_list() -> None:
     """List the peers, machine by machine (ZONE). `*` marks the one that answered."""
     with connect() as client:
-        rows = [dict(found.raw) for found in client.nodes()]
+        rows = [dict(peer.raw) for peer in client.nodes()]
     disks = [DISK_COLUMN] * any("disk" in row for row in rows)
     emit(rows, [*NODE_COLUMNS[:4], *disks, *NODE_COLUMNS[4:]], lambda row: str(row.get("name")))
 
@@ -70,8 +70,8 @@ def node_list() -> None:
 def node_show(name: str) -> None:
     """Show one peer, by name or id. `self` means the peer that answers."""
     with connect() as client:
-        found = client.node(name)
-    emit_one(found.raw, found.name, flattened(found.raw))
+        peer = client.node(name)
+    emit_one(peer.raw, peer.name, flattened(peer.raw))
 
 
 for change in (ringchange.drain, ringchange.undrain, ringchange.remove, ringchange.set_node):
@@ -103,10 +103,12 @@ def ring_show(partitions: bool) -> None:
             Column("PARTITION", lambda row: str(row["partition"]), right=True),
             Column("OWNERS", lambda row: " ".join(row["owners"])),
         ]
-        for row, some in zip(rows, holders, strict=False):
-            row["holders"] = [None if one is None else members[one] for one in some]
+        for row, indexes in zip(rows, holders, strict=False):
+            row["holders"] = [None if index is None else members[index] for index in indexes]
         if holders:
-            columns.append(Column("HOLDERS", lambda row: " ".join(one or "-" for one in row["holders"])))
+            columns.append(
+                Column("HOLDERS", lambda row: " ".join(holder or "-" for holder in row["holders"]))
+            )
         emit(rows, columns, lambda row: str(row["partition"]))
         return
     held = [sum(row.count(i) for row in owners) for i in range(len(members))]
@@ -130,7 +132,11 @@ def ring_show(partitions: bool) -> None:
     print_table(
         [Column("MEMBER", str), *(Column(title, str, right=True) for title in (*numbers, "SHARE"))],
         [
-            [name, *(str(some[i]) for some in numbers.values()), share_text(shares[i] / (sum(shares) or 1))]
+            [
+                name,
+                *(str(counts[i]) for counts in numbers.values()),
+                share_text(shares[i] / (sum(shares) or 1)),
+            ]
             for i, name in enumerate(members)
         ],
     )
@@ -148,25 +154,25 @@ def ring_lookup(target: str) -> None:
     """
     bucket, key = split_target(target)
     with connect() as client:
-        found = client.lookup(bucket, key or None)
-        if key and found.get("coded") and current().output != "name":
-            found |= _object(client, bucket, key)
+        lookup = client.lookup(bucket, key or None)
+        if key and lookup.get("coded") and current().output != "name":
+            lookup |= _lookup_chunks(client, bucket, key)
     if current().output in ("json", "jsonl"):
-        emit_one(found, "", [])
+        emit_one(lookup, "", [])
         return
     if current().output == "table":
-        emit_one(found, "", [("key", target), ("partition", str(found.get("partition")))])
+        emit_one(lookup, "", [("key", target), ("partition", str(lookup.get("partition")))])
     columns = [
         Column("OWNER", lambda row: str(row.get("name"))),
         Column("STATE", lambda row: str(row.get("state"))),
         Column("API", lambda row: str(row.get("api_url") or "")),
     ]
-    emit(found.get("owners", []), columns, lambda row: str(row.get("name")))
-    if current().output == "table" and "object" in found:
-        _show_chunks(found["object"])
+    emit(lookup.get("owners", []), columns, lambda row: str(row.get("name")))
+    if current().output == "table" and "object" in lookup:
+        _show_chunks(lookup["object"])
 
 
-def _object(client: Client, bucket: str, key: str) -> Row:
+def _lookup_chunks(client: Client, bucket: str, key: str) -> Row:
     """The field `object` of a lookup, with up to CHUNKS_SHOWN chunks. Empty, with a note, if its head cannot be read."""
     try:
         stored = client.lookup(bucket, key, chunks=True)["object"]
@@ -206,12 +212,14 @@ def ring_history() -> None:
     before = dict(zip(map(epoch_text, rows[1:]), rows, strict=False))
 
     def changed(row: Mapping[str, Any]) -> str:
-        """The members that this epoch added (+NAME) and removed (-NAME); "" for the first one listed."""
         last = before.get(epoch_text(row))
         if last is None:
             return ""
-        came, went = set(row["members"]) - set(last["members"]), set(last["members"]) - set(row["members"])
-        return " ".join([*(f"+{name}" for name in sorted(came)), *(f"-{name}" for name in sorted(went))])
+        added, removed = (
+            set(row["members"]) - set(last["members"]),
+            set(last["members"]) - set(row["members"]),
+        )
+        return " ".join([*(f"+{name}" for name in sorted(added)), *(f"-{name}" for name in sorted(removed))])
 
     columns = [
         Column("EPOCH", epoch_text),
@@ -246,18 +254,16 @@ def cluster_show() -> None:
     lines = flattened(shape)
     lines += [("reason", str(reason.get("message"))) for reason in info.raw.get("reasons", ())]
     if machines := info.raw.get("machines"):
-        lines.append(("machines", " ".join(one["name"] for one in machines["each"])))
-    lines.append(("peers", " ".join(found.name for found in info.nodes)))
+        lines.append(("machines", " ".join(machine["name"] for machine in machines["each"])))
+    lines.append(("peers", " ".join(peer.name for peer in info.nodes)))
     emit_one(info.raw, info.cluster_id, lines)
 
 
-def flattened(row: Row, before: str = "") -> list[tuple[str, str]]:
-    """A nested record as (name, text) pairs: {"a": {"b": 1}} becomes ("a.b", "1"). An `epoch` or a list becomes a
-    single text. Fields that end in `_bytes` are also given in KiB, MiB and so on. `before` is put in front of every
-    name."""
+def flattened(row: Row, prefix: str = "") -> list[tuple[str, str]]:
+    """Flatten a nested record into (name, text) pairs: {"a": {"b": 1}} becomes ("a.b", "1")."""
     lines: list[tuple[str, str]] = []
     for key, value in row.items():
-        name = f"{before}{key}"
+        name = f"{prefix}{key}"
         if key == "epoch":
             lines.append((name, epoch_text(value)))
         elif isinstance(value, Mapping):

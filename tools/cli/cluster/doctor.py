@@ -51,15 +51,15 @@ def doctor(**given: Any) -> int:
 
     All options of `atoll peer` are accepted. Exit code 0: no problems; 10: warnings; 11: problems.
     """
-    found = []
+    findings = []
     records = Records()
-    for one in _findings(given):
-        found.append(one)
+    for finding in _findings(given):
+        findings.append(finding)
         if current().output == "table":
-            _print(one)
-        records.add(one._asdict(), one.check)
+            _print(finding)
+        records.add(finding._asdict(), finding.check)
     records.end()
-    counts = {state: sum(one.state == state for one in found) for state in (PROBLEM, WARNING)}
+    counts = {state: sum(finding.state == state for finding in findings) for state in (PROBLEM, WARNING)}
     note(" and ".join(count_text(count, state) for state, count in counts.items() if count) or "all is well")
     return DOWN if counts[PROBLEM] else DEGRADED if counts[WARNING] else 0
 
@@ -71,28 +71,27 @@ for _option in doctor.params:
         doctor.callback = needs(_option.opts[0], "--data")(doctor.callback)
 
 
-def _print(one: Finding) -> None:
-    """Print a finding, with its remedy below it if it has one, and flush stdout."""
-    state = click.style(f"{one.state:<8}", fg=_COLOURS[one.state]) if _is_coloured() else f"{one.state:<8}"
-    write(f"{state} {one.check:<13} {clean(one.message)}")
-    if one.remedy:
-        for line in one.remedy.split("\n"):
+def _print(finding: Finding) -> None:
+    state = (
+        click.style(f"{finding.state:<8}", fg=_COLOURS[finding.state])
+        if _is_coloured()
+        else f"{finding.state:<8}"
+    )
+    write(f"{state} {finding.check:<13} {clean(finding.message)}")
+    if finding.remedy:
+        for line in finding.remedy.split("\n"):
             write(f"{'':<23}{clean(line.strip())}")
     sys.stdout.flush()
 
 
 def _is_coloured() -> bool:
-    """Whether standard output is a terminal and NO_COLOR is not set."""
     return sys.stdout.isatty() and "NO_COLOR" not in os.environ
 
 
 def _findings(options: dict[str, Any]) -> Iterator[Finding]:
-    """Run the checks of this machine, of the peer's directory if --data is given, and of the cluster. Directory and
-    cluster are skipped if the peer's options are not valid. The cluster is also skipped if that peer is stopped and
-    neither --endpoint nor --profile is given."""
     yield from examine.machine()
     with suppress(OSError, Invalid):
-        yield from _of_setup(SetupState.read())
+        yield from _setup_findings(SetupState.read())
     settings = current()
     if options["data"] is not None:
         try:
@@ -111,11 +110,11 @@ def _findings(options: dict[str, Any]) -> Iterator[Finding]:
         if settings.endpoint is None and settings.profile is None:
             if not running:
                 return
-            settings = _of_peer(config, settings)
+            settings = _settings_for_peer(config, settings)
     yield from _cluster(settings)
 
 
-def _of_setup(state: SetupState) -> Iterator[Finding]:
+def _setup_findings(state: SetupState) -> Iterator[Finding]:
     for path in state.kits_on_disk:
         message = f"{path} is still on this server, where a thief finds it and a fire destroys it"
         yield Finding("recovery kit", WARNING, message, "put it into a password manager, and delete it here")
@@ -126,10 +125,10 @@ def _of_setup(state: SetupState) -> Iterator[Finding]:
         yield Finding("setup", WARNING, message, "to keep it: sudo atoll setup --from KIT --no-drill")
 
 
-def _of_peer(config: PeerConfig, settings: Settings) -> Settings:
-    """A copy of `settings` with the local peer as its endpoint. The root.json and ca.pem in the peer's directory fill
-    in for a missing --credentials-file and --ca-file; ca.pem only with `--tls auto`. Keys on the command line override
-    that root.json (`given_keys`)."""
+def _settings_for_peer(config: PeerConfig, settings: Settings) -> Settings:
+    """Point `settings` at the local peer. Its root.json and ca.pem stand in for a missing --credentials-file and
+    --ca-file. Keys on the command line still override that root.json (`given_keys`).
+    """
     host = "127.0.0.1" if is_wildcard(config.host) else config.host
     shown = f"[{host}]" if ":" in host else host
     endpoint = f"{'https' if config.serves_tls else 'http'}://{shown}:{config.api_port}"
@@ -139,13 +138,12 @@ def _of_peer(config: PeerConfig, settings: Settings) -> Settings:
     return replace(
         settings,
         endpoint=endpoint,
-        credentials_file=settings.credentials_file or _with_key(root),
+        credentials_file=settings.credentials_file or _usable_root_file(root),
         ca_file=settings.ca_file or (str(ca_file) if config.tls and ca_file.exists() else None),
     )
 
 
-def _with_key(root: Path) -> Path | None:
-    """`root` if it exists, unless the root key is off; otherwise None."""
+def _usable_root_file(root: Path) -> Path | None:
     with suppress(Invalid):
         if keys_in(root)[0] == ROOT_OFF:
             return None
@@ -153,8 +151,6 @@ def _with_key(root: Path) -> Path | None:
 
 
 def _cluster(settings: Settings) -> Iterator[Finding]:
-    """Run the checks of the settings' address and cluster. If no client can be made, yield one finding: OK if no
-    profile is named and none is the default, otherwise a problem."""
     path = ""
     if with_path := re.fullmatch(r"((?:https?://)?[^/]+)(/[^/?#][^?#]*)", settings.endpoint or ""):
         settings, path = replace(settings, endpoint=with_path[1]), with_path[2]
@@ -168,17 +164,19 @@ def _cluster(settings: Settings) -> Iterator[Finding]:
         client = client_of(profile, settings)
     except AtollError as problem:
         if problem.code == "NoSuchProfile" and settings.profile is None:
-            way = "start one with `atoll dev`, or name one with --endpoint URL"
-            yield Finding("cluster", OK, "this machine knows no cluster yet", way)
+            advice = "start one with `atoll dev`, or name one with --endpoint URL"
+            yield Finding("cluster", OK, "this machine knows no cluster yet", advice)
         else:
             yield Finding("cluster", PROBLEM, sentence(problem), remedy(problem) or "")
         return
     with client:
-        client.on_trouble(lambda said: None)
+        client.on_trouble(lambda message: None)
         yield from checkup.of_cluster(
-            client, lambda url: Client(url, pin=True, patience_s=0.0, tls=tls), partial(_at, profile)
+            client,
+            lambda url: Client(url, pin=True, patience_s=0.0, tls=tls),
+            partial(_pinned_client, profile),
         )
 
 
-def _at(profile: Profile, url: str) -> Client:
+def _pinned_client(profile: Profile, url: str) -> Client:
     return Client.from_profile(replace(profile, endpoints=(url,)), pin=True, patience_s=0.0)

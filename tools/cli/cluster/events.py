@@ -48,21 +48,19 @@ def events(types: str, record: Path | None, for_s: float | None) -> None:
 
 
 async def _follow(types: list[str], for_s: float | None, line: Line, out: IO[str]) -> None:
-    """Write the cluster's events to `out` for `for_s` seconds; None: no limit. `types` selects the events ([]: all),
-    but `connected` and `unreachable` come anyway."""
+    """An empty `types` selects all events. `connected` and `unreachable` are always included."""
     async with connect_async(current()) as client:
         with suppress(TimeoutError):
             async with asyncio.timeout(for_s):
-                await tell(client.events(types), line, out)
+                await write_events(client.events(types), line, out)
 
 
-async def tell(following: AsyncIterator[Event], line: Line, out: IO[str]) -> None:
-    """Write a line for each event until there are no more. `line` formats it, given the seconds since this call
-    began."""
+async def write_events(source: AsyncIterator[Event], line: Line, out: IO[str]) -> None:
+    """Write a line for each event. `line` formats it, given the seconds since this call began."""
     now = asyncio.get_running_loop().time
     began_s = now()
-    async with aclosing(following) as coming:  # type: ignore[type-var]
-        async for event in coming:
+    async with aclosing(source) as stream:  # type: ignore[type-var]
+        async for event in stream:
             out.write(line(now() - began_s, event) + "\n")
             out.flush()
 
@@ -75,12 +73,12 @@ def recorded(at_s: float, event: Event) -> str:
 
 def as_text(at_s: float, event: Event) -> str:
     """An event as a line for people: the time, the kind and the most important facts."""
-    return clean(f"{at_s:8.1f}  {event.kind:<10}  {_gist(event.kind, event.data)}".rstrip())
+    return clean(f"{at_s:8.1f}  {event.kind:<10}  {_summary(event.kind, event.data)}".rstrip())
 
 
-def _gist(kind: str, data: Mapping[str, Any]) -> str:
+def _summary(kind: str, data: Mapping[str, Any]) -> str:
     """The most important facts of an event; "" for kinds that this version does not know, and for malformed data."""
-    said: dict[str, Callable[[], str]] = {
+    formatters: dict[str, Callable[[], str]] = {
         "connected": lambda: (
             f"{data['url']}" + (f", as {data['before']} {data['why']}" if data["why"] else "")
         ),
@@ -93,9 +91,9 @@ def _gist(kind: str, data: Mapping[str, Any]) -> str:
             f"epoch {data['epoch']['generation']}.{data['epoch']['number']}, {data['epoch']['kind']}"
         ),
         "views": lambda: (
-            f"{sum(bool(one['believes']) for one in data['views'])} peers consider another peer not alive"
+            f"{sum(bool(entry['believes']) for entry in data['views'])} peers consider another peer not alive"
         ),
-        "repair": lambda: f"{sum(one['state'] == 'busy' for one in data['workers'])} workers are busy",
+        "repair": lambda: f"{sum(entry['state'] == 'busy' for entry in data['workers'])} workers are busy",
         "requests": lambda: f"{data['all']:g} a second, {data['errors']:g} errors, backlog {data['backlog']}",
         "membership": lambda: f"{data['name']} is {data['state']} {' '.join(data['flags'])}",
         "epoch": lambda: (
@@ -105,5 +103,5 @@ def _gist(kind: str, data: Mapping[str, Any]) -> str:
         "lost": lambda: f"{data['events']} events, as they were not read in time",
     }
     with suppress(KeyError, TypeError, ValueError):
-        return said.get(kind, lambda: "")()
+        return formatters.get(kind, lambda: "")()
     return ""

@@ -1,6 +1,6 @@
 """The checks of `atoll doctor` that try an address as clients would, to find what a proxy changes.
 
-All requests are reads, but for PUTs without credentials to a place where nothing can be stored. So none commits,
+All requests are reads, except for PUTs without credentials to a place where nothing can be stored. So none commits,
 whichever header is lost. Errors of peers quote the request, and thereby show how it arrived.
 """
 
@@ -30,7 +30,7 @@ MAX_LISTINGS = 8
 MIN_FILE_BYTES = 1024
 SENT_BYTES = 16 << 20
 ANNOUNCED_BYTES = 5 << 30
-NOWHERE = "_atoll-doctor"
+INVALID_BUCKET = "_atoll-doctor"
 """No bucket can have this name."""
 FILE_NAMES = ("%C3%A9(1)%281%29", "a%20b+%25%3F%23%3B")
 KEYS = ("x//y", "x/../y", "x%2Fy", *FILE_NAMES)
@@ -73,7 +73,7 @@ class Answer(NamedTuple):
     text: str
 
     @property
-    def is_of_peer(self) -> bool:
+    def is_from_peer(self) -> bool:
         return "x-request-id" in self.headers
 
     def all(self, tag: str) -> list[str]:
@@ -113,7 +113,7 @@ class Address:
                 raise HTTPException(f"the proxy answers {answer.status}")
             return Answer(answer.status, answer.msg, answer.read(MAX_ANSWER_BYTES).decode(errors="replace"))
 
-    def offer(self, target: str, size: int, *, send: bool) -> Answer:
+    def anonymous_put(self, target: str, size: int, *, send: bool) -> Answer:
         """The first answer to a PUT without credentials. Without `send`, the body is only announced."""
         headers = {"content-length": str(size), "expect": "" if send else "100-continue"}
         with closing(self._open("PUT", target, headers)) as connection:
@@ -129,7 +129,7 @@ class Address:
 Checks = dict[str, Callable[[], Iterator[Finding]]]
 
 
-class Tour(ABC):
+class ProtocolChecks(ABC):
     """The checks of one protocol. `root` is a path with a final slash."""
 
     protocol: str
@@ -148,17 +148,17 @@ class Tour(ABC):
     def files(self) -> Iterator[str]:
         """The targets of a few files that are large enough for a proxy to compress."""
 
-    def findings(self, more: Checks) -> Iterator[Finding]:
+    def findings(self, extra_checks: Checks) -> Iterator[Finding]:
         passed = []
-        for name, check in (self.checks() | more).items():
+        for name, check in (self.checks() | extra_checks).items():
             try:
                 faults = list(check())
             except Skipped as why:
                 is_risky = name == "listing" and not self.root.startswith("/dav/")  # a sync may delete files
                 faults = [Finding(name, WARNING if is_risky else OK, f"skipped, as {why}")]
             except Unusable as why:
-                way = "check the address, the key, this machine's clock and `atoll status`"
-                yield Finding("address", self.if_unusable, f"skipped from {name} on, as {why}", way)
+                advice = "check the address, the key, this machine's clock and `atoll status`"
+                yield Finding("address", self.if_unusable, f"skipped from {name} on, as {why}", advice)
                 break
             except (OSError, HTTPException) as error:
                 faults = [Finding(name, WARNING, f"the request failed: {error}", "see the proxy's log")]
@@ -172,36 +172,38 @@ class Tour(ABC):
 
     def announced_body(self) -> Iterator[Finding]:
         # The address may lead into a bucket that takes uploads from anybody, but no upload has such a part.
-        target = f"{self.root}{NOWHERE}/?partNumber=0&uploadId={NOWHERE}"
-        answer = self.address.offer(target, ANNOUNCED_BYTES, send=False)
+        target = f"{self.root}{INVALID_BUCKET}/?partNumber=0&uploadId={INVALID_BUCKET}"
+        answer = self.address.anonymous_put(target, ANNOUNCED_BYTES, send=False)
         if (status := answer.status) == 413:
             yield _fault("large body", f"the proxy refuses an upload of {ANNOUNCED_BYTES >> 30} GiB")
         elif status >= 500:
             raise HTTPException(f"the answer is {status}")
-        elif status != 100 and not answer.is_of_peer:
+        elif status != 100 and not answer.is_from_peer:
             yield _fault("address", f"the proxy answers an upload with {status}")
 
     def conditions(self) -> Iterator[Finding]:
         for target in self.files():
-            if (whole := self.get(target, {"accept-encoding": "gzip"})).status == 200:
+            if (answer := self.get(target, {"accept-encoding": "gzip"})).status == 200:
                 break
         else:
             raise Skipped("no file of 1 KiB or more was found that this key may list and read")
-        etag = whole.headers.get("etag", "")
+        etag = answer.headers.get("etag", "")
         if not etag or self.get(target, {"if-match": etag}).status == 412:
             yield _fault(
                 "ETags", f"the proxy turns an ETag into {etag or 'nothing'}, which fails in If-Match"
             )
-        for name, value, right in (
+        for name, value, expected in (
             ("if-match", '"0"', 412),
             ("if-none-match", "*", 304),
             ("range", "bytes=0-0", 206),
         ):
-            if (status := self.get(target, {name: value}).status) != right:
-                yield _fault("conditions", f"a request with {name}: {value} gets {status} instead of {right}")
+            if (status := self.get(target, {name: value}).status) != expected:
+                yield _fault(
+                    "conditions", f"a request with {name}: {value} gets {status} instead of {expected}"
+                )
 
 
-class S3Tour(Tour):
+class S3Checks(ProtocolChecks):
     protocol = "S3"
 
     def checks(self) -> Checks:
@@ -235,12 +237,14 @@ class S3Tour(Tour):
     def names(self) -> Iterator[Finding]:
         changes = []
         for key in KEYS:
-            answer = self.get(path := f"{self.root}{NOWHERE}/{key}")
-            if not answer.is_of_peer:
+            answer = self.get(path := f"{self.root}{INVALID_BUCKET}/{key}")
+            if not answer.is_from_peer:
                 changes.append(f"answers {key} with {answer.status}")
             for request in answer.all("CanonicalRequest"):
                 if (arrived := request.split("\n")[1]) != path:
-                    changes.append(f"turns {key} into {arrived.removeprefix(f'{self.root}{NOWHERE}/')}")
+                    changes.append(
+                        f"turns {key} into {arrived.removeprefix(f'{self.root}{INVALID_BUCKET}/')}"
+                    )
         if changes:
             yield _fault("names", f"the proxy {', '.join(changes)}")
 
@@ -252,8 +256,10 @@ class S3Tour(Tour):
             "if-none-match": ("conditions", "*"),
             "accept-encoding": ("encoding", ""),
         }
-        answer = self.get(f"{self.root}{NOWHERE}/x", {name: value for name, (_, value) in sent.items()})
-        if not answer.is_of_peer:
+        answer = self.get(
+            f"{self.root}{INVALID_BUCKET}/x", {name: value for name, (_, value) in sent.items()}
+        )
+        if not answer.is_from_peer:
             yield _fault("address", f"the proxy answers a signed request with {answer.status}")
         for line in "".join(answer.all("CanonicalRequest")).split("\n"):
             name, _, arrived = line.partition(":")
@@ -276,7 +282,7 @@ class S3Tour(Tour):
 
     def head(self) -> Iterator[Finding]:
         """A cache may fetch what looks like a static file with GET. The name is new, so that no cache has it."""
-        target = f"{self.root}{NOWHERE}/{secrets.token_hex(8)}.jpg"
+        target = f"{self.root}{INVALID_BUCKET}/{secrets.token_hex(8)}.jpg"
         status = self.get(target, method="HEAD").status
         if status in (403, 405) and self.get(target).status != status:
             yield _fault(
@@ -294,7 +300,7 @@ class S3Tour(Tour):
                 yield f"{self.root}{quote(f'{bucket}/{key}')}?response-content-type=text%2Fhtml"
 
 
-class DavTour(Tour):
+class DavChecks(ProtocolChecks):
     protocol = "WebDAV"
 
     def checks(self) -> Checks:
@@ -310,13 +316,13 @@ class DavTour(Tour):
         answer = self.address.read(method, target, {"authorization": f"Basic {basic}", **headers})
         if answer.status >= 400 and "InvalidCredentials" in answer.text:
             raise Unusable("the key is wrong")
-        if answer.status >= 500 and answer.is_of_peer:
+        if answer.status >= 500 and answer.is_from_peer:
             raise Unusable(f"the peer answers {answer.status}")
         return answer
 
     def listing(self) -> Iterator[Finding]:
         answer = self.get(self.root, {"depth": "0"}, "PROPFIND")
-        if answer.status == 403 and answer.is_of_peer:
+        if answer.status == 403 and answer.is_from_peer:
             raise Skipped(f"this key may not list {self.root}")
         if answer.status == 404 and "urn:atoll" in answer.text:
             raise Unusable(f"this key finds no drive or folder at {self.root}")
@@ -334,29 +340,35 @@ class DavTour(Tour):
             )
 
     def prefix(self) -> Iterator[Finding]:
-        answer = self.get(self.root, {"depth": "0", "x-forwarded-prefix": f"/{NOWHERE}"}, "PROPFIND")
-        if NOWHERE in answer.text and self.root.startswith("/dav/"):  # elsewhere `listing` has it set
+        answer = self.get(self.root, {"depth": "0", "x-forwarded-prefix": f"/{INVALID_BUCKET}"}, "PROPFIND")
+        if INVALID_BUCKET in answer.text and self.root.startswith(
+            "/dav/"
+        ):  # on other paths, `listing` requires the proxy to set it
             yield _fault(
                 "prefix", "the proxy passes on a client's X-Forwarded-Prefix, which peers believe", WARNING
             )
 
     def names(self, keys: tuple[str, ...] = FILE_NAMES, root: str = "") -> Iterator[Finding]:
-        """Nothing is signed here, so only another meaning does harm, not another spelling."""
+        """WebDAV requests are not signed, so a proxy may change a name's encoding as long as it means the same."""
         changes = []
         for key in keys:
-            answer = self.get(f"{root or self.root}{NOWHERE}{key}")
-            if not answer.is_of_peer:
+            answer = self.get(f"{root or self.root}{INVALID_BUCKET}{key}")
+            if not answer.is_from_peer:
                 changes.append(f"answers {key} with {answer.status}")
             elif answer.status != 404:
                 raise Skipped(f"the peer answers {answer.status}")
-            elif NOWHERE + unquote(key) not in (unquote(answer.text) if root else answer.text):
+            elif INVALID_BUCKET + unquote(key) not in (unquote(answer.text) if root else answer.text):
                 changes.append(f"turns {key} into another name")
         if changes:
             yield _fault("names", f"the proxy {', '.join(changes)}")
 
     def large_body(self) -> Iterator[Finding]:
         """A peer reads the whole body before it asks for credentials."""
-        if (status := self.address.offer(f"{self.root}{NOWHERE}/", SENT_BYTES, send=True).status) != 401:
+        if (
+            status := self.address.anonymous_put(
+                f"{self.root}{INVALID_BUCKET}/", SENT_BYTES, send=True
+            ).status
+        ) != 401:
             yield _fault("large body", f"the proxy answers an upload of {SENT_BYTES >> 20} MiB with {status}")
         else:
             yield from self.announced_body()
@@ -376,25 +388,26 @@ class DavTour(Tour):
                 yield max(files, key=lambda href: href.endswith(".html"))
 
 
-class ApiTour(DavTour):
+class ApiChecks(DavChecks):
     protocol = "the API with WebDAV"
-    if_unusable = OK  # the checks of the cluster judge that
+    if_unusable = OK  # the cluster's checks report that
 
     def checks(self) -> Checks:
         return super().checks() | {"names": lambda: self.names(KEYS, "/v1/"), "host": self.host}
 
     def host(self) -> Iterator[Finding]:
         origin = f"{self.address.url.scheme}://{self.address.host}"
-        if "other sites" in self.get(f"/v1/{NOWHERE}", {"origin": origin}).text:
+        if "other sites" in self.get(f"/v1/{INVALID_BUCKET}", {"origin": origin}).text:
             yield _fault("host", "the proxy changes the header Host, so the web UI forgets who is signed in")
 
 
 def of_address(profile: Profile, path: str, *, named: bool) -> tuple[list[Finding], bool]:
-    """The findings about an endpoint with a `path`, and whether it may be the API, which the cluster's checks need.
-    Unless the user has `named` it, it is tried only if it shows itself as a proxy of the API."""
+    """Check an endpoint and its `path`. Returns the findings, and whether it may be the API, which the cluster's checks
+    need. An endpoint that the user has not `named` is checked only if it looks like a proxy of the API.
+    """
     address, root = Address(profile), quote(unquote(path)).rstrip("/") + "/"
     try:
-        # Each port refuses this in its own way. That of the API also tells whether it has seen a trusted proxy.
+        # Each port refuses this in its own way. The API's error also shows whether it has seen a trusted proxy.
         first = address.read("GET", root, {"authorization": V4})
     except (OSError, HTTPException) as error:
         if isinstance(error, OSError) and not path:
@@ -408,15 +421,17 @@ def of_address(profile: Profile, path: str, *, named: bool) -> tuple[list[Findin
         return [], True
     if first.all("Code") not in (["WrongPort"], ["AuthorizationHeaderMalformed"]):
         what = (
-            "without its header Authorization" if first.is_of_peer else f"at no peer (status {first.status})"
+            "without its header Authorization"
+            if first.is_from_peer
+            else f"at no peer (status {first.status})"
         )
         findings = [_fault("address", f"a request for {root} arrives {what}")]
         is_api = not (path or is_s3)
-        return [] if is_api and first.is_of_peer and not is_proxy else findings, is_api
+        return [] if is_api and first.is_from_peer and not is_proxy else findings, is_api
     if is_s3:
-        return list(S3Tour(address, root).findings({})), False
-    tour = DavTour(address, root) if path else ApiTour(address, "/dav/")
-    findings = list(tour.findings({"prefix": tour.prefix} if is_proxy else {}))
+        return list(S3Checks(address, root).findings({})), False
+    checks = DavChecks(address, root) if path else ApiChecks(address, "/dav/")
+    findings = list(checks.findings({"prefix": checks.prefix} if is_proxy else {}))
     if is_proxy and not is_trusted:
         findings.append(_fault("clients", "peers take the proxy's address for that of every client", WARNING))
     return findings, not path

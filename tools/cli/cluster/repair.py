@@ -76,8 +76,8 @@ def repair_status() -> int:
     with connect() as client:
         answer = client.workers()
         cluster = cast("Cluster", client.cluster().raw) if current().output == "table" else None
-    if whole := cluster and f"{redundancy(cluster)} {coding(cluster)}".strip():
-        write(clean(whole))
+    if summary := cluster and f"{redundancy(cluster)} {coding(cluster)}".strip():
+        write(clean(summary))
         write("")
     if cluster and answer.get("bytes_per_s"):
         write(clean(_limit_text(answer)))
@@ -88,24 +88,22 @@ def repair_status() -> int:
 def _limit_text(answer: dict[str, Any]) -> str:
     if not (limit := answer.get("bytes_per_s")):
         return "Repair between machines has no limit."
-    but = f", except on {listed(answer['unlimited'])}" if answer.get("unlimited") else ""
+    exceptions = f", except on {listed(answer['unlimited'])}" if answer.get("unlimited") else ""
     return (
-        f"Each machine repairs with at most {bandwidth_text(limit)} from and to other machines{but}."
+        f"Each machine repairs with at most {bandwidth_text(limit)} from and to other machines{exceptions}."
         " `atoll repair throttle 0MB` lifts that."
     )
 
 
 def _show(answer: dict[str, Any]) -> int:
-    """Print the workers, and the errors of peers that failed. Returns the exit code: PARTLY if there are any, else
-    0."""
     emit(answer.get("workers", []), COLUMNS, lambda row: f"{row['node'].get('name')}/{row.get('worker')}")
     return _note_failures(answer)
 
 
 def _note_failures(answer: dict[str, Any]) -> int:
     failed = answer.get("failed", [])
-    for one in failed:
-        note(f"{clean(str(one.get('node')))}: {clean(str(one.get('message')))}")
+    for failure in failed:
+        note(f"{clean(str(failure.get('node')))}: {clean(str(failure.get('message')))}")
     return PARTLY if failed else 0
 
 
@@ -128,11 +126,11 @@ def repair_damaged() -> None:
             )
         if current().output == "table":
             sys.stdout.flush()
-            for line in _if_none(client) if first is None else _ways_to_mend(client):
+            for line in _advice_without_damage(client) if first is None else _repair_advice(client):
                 note(clean(line))
 
 
-def _if_none(client: Client) -> Iterator[str]:
+def _advice_without_damage(client: Client) -> Iterator[str]:
     yield "no object is known to be damaged"
     if client.health() == "healthy":
         yield "`atoll repair start scrub` looks for damage that no get has met"
@@ -140,7 +138,7 @@ def _if_none(client: Client) -> Iterator[str]:
         yield "an object is listed only while all peers answer; `atoll status` says what is wrong now"
 
 
-def _ways_to_mend(client: Client) -> Iterator[str]:
+def _repair_advice(client: Client) -> Iterator[str]:
     if any(ORIGINAL_DISKS in reason.get("remedy", "") for reason in client.cluster().raw["reasons"]):
         yield ORIGINAL_DISKS
     backups = client.backups()
@@ -216,7 +214,6 @@ def repair_throttle(worker: str, limit: str | None, node: str | None) -> int:
 
 
 def _items_per_s(limit: str) -> float | None:
-    """None unless the limit is a bare number within bounds."""
     try:
         number = float(limit)
     except ValueError:
@@ -246,7 +243,5 @@ def _limit_bandwidth(rate: str, worker: str, node: str | None) -> int:
 
 
 def _command(verb: str, worker: str, node: str | None, per_second: float | None = None) -> int:
-    """Send `verb` to a worker on the peer `node` (None: all peers), print the answer and return the exit code.
-    `per_second`: the limit for "throttle"."""
     with connect() as client:
         return _show(client.command_workers(verb, worker, node=node, per_second=per_second))

@@ -24,18 +24,17 @@ from tools.clikit.rules import COMMAND, needs
 from tools.clikit.session import can_ask, confirm, connect, note
 
 Answer = Mapping[str, Any]
-Ask = Callable[[Client, bool], Answer]
+SendChange = Callable[[Client, bool], Answer]
 
 
-def _plans(command: F) -> F:
-    """Add the options of a change that can be planned."""
+def _plan_options(command: F) -> F:
     plan = click.option("--plan", is_flag=True, help="Only show what would move.")
     return plan(confirms(lists(connects(command))))
 
 
 @click.command()
 @click.argument("name", shell_complete=peers_and_machines)
-@_plans
+@_plan_options
 def drain(name: str, plan: bool) -> None:
     """Begin to move all data off a peer or a machine. It stays a member, and serves its data until that has moved.
 
@@ -45,15 +44,21 @@ def drain(name: str, plan: bool) -> None:
     refused during another change of the ring, or if fewer active peers would be left than there are replicas, or
     fragments of an erasure code. The command shows the plan and asks first.
     """
-    _change(lambda client, only: client.change_node(name, "drain", plan=only), f"Drain {name}?", plan)
+    _change(
+        lambda client, plan_only: client.change_node(name, "drain", plan=plan_only), f"Drain {name}?", plan
+    )
 
 
 @click.command()
 @click.argument("name", shell_complete=peers_and_machines)
-@_plans
+@_plan_options
 def undrain(name: str, plan: bool) -> None:
     """Give a draining or leaving peer or machine its share of the data again."""
-    _change(lambda client, only: client.change_node(name, "undrain", plan=only), f"Undrain {name}?", plan)
+    _change(
+        lambda client, plan_only: client.change_node(name, "undrain", plan=plan_only),
+        f"Undrain {name}?",
+        plan,
+    )
 
 
 @click.command()
@@ -61,7 +66,7 @@ def undrain(name: str, plan: bool) -> None:
 @click.option(
     "--confirm", "typed", metavar="NAME", help="The name again, if there is no terminal to type it on."
 )
-@_plans
+@_plan_options
 def remove(name: str, typed: str | None, plan: bool) -> None:
     """Remove a peer or a machine from the ring for good. You must type its name again or give --confirm, even with --yes.
 
@@ -71,10 +76,10 @@ def remove(name: str, typed: str | None, plan: bool) -> None:
     NAME is a peer, or else a machine (zone) with all its peers; machine:NAME is always the machine.
     """
     _change(
-        lambda client, only: client.change_node(name, "remove", plan=only),
+        lambda client, plan_only: client.change_node(name, "remove", plan=plan_only),
         "",
         plan,
-        lambda: _type(name, typed),
+        lambda: _confirm_name(name, typed),
     )
 
 
@@ -83,7 +88,7 @@ def remove(name: str, typed: str | None, plan: bool) -> None:
 @click.argument("name", shell_complete=peers)
 @click.option("--capacity", metavar="SIZE", help="The size that sets its share of the data, as in 500GB.")
 @click.option("--zone", metavar="ZONE", help="Its failure domain.")
-@_plans
+@_plan_options
 def set_node(name: str, capacity: str | None, zone: str | None, plan: bool) -> None:
     """Change a peer's capacity or zone. Data moves to where it then belongs."""
     wanted: dict[str, Any] = {}
@@ -91,24 +96,28 @@ def set_node(name: str, capacity: str | None, zone: str | None, plan: bool) -> N
         wanted["capacity_bytes"] = parse_size(capacity, "--capacity")
     if zone is not None:
         wanted["zone"] = zone
-    _change(lambda client, only: client.change_node(name, "set", wanted, plan=only), f"Change {name}?", plan)
+    _change(
+        lambda client, plan_only: client.change_node(name, "set", wanted, plan=plan_only),
+        f"Change {name}?",
+        plan,
+    )
 
 
 @click.command("set-replicas")
 @click.argument("replicas", type=click.IntRange(1, 16))
-@_plans
+@_plan_options
 def set_replicas(replicas: int, plan: bool) -> None:
     """Change how many copies of each object are kept. You cannot raise it above the number of active peers that are up.
 
     Afterwards the number no longer rises by itself when disks are added.
     """
-    ask: Ask = lambda client, only: client.set_replicas(replicas, plan=only)  # noqa: E731
-    _change(ask, f"Keep {replicas} copies of everything?", plan)
+    send: SendChange = lambda client, plan_only: client.set_replicas(replicas, plan=plan_only)  # noqa: E731
+    _change(send, f"Keep {replicas} copies of everything?", plan)
 
 
 @click.command("set-code")
 @click.argument("code", nargs=-1, required=True, metavar="auto|K+M|off")
-@_plans
+@_plan_options
 def set_code(code: tuple[str, ...], plan: bool) -> None:
     """Store large chunks as K data and M parity fragments, of which any K restore them, instead of as copies.
 
@@ -119,18 +128,18 @@ def set_code(code: tuple[str, ...], plan: bool) -> None:
     """
     wanted = " ".join(code)
 
-    def ask(client: Client, only: bool) -> Answer:
+    def send(client: Client, plan_only: bool) -> Answer:
         nonlocal wanted
-        answer = client.set_code(wanted, plan=only)
-        if _has_code(answer):  # what `auto` has shown is what is confirmed
+        answer = client.set_code(wanted, plan=plan_only)
+        if _has_code(answer):  # apply the code that the plan for `auto` showed
             wanted = answer["outlook"]["after"]["code"] or "off"
         return answer
 
-    _change(ask, "Make this change?", plan)
+    _change(send, "Make this change?", plan)
 
 
 @click.command()
-@_plans
+@_plan_options
 def upgrade(plan: bool) -> None:
     """Let the peers use a newer storage format. It is needed for features such as old versions, uploads in parts, tags,
     accounts, encryption, object lock and erasure coding.
@@ -139,17 +148,17 @@ def upgrade(plan: bool) -> None:
     back to the earlier version.
     """
 
-    def ask(client: Client, only: bool) -> Answer:
-        answer = client.upgrade_ring(plan=only)
-        if only and answer.get("change") in [f"format level {level}" for level in range(READS)]:
+    def send(client: Client, plan_only: bool) -> Answer:
+        answer = client.upgrade_ring(plan=plan_only)
+        if plan_only and answer.get("change") in [f"format level {level}" for level in range(READS)]:
             _check_versions(client)
         return answer
 
-    _change(ask, "Upgrade the ring? No peer can go back to an earlier version then.", plan)
+    _change(send, "Upgrade the ring? No peer can go back to an earlier version then.", plan)
 
 
 def _check_versions(client: Client) -> None:
-    """An earlier peer has answered. It knows only its own format level, so it takes a half-done upgrade for complete."""
+    """An older peer knows only its own format level, so it would treat a half-done upgrade as complete."""
     nodes = client.nodes()
     behind = [node.name for node in nodes if str(node.raw.get("version")).partition("+")[0] != __version__]
     if len(behind) < len(nodes):
@@ -170,7 +179,7 @@ def abort() -> None:
         ring = client.ring()
         if ring["epoch"]["kind"] != "joint":
             raise Conflict("no change of the ring is under way; nothing was done", code="NoChangeUnderWay")
-        change = _under_way(ring)
+        change = _describe_change(ring)
         confirm(f"Cancel the change of the ring ({clean(change)})?")
         answer = client.abort_change()
     if answer["epoch"]["number"] != ring["epoch"]["number"] + 1:  # the ring has changed since it was read
@@ -178,28 +187,30 @@ def abort() -> None:
     emit_one(answer, str(answer.get("change")), [("cancelled", change), ("ring", "as before that change")])
 
 
-def _under_way(ring: Answer) -> str:
-    """What a change of the ring does, in a few words. `ring`: the answer of `Client.ring` during the change."""
+def _describe_change(ring: Answer) -> str:
     before, owners = ring.get("before"), ring["owners"]
     if not before:  # peers of earlier versions do not name the former owners
         return "moving data between peers"
-    old, new = ({ring["members"][one]["name"] for row in table for one in row} for table in (before, owners))
+    old, new = (
+        {ring["members"][index]["name"] for row in table for index in row} for table in (before, owners)
+    )
     words = [f"moving data to {' and '.join(sorted(new - old))}"] * bool(new - old)
     words += [f"moving all data off {' and '.join(sorted(old - new))}"] * bool(old - new)
     if len(before[0]) != len(owners[0]):
         words.append(f"going from {len(before[0])} to {len(owners[0])} copies")
-    moved = sum(set(one) != set(other) for one, other in zip(before, owners, strict=True))
+    moved = sum(set(old_row) != set(new_row) for old_row, new_row in zip(before, owners, strict=True))
     return ", ".join(words) or f"giving {counted(moved, 'partition')} other owners"
 
 
-def _change(ask: Ask, question: str, plan: bool, agree: Callable[[], None] | None = None) -> None:
-    """Show what a change of the ring would move. Unless `plan` is set, get a confirmation and then make the change.
+def _change(
+    send: SendChange, question: str, plan: bool, confirm_change: Callable[[], None] | None = None
+) -> None:
+    """Show what a change of the ring would move. Unless `plan` is set, confirm it and apply it.
 
-    `ask(client, only_plan)` sends the request to the cluster. The user is asked `question`, or `agree` is called
-    instead if it is given. Raises UnsafeRefusal if the change is not confirmed.
+    `send(client, plan_only)` sends the request. `confirm_change`, if given, replaces the `question`.
     """
     with connect() as client:
-        planned = ask(client, True)
+        planned = send(client, True)
         if plan:
             _show(planned)
         else:
@@ -210,13 +221,12 @@ def _change(ask: Ask, question: str, plan: bool, agree: Callable[[], None] | Non
             note(warning)
         if plan:
             return
-        agree() if agree is not None else confirm(question)
-        _show(ask(client, False))
+        confirm_change() if confirm_change is not None else confirm(question)
+        _show(send(client, False))
 
 
-def _type(name: str, typed: str | None) -> None:
-    """Raise UnsafeRefusal unless the user repeats the name; --yes is not enough. `typed`: the value of
-    --confirm; None: prompt for the name, or refuse if no prompt is possible."""
+def _confirm_name(name: str, typed: str | None) -> None:
+    """The user must repeat the name, at a prompt or with --confirm (`typed`). --yes is not enough."""
     if typed is None:
         if not can_ask():
             raise UnsafeRefusal(f"cannot ask here, so nothing was done; give --confirm {name}")
@@ -226,7 +236,6 @@ def _type(name: str, typed: str | None) -> None:
 
 
 def _sentence(answer: Answer) -> str:
-    """What a change of the ring would move, in a sentence."""
     copies, size = answer.get("copies", 0), size_text(answer.get("bytes"))
     if not (answer.get("bytes") if _has_code(answer) else copies):
         what = "only metadata and small objects move" if copies else "nothing has to move"
@@ -254,7 +263,6 @@ def _comparison(outlook: Answer) -> list[str]:
 
 
 def _show(answer: Answer) -> None:
-    """Print a planned or applied change of the ring, and what is copied to each peer."""
     lines = [("change", str(answer.get("change"))), ("applied", "yes" if answer.get("applied") else "no")]
     lines += [("partitions", str(answer.get("partitions"))), ("to copy", size_text(answer.get("bytes")))]
     emit_one(answer, str(answer.get("change")), lines)
@@ -264,5 +272,5 @@ def _show(answer: Answer) -> None:
         cells = [[str(r["name"]), str(r["copies"]), size_text(r["bytes"])] for r in rows]
         if "fragments" in answer:
             columns.insert(2, Column("FRAGMENTS", str, right=True))
-            cells = [[*one[:2], str(r["fragments"]), one[2]] for one, r in zip(cells, rows, strict=True)]
+            cells = [[*line[:2], str(r["fragments"]), line[2]] for line, r in zip(cells, rows, strict=True)]
         print_table(columns, cells)

@@ -1,4 +1,4 @@
-"""`atoll ring rotate-key`: another cluster key."""
+"""`atoll ring rotate-key`: replaces the cluster key."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from tools.clikit.exits import PARTLY, REFUSED
 from tools.clikit.output import count_text, emit_one
 from tools.clikit.session import confirm, connect, note
 
-_AUTHORITY = (
+_CA_ADVICE = (
     "clients of `--tls auto` need the ca.pem that the peers have now, with both authorities"
     " (on each server, `sudo atoll setup` gives it to root's profile)"
 )
-_NO_NEW = (
+_NO_NEW_KEY = (
     "the cluster key was NOT replaced, because no peer has a new one. Write it above the old one on every machine: in the"
     " file of --cluster-key-file, or without that option in cluster.key of every disk"
 )
-_WITHDRAW = (
+_WITHDRAW_ADVICE = (
     "the peers accept the new key from now on, even if you remove its line. To withdraw it, write another new key at the"
     " top, and replace the key with that"
 )
@@ -46,16 +46,16 @@ def rotate_key(plan: bool) -> int:
     if plan:
         _show(planned, "is ready to be used" if planned["new"] else "is in use; the peers have no newer one")
         if not planned["new"]:
-            note(_NO_NEW)
+            note(_NO_NEW_KEY)
             return REFUSED
-        note(f"before you replace the key, {_AUTHORITY}")
-        note(_WITHDRAW)
+        note(f"before you replace the key, {_CA_ADVICE}")
+        note(_WITHDRAW_ADVICE)
         return 0
     if planned["new"]:
         away = (
             f" {', '.join(planned['away'])} cannot come back without the new key." if planned["away"] else ""
         )
-        confirm(f"The cluster key will be replaced. Temporary keys end, and {_AUTHORITY}.{away} Go on?")
+        confirm(f"The cluster key will be replaced. Temporary keys end, and {_CA_ADVICE}.{away} Go on?")
     done = _rotate()
     done["new"] |= planned["new"] and planned["key"] == done["key"]  # the request may have been repeated
     _show(done, "is in use now" if done["new"] else "was in use already; the peers have no newer one")
@@ -66,7 +66,7 @@ def rotate_key(plan: bool) -> int:
             f"the secrets of {count_text(done['unreadable'], 'record')} open with no key that this cluster has had"
         )
     if not (done["new"] or done["resealed"]):
-        note(f"{_NO_NEW}. If you meant to finish a replacement, no secret was left to seal again")
+        note(f"{_NO_NEW_KEY}. If you meant to finish a replacement, no secret was left to seal again")
         return REFUSED
     note(
         "remove the old line from the file of --cluster-key-file, and replace your copy of cluster.key. If an old disk"
@@ -78,7 +78,7 @@ def rotate_key(plan: bool) -> int:
 
 def _rotate() -> dict[str, Any]:
     try:
-        with connect() as client:  # anew, as ca.pem may have changed
+        with connect() as client:  # a new connection, because ca.pem may have changed
             done = client.rotate_cluster_key()
             while done["next"] is not None:
                 more = client.rotate_cluster_key(start=done["next"])

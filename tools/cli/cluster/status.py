@@ -24,7 +24,7 @@ from tools.clikit.session import connect, note
 
 _HEALTH = {"healthy": 0, "degraded": DEGRADED}
 MINOR_COLUMNS = ("EPOCH", "RING", "FLAGS", "ZONE")
-"""The least useful first. STATE already shows the worst of RING and FLAGS."""
+"""Columns to drop in a narrow terminal, least useful first. STATE already shows the worst of RING and FLAGS."""
 
 
 @click.command()
@@ -65,7 +65,6 @@ def status(watch: bool, interval: float, plain: bool) -> None:
 
 
 def _show(client: Client, plain: bool) -> None:
-    """Fetch and print the cluster's status. `plain` replaces the table by full text that includes the workers."""
     info = client.cluster()
     if current().output != "table":
         emit_one(info.raw, info.verdict, [])
@@ -80,7 +79,6 @@ def _show(client: Client, plain: bool) -> None:
 
 
 def _show_table(info: ClusterInfo) -> None:
-    """Print the cluster's summary, then a table of its peers, by machine if it has `machines`."""
     cluster = text.judged(info.raw)
     for line in text.summary(cluster, for_people=is_for_people()):
         write(clean(line))
@@ -106,8 +104,6 @@ def _print_fitted(columns: list[Column], rows: list[list[str]]) -> None:
 
 
 def _watch_screen(client: Client, interval_s: float) -> None:
-    """Show the state again and again on a cleared screen, until Ctrl-C. Unavailable is shown instead of the state;
-    other errors are raised."""
     while True:
         try:
             info: ClusterInfo | None = client.cluster()
@@ -141,9 +137,9 @@ def health(alive: bool, ready: bool) -> int:
     """
     with connect() as client:
         if alive or ready:
-            return _health_of_a_peer(client, "ready" if ready else "alive")
+            return _peer_health(client, "ready" if ready else "alive")
         try:
-            verdict, raw, reasons = _ask(client)
+            verdict, raw, reasons = _fetch_health(client)
         except Unavailable as problem:
             tell(problem)
             verdict, raw, reasons = "unavailable", {"verdict": "unavailable"}, []
@@ -156,9 +152,8 @@ def health(alive: bool, ready: bool) -> int:
     return _HEALTH.get(verdict, DOWN)
 
 
-def _health_of_a_peer(client: Client, what: str) -> int:
-    """Check and print whether a single peer is `what`: "alive" or "ready". Returns 0 if it is, otherwise DOWN.
-    Unavailable gives DOWN. Any other error response counts as "alive", but is raised for "ready"."""
+def _peer_health(client: Client, what: str) -> int:
+    """Check whether a single peer is `what`, "alive" or "ready", and return the exit code."""
     try:
         reasons = list(client.ready())  # any answer means that the peer is alive
     except Unavailable as problem:
@@ -168,21 +163,20 @@ def _health_of_a_peer(client: Client, what: str) -> int:
         if what != "alive":  # for `alive`, an error is an answer, too, such as that this port needs TLS
             raise
         reasons = [sentence(answer)]
-    holds = what == "alive" or not reasons
-    emit_one({what: holds, "reasons": reasons}, str(holds).lower(), [(what, "yes" if holds else "no")])
+    passed = what == "alive" or not reasons
+    emit_one({what: passed, "reasons": reasons}, str(passed).lower(), [(what, "yes" if passed else "no")])
     for reason in reasons:
         note(f"  {clean(reason)}")
-    return 0 if holds else DOWN
+    return 0 if passed else DOWN
 
 
-def _ask(client: Client) -> tuple[str, dict[str, object], list[str]]:
-    """Fetch the verdict, its JSON record, and lines about redundancy, reasons and warnings. Unavailable is raised.
-    After any other error, such as missing keys, fetch only the verdict, which every peer gives to anyone."""
+def _fetch_health(client: Client) -> tuple[str, dict[str, object], list[str]]:
+    """Return the verdict, its JSON record, and lines that explain it."""
     try:
         info = client.cluster()
     except Unavailable:
         raise
-    except AtollError:  # the peer may still know the verdict alone
+    except AtollError:  # such as missing keys; a peer gives the bare verdict to anyone
         verdict = client.health()
         return verdict, {"verdict": verdict}, []
     cluster = text.judged(info.raw)

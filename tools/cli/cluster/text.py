@@ -28,13 +28,11 @@ if TYPE_CHECKING:
     )
 
 TITLES = ("MACHINE, DISK", "PEER", "STATE", "USED", "FREE", "SHARE", "API")
-"""Of the columns of `by_machine`."""
 CHUNK_TITLES = ("CHUNK", "PARTITION", "SIZE", "STORED AS", "WHERE")
-"""Of the columns of `chunk_cells`."""
 
 
 def judged(answer: Mapping[str, object]) -> Cluster:
-    """The answer of GET /v1/cluster, with the judgements that an older peer has not made."""
+    """Complete the answer of GET /v1/cluster with the summary that an older peer does not send."""
     from peer.status.verdict import answers  # slow to import, and `repair status` does not need it
 
     return answers.with_summary(cast("ClusterFacts", answer))
@@ -59,8 +57,8 @@ def scrubbed(cluster: Cluster) -> str:
 
 def round_trips(cluster: Cluster) -> str:
     """The round trips between machines; "" unless some are far apart."""
-    told = cluster.get("round_trips")
-    return told["message"] if told and told["far"] else ""
+    report = cluster.get("round_trips")
+    return report["message"] if report and report["far"] else ""
 
 
 def redundancy(cluster: Cluster) -> str:
@@ -83,48 +81,49 @@ def space(cluster: Cluster, before: str = "code ") -> str:
     room = cluster["room"]["message"] if "room" in cluster else ""
     if "coding" not in cluster:
         return room
-    told = cluster["coding"]
-    parts = [f"{before}{told['code'] or 'off'}: {used_text(told['used_bytes'])} stored{room and f', {room}'}"]
-    if told["copy_bytes"]:
-        parts.append(f"{size_text(told['copy_bytes'])} are still copies")
-    if told["moving_bytes"]:
-        parts.append(f"{size_text(told['moving_bytes'])} of fragments are misplaced")
+    report = cluster["coding"]
+    parts = [
+        f"{before}{report['code'] or 'off'}: {used_text(report['used_bytes'])} stored{room and f', {room}'}"
+    ]
+    if report["copy_bytes"]:
+        parts.append(f"{size_text(report['copy_bytes'])} are still copies")
+    if report["moving_bytes"]:
+        parts.append(f"{size_text(report['moving_bytes'])} of fragments are misplaced")
     return "; ".join(parts)
 
 
 def chunk_cells(chunk: Chunk) -> list[str]:
     """The cells of a table with CHUNK_TITLES."""
     copies, shown = chunk["copies"], fragments_to_show(chunk)
-    held = sum(bool(one["holds"]) for one in copies)
+    held = sum(bool(copy["holds"]) for copy in copies)
     word = chunk["standing"]["word"] if "standing" in chunk else counted(held, "copy", "copies")
     where = [
-        *(one["name"] + _lack(one) for one in copies if one["holds"] or held or not shown),
+        *(copy["name"] + _absence_suffix(copy) for copy in copies if copy["holds"] or held or not shown),
         *map(_fragment, shown),
     ]
     return [str(chunk["index"] + 1), str(chunk["partition"]), size_text(chunk["size"]), word, " ".join(where)]
 
 
-def _fragment(one: Fragment) -> str:
-    if (node := one["node"]) is None:
-        return f"{one['index']}:(vacant)"
-    return f"{one['index']}:{node['name']}" + (
-        f"(misplaced,k={one['k']})" if one["misplaced"] else _lack(node)
+def _fragment(fragment: Fragment) -> str:
+    if (node := fragment["node"]) is None:
+        return f"{fragment['index']}:(vacant)"
+    return f"{fragment['index']}:{node['name']}" + (
+        f"(misplaced,k={fragment['k']})" if fragment["misplaced"] else _absence_suffix(node)
     )
 
 
-def _lack(one: ChunkCopy) -> str:
-    if one["holds"] is None:
-        return "(silent)" if one["state"] == "alive" else f"({state(one['state'])})"
-    return "" if one["holds"] else "(missing)"
+def _absence_suffix(copy: ChunkCopy) -> str:
+    if copy["holds"] is None:
+        return "(silent)" if copy["state"] == "alive" else f"({state(copy['state'])})"
+    return "" if copy["holds"] else "(missing)"
 
 
-def coded(one: Reason) -> str:
+def coded(reason: Reason) -> str:
     """A reason or warning with its code, under which docs/troubleshoot.md says what to do."""
-    return f"{one['message']} ({one['code']})"
+    return f"{reason['message']} ({reason['code']})"
 
 
 def partitions(cluster: Cluster) -> str:
-    """How many partitions are healthy, degraded or unavailable."""
     words = "partitions: {full} of {total} healthy, {degraded} {state}, {unavailable} unavailable"
     return words.format(**cluster["partitions"], state="moving" if is_only_moving(cluster) else "degraded")
 
@@ -138,7 +137,6 @@ def epoch(value: object) -> str:
 
 
 def ring(cluster: Cluster) -> str:
-    """The epoch, and its format level if the peer reports it."""
     level = cluster.get("format_level")
     return epoch(cluster.get("epoch")) + (f", format level {level}" if level else "")
 
@@ -150,35 +148,36 @@ def upgrade(state: Mapping[str, object]) -> str:
 
 
 def summary(cluster: Cluster, *, for_people: bool = False) -> Iterator[str]:
-    """The lines that `atoll status` prints above its table: a title, four questions with their answers, what to do
-    first and about each reason, disk or machine, and the verdict with its reasons, warnings and notes.
-    `for_people` leaves out lines that only repeat the title or an answer. Scripts get them, as they may search for them."""
-    short = cluster["summary"]
-    if short["title"]:
-        yield f"{short['title']}. {short['told']}"
+    """The lines that `atoll status` prints above its table.
+
+    `for_people` leaves out the lines that repeat the title or an answer, and that scripts may search for.
+    """
+    overview = cluster["summary"]
+    if overview["title"]:
+        yield f"{overview['title']}. {overview['told']}"
         yield ""
-        rows = [(one["question"], one["answer"], one["because"]) for one in short["answers"]]
+        rows = [(entry["question"], entry["answer"], entry["because"]) for entry in overview["answers"]]
         columns = [max(map(len, texts)) for texts in zip(*rows, strict=True)]
         yield from ("  ".join(map(str.ljust, cells, columns)).rstrip() for cells in rows)
         yield ""
-    faults = {one["code"] for one in cluster["reasons"]}
+    faults = {reason["code"] for reason in cluster["reasons"]}
     later = {
-        one["remedy"]
-        for one in short["remedies"][1:]
-        if not (one.keys() & {"machine", "steps"} or one["code"] in faults)
+        remedy["remedy"]
+        for remedy in overview["remedies"][1:]
+        if not (remedy.keys() & {"machine", "steps"} or remedy["code"] in faults)
     }
-    later -= {one["remedy"] for one in short["remedies"][:1]}
-    yield from (f"To do: {line}" for line in short["advice"] if line not in later)
+    later -= {remedy["remedy"] for remedy in overview["remedies"][:1]}
+    yield from (f"To do: {line}" for line in overview["advice"] if line not in later)
     yield from filter(None, [space(cluster), scrubbed(cluster), round_trips(cluster)])
-    yield from (f"backup {one['name']}: {one['message']}" for one in cluster.get("backups", ()))
-    is_brief = for_people and bool(short["title"])
+    yield from (f"backup {backup['name']}: {backup['message']}" for backup in cluster.get("backups", ()))
+    is_brief = for_people and bool(overview["title"])
     warnings = [warning for warning in cluster["warnings"] if not (is_brief and repeats_tolerance(warning))]
     if not is_brief or cluster["verdict"] != "healthy" or warnings:
         yield f"{_headline(cluster)}, seen by {cluster['peer']['name']}"
-    if (whole := redundancy(cluster)) and not short["title"]:
-        yield whole
-    yield from (f"  {coded(one)}" for one in (*cluster["reasons"], *warnings))
-    yield from (f"Note: {one['message']}" for one in cluster.get("notes", ()))
+    if (redundancy_text := redundancy(cluster)) and not overview["title"]:
+        yield redundancy_text
+    yield from (f"  {coded(reason)}" for reason in (*cluster["reasons"], *warnings))
+    yield from (f"Note: {note['message']}" for note in cluster.get("notes", ()))
     if offered := offer(cluster):
         yield f"Note: {offered}"
     if possible := upgrade(cluster):
@@ -189,18 +188,18 @@ def everything(cluster: Cluster) -> Iterator[str]:
     """The long form, without tables: health, all advice, the ring and each peer, but not the workers. Each line can
     be understood by itself."""
     yield f"The cluster is {_headline(cluster)}."
-    yield from ("{question} {answer}: {because}.".format_map(one) for one in cluster["summary"]["answers"])
-    if whole := redundancy(cluster):
-        yield whole
+    yield from ("{question} {answer}: {because}.".format_map(row) for row in cluster["summary"]["answers"])
+    if redundancy_text := redundancy(cluster):
+        yield redundancy_text
     if "coding" in cluster:
         yield coding(cluster)
     if room := space(cluster):
         yield f"{room[0].upper()}{room[1:]}."
     yield from filter(None, [scrubbed(cluster), round_trips(cluster)])
-    yield from (f"Backup {one['name']}: {one['message']}." for one in cluster.get("backups", ()))
-    yield from (f"Reason: {coded(one)}" for one in cluster["reasons"])
-    yield from (f"Warning: {coded(one)}" for one in cluster["warnings"])
-    yield from (f"Note: {one['message']}" for one in cluster.get("notes", ()))
+    yield from (f"Backup {backup['name']}: {backup['message']}." for backup in cluster.get("backups", ()))
+    yield from (f"Reason: {coded(reason)}" for reason in cluster["reasons"])
+    yield from (f"Warning: {coded(warning)}" for warning in cluster["warnings"])
+    yield from (f"Note: {note['message']}" for note in cluster.get("notes", ()))
     if offered := offer(cluster):
         yield f"Note: {offered}"
     yield from (f"To do: {line}" for line in cluster["summary"]["advice"])
@@ -210,50 +209,62 @@ def everything(cluster: Cluster) -> Iterator[str]:
         yield f"A{possible[1:]}."
     yield "All of this is what {name} sees, version {version}.".format_map(cluster["peer"])
     for machine in cluster["machines"]["each"] if "machines" in cluster else ():
-        may = "" if machine["down"] else "; it may fail" if machine["may_fail"] else "; it must not fail now"
-        yield f"Machine {machine['name']}: {machine['word']}{may}."
+        suffix = (
+            "" if machine["down"] else "; it may fail" if machine["may_fail"] else "; it must not fail now"
+        )
+        yield f"Machine {machine['name']}: {machine['word']}{suffix}."
         yield from (
-            f"Disk {one['path']} on {machine['name']}: {one['word']}." for one in machine["other_disks"]
+            f"Disk {disk['path']} on {machine['name']}: {disk['word']}." for disk in machine["other_disks"]
         )
     yield from map(node, cluster["nodes"])
 
 
 def by_machine(cluster: Cluster) -> Iterator[list[str]]:
-    """The cells of a table with TITLES: a row for each machine, and one for each of its disks, unless it has only
-    one or is dead."""
+    """The cells of a table with TITLES: a row per machine, and a row per disk unless it has only one or is down."""
     for machine in cluster["machines"]["each"]:
-        own = [node for node in cluster["nodes"] if node["zone"] == machine["name"]]
-        yield from _machine_rows(machine, own)
+        peers = [node for node in cluster["nodes"] if node["zone"] == machine["name"]]
+        yield from _machine_rows(machine, peers)
 
 
-def _machine_rows(machine: Machine, own: Sequence[Node]) -> Iterator[list[str]]:
-    urls = {node["api_url"] for node in own}
-    shared = own[0]["api_url"] if len(urls) == 1 else ""
-    if len(own) + len(machine["other_disks"]) == 1:
-        place = f"{machine['name']} {own[0]['disk']['path']}" if "disk" in own[0] else machine["name"]
-        yield [place, own[0]["name"] + " *" * own[0]["self"], machine["word"], *_figures(own), shared]
+def _machine_rows(machine: Machine, peers: Sequence[Node]) -> Iterator[list[str]]:
+    urls = {node["api_url"] for node in peers}
+    shared_url = peers[0]["api_url"] if len(urls) == 1 else ""
+    if len(peers) + len(machine["other_disks"]) == 1:
+        place = f"{machine['name']} {peers[0]['disk']['path']}" if "disk" in peers[0] else machine["name"]
+        yield [
+            place,
+            peers[0]["name"] + " *" * peers[0]["self"],
+            machine["word"],
+            *_figures(peers),
+            shared_url,
+        ]
         return
-    yield [machine["name"], f"all {len(own)}" * machine["down"], machine["word"], *_figures(own), shared]
+    yield [
+        machine["name"],
+        f"all {len(peers)}" * machine["down"],
+        machine["word"],
+        *_figures(peers),
+        shared_url,
+    ]
     if machine["down"]:
         return
     rows = [[f"  {disk['path']}", "", disk["word"], "", "", "", ""] for disk in machine["other_disks"]]
-    for node in own:
+    for node in peers:
         path = node["disk"]["path"] if "disk" in node else ""
-        name, url = node["name"] + " *" * node["self"], "" if shared else node["api_url"]
+        name, url = node["name"] + " *" * node["self"], "" if shared_url else node["api_url"]
         rows.append([f"  {path}", name, node["standing"]["word"], *_figures([node]), url])
     yield from sorted(rows, key=lambda row: (len(row[0]), row[0]))
 
 
 def _figures(nodes: Sequence[Node]) -> list[str]:
-    """What these peers use and have free, as far as they answer, and their share."""
+    """The cells USED, FREE and SHARE, summed over the peers that report them."""
     used = [node["used_bytes"] for node in nodes if node["used_bytes"] is not None]
     free, share = [free_bytes(node) or 0 for node in nodes], sum(node["share"] for node in nodes)
     return [used_text(sum(used) if used else None), size_text(sum(free) if used else None), share_text(share)]
 
 
 def state(word: object) -> str:
-    """A peer's state or another field of it, as text for people: gossip's `left` becomes "stopped", the rest is
-    unchanged."""
+    """A peer's state or another field as text for people. Gossip's `left` becomes "stopped"."""
     return DOWN_WORDS.get(str(word), str(word))
 
 
@@ -284,14 +295,12 @@ def node(entry: Node) -> str:
 
 
 def workers(entries: Iterable[Worker]) -> Iterator[str]:
-    """A sentence for each background worker that has work, is paused or reports an error. If there is none, one
-    sentence that says so."""
-    busy = [f"Repair: {name(one)}: {text}." for one in entries if (text := worker(one))]
+    """A sentence for each worker that has work, is paused or reports an error, or one that says there is none."""
+    busy = [f"Repair: {name(entry)}: {text}." for entry in entries if (text := worker(entry))]
     yield from busy or ["Repair: there is nothing to do, and no worker is paused or fails."]
 
 
 def name(entry: Worker) -> str:
-    """The name of a worker and of its peer."""
     return f"{entry['worker']} on {entry['node']['name']}"
 
 

@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from tui.source import Source
 
 END_SIGNALS = (signal.SIGTERM, HANG_UP)
-LEAVE_S = 5
-LOOK_S = 1.0
+EXIT_TIMEOUT_S = 5
+TERMINAL_POLL_S = 1.0
 
 
 @click.command()
@@ -50,28 +50,26 @@ def top(plain: bool, readonly: bool, theme: str, replay: Path | None) -> None:
 
 
 def _source(replay: Path | None) -> Source:
-    """Where the terminal UI gets its events: from a recording, or from the cluster."""
     from tools.clikit import session
     from tui.source import Live, Recorded
 
     if replay is not None:
         return Recorded(replay)
-    asked = common_options.current()
-    profile = session.resolve(asked)
+    settings = common_options.current()
+    profile = session.resolve(settings)
     keys = (profile.access_key or "", profile.secret_key or "")
-    pinned = asked.endpoint is not None
+    pinned = settings.endpoint is not None
     return Live(profile.endpoints, lambda: keys, token=profile.token, pinned=pinned, tls=profile.tls_context)
 
 
-async def _run(source: Source, readonly: bool, theme: str, plain: bool) -> None:
-    """Run the terminal UI until it quits, then close `source`. `plain`: draw without Unicode."""
+async def _run(source: Source, readonly: bool, theme: str, ascii_only: bool) -> None:
     from tui.app import TopApp
     from tui.terminal import can_unicode, is_light
 
-    app = TopApp(source, unicode=can_unicode() and not plain, readonly=readonly)
+    app = TopApp(source, unicode=can_unicode() and not ascii_only, readonly=readonly)
     light = is_light() if theme == "auto" else theme == "light"
     app.theme = "textual-light" if light else "textual-dark"
-    with _ending(app.exit):
+    with _quit_on_hangup(app.exit):
         try:
             await app.run_async()
         finally:
@@ -79,35 +77,32 @@ async def _run(source: Source, readonly: bool, theme: str, plain: bool) -> None:
 
 
 @contextmanager
-def _ending(end: Callable[[], object]) -> Iterator[None]:
-    """Within the block, call `end` on SIGTERM, on SIGHUP or if the terminal is gone. `end` should quit like the key q.
+def _quit_on_hangup(quit_app: Callable[[], object]) -> Iterator[None]:
+    """Within the block, call `quit_app` on SIGTERM, on SIGHUP, or if the terminal is gone.
 
-    Otherwise, a process ended by a signal would leave the terminal in a mode where mouse movements type characters, and
-    one that has lost its terminal would run on for ever. If the end takes longer than `LEAVE_S`, for example as the
-    terminal accepts no output, SIGALRM ends the process.
+    Otherwise a signal would leave the terminal in a mode where mouse movements type characters, and a process that has
+    lost its terminal would run forever. If quitting hangs, as when the terminal accepts no output, SIGALRM ends it.
     """
     loop = asyncio.get_running_loop()
     terminal = sys.__stdout__.fileno() if sys.__stdout__ is not None else 1
 
-    def ended(*_: object) -> None:
-        """Have the event loop call `end`, and set the alarm that ends the process after LEAVE_S."""
+    def request_quit(*_: object) -> None:
         if sys.platform != "win32":
-            signal.alarm(LEAVE_S)
-        loop.call_soon_threadsafe(end)
+            signal.alarm(EXIT_TIMEOUT_S)
+        loop.call_soon_threadsafe(quit_app)
 
-    async def look() -> None:
-        """Check every LOOK_S whether stdout is still a terminal; call `ended` once it is not."""
+    async def watch_terminal() -> None:
         while os.isatty(terminal):  # noqa: ASYNC110 (an ignored SIGHUP gives no signal)
-            await asyncio.sleep(LOOK_S)
-        ended()
+            await asyncio.sleep(TERMINAL_POLL_S)
+        request_quit()
 
-    before = {number: signal.signal(number, ended) for number in END_SIGNALS}
-    looking = asyncio.create_task(look(), name="terminal")
+    old_handlers = {number: signal.signal(number, request_quit) for number in END_SIGNALS}
+    watcher = asyncio.create_task(watch_terminal(), name="terminal")
     try:
         yield
     finally:
-        looking.cancel()
-        for number, handler in before.items():
+        watcher.cancel()
+        for number, handler in old_handlers.items():
             signal.signal(number, handler)
         if sys.platform != "win32":
             signal.alarm(0)

@@ -19,20 +19,15 @@ from tools.clikit.session import connect_async
 TYPES = ("cluster", "repair", "requests")
 """Events that every version sends. `requests` comes every second, so a silent peer is noticed."""
 TICK_S = 1.0
-_WHOLE = ("state", "workers")
+_FULL_STATE_KINDS = ("state", "workers")
 
 
 def watch(settings: Settings, pace_s: float) -> None:
-    """Follow the cluster that the options name until an error ends it. `pace_s`: the shortest interval between two
-    lines about the same progress.
-
-    Raises BrokenPipeError if the reader of stdout is gone. A refusal by the cluster, such as Denied, is raised too.
-    """
+    """Print the cluster's changes until an error. `pace_s` is the shortest interval between two lines of progress."""
     asyncio.run(_watch(settings, pace_s))
 
 
 async def _watch(settings: Settings, pace_s: float) -> None:
-    """Print the cluster's state and then its changes, in the chosen output format, until an error or an interruption."""
     async with connect_async(settings) as client:
         form = {"table": as_text, "name": as_verdict}.get(settings.output, as_json)
         await tell(client.events(TYPES), Changes(pace_s), form)
@@ -41,62 +36,57 @@ async def _watch(settings: Settings, pace_s: float) -> None:
 async def tell(
     events: AsyncIterator[Event], changes: Changes, form: Callable[[Change, datetime], Iterable[str]]
 ) -> None:
-    """Apply each event to `changes`, and print the lines that `form` makes of each change, until the events end. Raises
-    BrokenPipeError if the reader of stdout is gone."""
+    """Apply each event to `changes` and print the result. Raises BrokenPipeError if the reader of stdout is gone."""
     loop = asyncio.get_running_loop()
-    async with aclosing(events) as following:  # type: ignore[type-var]
-        coming: asyncio.Future[Event] | None = None
+    async with aclosing(events) as stream:  # type: ignore[type-var]
+        next_event: asyncio.Future[Event] | None = None
         try:
             while True:
-                coming = coming or asyncio.ensure_future(anext(following))
-                await asyncio.wait((coming,), timeout=TICK_S)
-                found = []
-                if coming.done():
-                    done, coming = coming, None
+                next_event = next_event or asyncio.ensure_future(anext(stream))
+                await asyncio.wait((next_event,), timeout=TICK_S)
+                due = []
+                if next_event.done():
+                    done, next_event = next_event, None
                     try:
-                        found = changes.apply(done.result(), loop.time())
+                        due = changes.apply(done.result(), loop.time())
                     except StopAsyncIteration:
                         return
-                found += changes.tick(loop.time())
+                due += changes.tick(loop.time())
                 moment = datetime.now(UTC)
-                for line in (line for change in found for line in form(change, moment)):
+                for line in (line for change in due for line in form(change, moment)):
                     write(line)
                 sys.stdout.flush()
                 _check_reader()
         finally:
-            if coming is not None:
-                coming.cancel()
-                await asyncio.gather(coming, return_exceptions=True)
+            if next_event is not None:
+                next_event.cancel()
+                await asyncio.gather(next_event, return_exceptions=True)
 
 
 def as_text(change: Change, moment: datetime) -> Iterable[str]:
-    """The lines for people. A change is one line that begins with `moment`. The first state of the cluster is several
-    lines below a heading with `moment`; that of the workers has no time."""
-    if change.kind not in _WHOLE:
+    """Format a change as one line that begins with its time, and the first state as several lines."""
+    if change.kind not in _FULL_STATE_KINDS:
         return [f"{stamp(moment)} {clean(change.message)}"]
     head = [f"{stamp(moment)} the state of the cluster:"] if change.kind == "state" else []
     return head + [clean(line) for line in change.message.split("\n")]
 
 
 def as_verdict(change: Change, moment: datetime) -> Iterable[str]:
-    """The verdict alone, for the first state and whenever it or the number of tolerated failures changes. No line for
-    other changes."""
+    """Only the verdict, at the start and whenever it or the number of tolerated failures changes."""
     if change.kind == "state":
         return [str(change.data["cluster"].get("verdict"))]
     return [str(change.data["verdict"])] if change.kind == "verdict" else []
 
 
 def as_json(change: Change, moment: datetime) -> Iterable[str]:
-    """One JSON document per line: {"time", "kind", "message", ...}. For the whole state it has the JSON of the API instead
-    of a message."""
-    said = {} if change.kind in _WHOLE else {"message": change.message}
-    about = {"time": stamp(moment), "kind": change.kind}
-    return [json_text(about | said | dict(change.data))]
+    """One JSON document per line. A full state has the JSON of the API instead of a message."""
+    message = {} if change.kind in _FULL_STATE_KINDS else {"message": change.message}
+    header = {"time": stamp(moment), "kind": change.kind}
+    return [json_text(header | message | dict(change.data))]
 
 
 def _check_reader() -> None:
-    """Raise BrokenPipeError if the reader of stdout is gone. Otherwise this would be noticed only at the next write, which
-    may be much later."""
+    """Raise BrokenPipeError if the reader of stdout is gone. The next write, which would notice, may be far off."""
     if sys.platform != "linux":
         return
     try:
