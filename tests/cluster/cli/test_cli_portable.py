@@ -115,7 +115,7 @@ def test_a_single_get_replaces_another_spelling_only_if_that_path_is_given(
 def test_sync_follows_a_change_of_case_and_keeps_what_it_has_fetched(
     atoll: Atoll, monkeypatch: pytest.MonkeyPatch, most_kept: int
 ) -> None:
-    monkeypatch.setattr(sync, "MOST_KEPT", most_kept)
+    monkeypatch.setattr(sync, "MAX_KEPT", most_kept)
     folding(monkeypatch, atoll.home / "out", str.lower)
     put(atoll, "old/a", "old/d/x", "new/A", "new/D/x")
     for source in ("box/old", "box/new"):
@@ -288,7 +288,7 @@ def test_listings_do_not_grow_with_the_refused_names(
 def test_listings_do_not_grow_with_the_folders_and_deletions_of_a_long_sync(
     atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, listings: list[str]
 ) -> None:
-    monkeypatch.setattr(sync, "MOST_KEPT", 0)
+    monkeypatch.setattr(sync, "MAX_KEPT", 0)
     Path("out/top").mkdir(parents=True)
     box = cluster.buckets["box"]
     assert atoll("put", "-", "box/mark", stdin=b"").code == 0

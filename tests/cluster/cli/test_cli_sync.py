@@ -232,7 +232,7 @@ def test_what_could_not_be_fetched_is_not_deleted(atoll: Atoll, cluster: FakeClu
 
 def test_a_second_comparison_still_replaces_a_folder_by_a_file(atoll, cluster, monkeypatch) -> None:
     """Goal: the file that this run has stored does not protect the folder of its name."""
-    monkeypatch.setattr(sync, "MOST_KEPT", 0)
+    monkeypatch.setattr(sync, "MAX_KEPT", 0)
     atoll("put", "-", "box/p/a/old", stdin=b"x")
     assert atoll("sync", "--delete", "src", "box/p").code == 0 and stored(cluster) == tree(atoll.home / "src")
 
@@ -277,8 +277,8 @@ def test_ambiguous_or_impossible_places_are_refused_with_the_reason(
 def test_everything_is_synced_although_only_few_differences_fit_in_memory(
     atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Goal: sync transfers and deletes everything, although it remembers only MOST_KEPT differences at a time."""
-    monkeypatch.setattr(sync, "MOST_KEPT", 2)
+    """Goal: sync transfers and deletes everything, although it remembers only MAX_KEPT differences at a time."""
+    monkeypatch.setattr(sync, "MAX_KEPT", 2)
     assert "stored 5 objects" in atoll("sync", "src", "box/p").err and len(stored(cluster)) == 5
     write(atoll.home / "back", {"x": "1", "y": "2", "z": "3"})
     assert "deleted 3" in atoll("sync", "--delete", "box/p", "back").err
@@ -298,7 +298,7 @@ def test_deleting_needs_confirmation_if_the_source_becomes_empty_meanwhile(
         source.mkdir()
         delete(run)
 
-    monkeypatch.setattr(sync, "MOST_KEPT", 0)
+    monkeypatch.setattr(sync, "MAX_KEPT", 0)
     with monkeypatch.context() as patch:
         patch.setattr(sync._Sync, "_delete", unmount_then_delete)
         refused = atoll("sync", "--delete", "src", "box/p")
@@ -491,11 +491,11 @@ def test_blocked_entries_are_not_tried_again_after_sync_gave_up(
     assert atoll("sync", "src", "box/p").code == 0
     tried: list[str] = []
 
-    def move(way: Down, entry: Entry, transfers: object) -> None:
+    def transfer(direction: Down, entry: Entry, transfers: object) -> None:
         tried.append(entry.name)
         raise Unmappable("in the way") if entry.name == "a" else Unavailable("no peer answers")
 
-    monkeypatch.setattr(Down, "move", move)
+    monkeypatch.setattr(Down, "transfer", transfer)
     ran = atoll("sync", "box/p", "./back", "--jobs", "1")
     assert ran.code == 7 and "gave up" in ran.err and "a: not written" in ran.err
     assert tried.count("a") == 1

@@ -108,7 +108,7 @@ def test_du_of_a_large_bucket_lists_no_key(
     upload = cluster.call("POST", path).json["upload"]
     assert cluster.call("PUT", f"{path}?upload={upload}&part=1", b"a part").status == 200
 
-    monkeypatch.setattr(du, "LISTED_MOST", 0)
+    monkeypatch.setattr(du, "MAX_LISTED", 0)
     wait_until(
         lambda: "holds 7 B in 2 objects" in atoll("du", bucket).err, "the total comes before the folders"
     )

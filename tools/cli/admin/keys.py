@@ -270,7 +270,7 @@ def _granted(info: KeyInfo) -> str:
     write = "write, unlock" if info.unlock else "write"
     verbs = {(True, True): f"read, {write}", (True, False): "read", (False, True): write}
     return "; ".join(
-        f"{verbs.get((grant.read, grant.write), 'nothing')} {_place(grant)}" for grant in info.grants
+        f"{verbs.get((item.read, item.write), 'nothing')} {_place(item)}" for item in info.grants
     )
 
 

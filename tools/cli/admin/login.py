@@ -44,7 +44,7 @@ def login(user: str | None, password_file: str | None, sso: bool) -> None:
         password = read_secret(password_file) if password_file else os.environ.get("ATOLL_PASSWORD")
         with client_of(profile, settings) as client:
             token, how = (
-                client.sign_in(user, password or _ask("Password", hidden=True), _ask_second_factor),
+                client.sign_in(user, password or _ask("Password", hidden=True), _ask_code),
                 f"as {user}",
             )
     name = profile.name or settings.profile or _profile_name(profile.endpoints[0])
@@ -87,16 +87,16 @@ def _sign_in_with_browser(profile: Profile, provider: str | None) -> str:
         # The browser cannot try the next peer by itself.
         url = next(
             (
-                endpoint
-                for endpoint in profile.endpoints
-                if members_of(replace(profile, endpoints=(endpoint,)), brief=True)
+                peer
+                for peer in profile.endpoints
+                if members_of(replace(profile, endpoints=(peer,)), brief=True)
             ),
             None,
         )
         return login_sso.sign_in(client, normal_url(url or profile.endpoints[0]), names, provider)
 
 
-def _ask_second_factor(factors: tuple[str, ...]) -> str:
+def _ask_code(factors: tuple[str, ...]) -> str:
     where = {"email": "mailed to you", "totp": "of your authenticator app", "hook": "sent to you"}
     return _ask(f"Code, {' or '.join(where.get(factor, factor) for factor in factors)}")
 

@@ -98,7 +98,6 @@ def _redeem(client: Client, answers: Answers, verifier: str) -> str:
 
 
 def _queue_answer(answers: Answers, address: str) -> Mapping[str, str]:
-    """Queue and return the query of an address, if it has a code or an error."""
     with suppress(ValueError, queue.Full):
         query = dict(parse_qsl(urlsplit(address.strip()).query))
         if "code" in query or "error" in query:

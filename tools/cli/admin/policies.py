@@ -26,14 +26,12 @@ in_tenant = click.option(
 
 
 def policy_option(help: str) -> Callable[[F], F]:
-    """The option --policy, for the parameter `policies`."""
     return click.option(
         "--policy", "policies", metavar="NAME", multiple=True, shell_complete=candidates.policies, help=help
     )
 
 
 def group_option(help: str) -> Callable[[F], F]:
-    """The option --group, for the parameter `groups`."""
     return click.option(
         "--group", "groups", metavar="NAME", multiple=True, shell_complete=candidates.groups, help=help
     )
@@ -139,14 +137,10 @@ def group() -> None:
 def set_group(name: str, policies: tuple[str, ...], tenant: str | None) -> None:
     """Create a group, or replace its policies. `atoll user set USER --group NAME` makes a user a member."""
     with connect() as client:
-        saved = client.set_group(name, names_in(policies), tenant=tenant)
-    lines = [
-        ("group", saved.name),
-        ("tenant", saved.tenant),
-        ("policies", ", ".join(saved.policies) or "none"),
-    ]
-    emit_one(saved.to_json(), saved.name, lines)
-    _note_result("group", saved)
+        info = client.set_group(name, names_in(policies), tenant=tenant)
+    lines = [("group", info.name), ("tenant", info.tenant), ("policies", ", ".join(info.policies) or "none")]
+    emit_one(info.to_json(), info.name, lines)
+    _note_result("group", info)
 
 
 @group.command("list")

@@ -49,9 +49,9 @@ def key_root(replace: bool, off: bool) -> int:
         confirm(f"The root key will be replaced. {_QUESTION}")
         is_root, keys = _is_root(client), new_root_key()
         try:
-            revoked_links = client.set_root_key(*keys)
+            revoked = client.set_root_key(*keys)
         except Unavailable as problem:
-            revoked_links = _retry_with_new_key(
+            revoked = _retry_with_new_key(
                 dataclasses.replace(profile, access_key=keys[0], secret_key=keys[1], token=None),
                 keys,
                 problem,
@@ -60,7 +60,7 @@ def key_root(replace: bool, off: bool) -> int:
     note(RENEW_ADVICE)
     if is_root:
         _update_profile(profile, keys)
-    return _report(revoked_links)
+    return _report(revoked)
 
 
 @click.command("root")
@@ -95,7 +95,7 @@ def recover_root(data: Path) -> int:
             ) from None
         confirm(f"A new root key will replace the former one, if there is any. {_QUESTION}")
         try:
-            revoked_links = client.set_root_key(*keys)
+            revoked = client.set_root_key(*keys)
         except AtollError as problem:
             if not isinstance(problem, Conflict | Unavailable) and problem.code != "NotImplemented":
                 raise
@@ -110,7 +110,7 @@ def recover_root(data: Path) -> int:
     _show(keys)
     note(RENEW_ADVICE)
     _update_disabled_profiles(local_url(peer), keys)
-    return _report(revoked_links)
+    return _report(revoked)
 
 
 def _update_disabled_profiles(url: str, keys: Keys) -> None:
@@ -150,13 +150,13 @@ def _is_root(client: Client) -> bool:
 
 def _switch_off(client: Client) -> int:
     try:
-        revoked_links = client.switch_root_key_off()
+        revoked = client.switch_root_key_off()
     except Unavailable:
         note("the root key may be off nevertheless; run this again, as an operator")
         raise
     emit_one({"root_key": "off"}, "off", [("root key", "off")])
     note("`atoll recover root --data DIR` on a peer's machine makes a new one")
-    return _report(revoked_links)
+    return _report(revoked)
 
 
 def _retry_with_new_key(new: Profile, keys: Keys, problem: Unavailable) -> int | None:
@@ -184,10 +184,10 @@ def _update_profile(used: Profile, keys: Keys) -> None:
         note(f"the profile {stored.name} has the new key")
 
 
-def _report(revoked_links: int | None) -> int:
-    if revoked_links is None:
+def _report(revoked: int | None) -> int:
+    if revoked is None:
         note("share links of the former key may be left; run this again when `atoll status` is healthy")
         return PARTLY
-    if revoked_links:
-        note(f"{count_text(revoked_links, 'share link')} of the former key ended")
+    if revoked:
+        note(f"{count_text(revoked, 'share link')} of the former key ended")
     return 0

@@ -185,10 +185,8 @@ def link(name: str, invite: bool, mail: bool) -> None:
     It works for 15 minutes, without the password. A second factor is still asked for.
     """
     with connect() as client:
-        created = client.make_sign_in_link(name, invite=invite, mail=mail)
-    emit_one(
-        created.to_json(), created.url, [("link", created.url), ("works until", time_text(created.expires))]
-    )
+        info = client.make_sign_in_link(name, invite=invite, mail=mail)
+    emit_one(info.to_json(), info.url, [("link", info.url), ("works until", time_text(info.expires))])
     if mail:
         note(clean(f"the invitation was mailed to {name}"))
 

@@ -36,12 +36,12 @@ if TYPE_CHECKING:
     from peer.reports.records import Backup
 
 POLL = Backoff(0.1, 1.0, factor=1.5)
-FAILING_S = 60.0
+PATIENCE_S = 60.0
 """How long a wait goes on while the backup fails, unless --patience is given."""
-FAILED_BEFORE_S = 10.0
+PATIENCE_IF_FAILING_S = 10.0
 """The same for a check of a backup that has been failing from the start."""
-NONE = "this cluster has no backup; `atoll backup add` sets one up"
-VERSIONS = (
+NO_BACKUP = "this cluster has no backup; `atoll backup add` sets one up"
+VERSIONED_TARGET_ADVICE = (
     "the target keeps versions, so what the backup deletes still takes room; give its bucket a lifecycle rule that expires"
     " noncurrent versions after 30 days, and expired delete markers, but never current versions"
 )
@@ -57,7 +57,7 @@ class Rate(Size):
 
 
 class Keep(Seconds):
-    """A time that needs its unit: who types 30 means days, and would get seconds."""
+    """A duration that needs its unit: a user who types 30 means days, but would get seconds."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if isinstance(value, str) and re.fullmatch(r"\s*\+?[\d._]+\s*", value):
@@ -73,10 +73,10 @@ class Share(click.ParamType):  # type: ignore[type-arg]  # not generic in all ve
     name = "percent"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        found = re.fullmatch(r"\s*([0-9]{1,3}(?:\.[0-9]{1,9})?)\s*%\s*", str(value))
-        if found is None or not 0 < float(found[1]) <= 100:
+        match = re.fullmatch(r"\s*([0-9]{1,3}(?:\.[0-9]{1,9})?)\s*%\s*", str(value))
+        if match is None or not 0 < float(match[1]) <= 100:
             self.fail("give a percentage above 0% and up to 100%, as in 10%", param, ctx)
-        return float(found[1]) / 100
+        return float(match[1]) / 100
 
 
 @click.group()
@@ -153,28 +153,27 @@ def add(
     credentials = store_credentials(keys, ca)
     with _connected() as client:
         old = _existing(client, name) if buckets or confirmed else None
-        if old and buckets and (narrowing := backup_text.narrowing(_told(old), buckets)):
+        if old and buckets and (narrowing := backup_text.narrowing(_record(old), buckets)):
             confirm_or_warn(clean(narrowing))
-        danger = _danger(client, old, to, credentials) if confirmed else ""
+        danger = _takeover_warning(client, old, to, credentials) if confirmed else ""
         if danger:
             confirm_or_warn(clean(danger))
-        made = client.set_backup(
+        saved = client.set_backup(
             name, to and _place(client, to), credentials=credentials, encrypt_to=encrypt_to, plain=plain,
             buckets=buckets or ([] if every else None), keep_s=None if keep is None else round(keep),
             bytes_per_s=limit, local=local, confirm=confirmed,
         )  # fmt: skip
-    emit_one(made.raw, made.name, backup_text.settings(_told(made)))
-    _write_notes(made)
-    for warning in (warning for warning in _warnings(made, keep) if warning not in danger):
+    emit_one(saved.raw, saved.name, backup_text.settings(_record(saved)))
+    _write_notes(saved)
+    for warning in (warning for warning in _warnings(saved, keep) if warning not in danger):
         note(clean(f"warning: {warning}"))
     if current().output == "table":
-        renewal = _renewal(made, encrypt_to, keys, ca) if to or credentials else None
-        for advice in _advice(made, encrypt_to, renewal, plain=plain):
+        renewal = _kit_renewal_advice(saved, encrypt_to, keys, ca) if to or credentials else None
+        for advice in _advice(saved, encrypt_to, renewal, plain=plain):
             note(advice)
 
 
 def _recipient(recipients: Sequence[str]) -> str | None:
-    """The one public key of --encrypt-to, if it is given."""
     if not recipients:
         return None
     if len(set(recipients)) > 1:
@@ -189,53 +188,52 @@ def _recipient(recipients: Sequence[str]) -> str | None:
 
 
 def _existing(client: Client, name: str) -> BackupInfo | None:
-    return next((one for one in client.backups() if one.name == name), None)
+    return next((info for info in client.backups() if info.name == name), None)
 
 
-def _renewal(made: BackupInfo, encrypt_to: str | None, keys: Path | None, ca: str | None) -> str:
-    """How to get this backup into the recovery kit."""
+def _kit_renewal_advice(saved: BackupInfo, encrypt_to: str | None, keys: Path | None, ca: str | None) -> str:
     options = " --identity KEY-FILE" if encrypt_to else ""
     if keys:
-        options += f" --backup {made.to} --backup-credentials-file FILE"
+        options += f" --backup {saved.to} --backup-credentials-file FILE"
     if ca:
         options += " --backup-ca-file FILE"
     return RENEW_ADVICE + options
 
 
-def _advice(made: BackupInfo, encrypt_to: str | None, renewal: str | None, *, plain: bool) -> Iterator[str]:
-    yield f"`atoll backup status {made.name} --wait` waits until all is copied"
+def _advice(saved: BackupInfo, encrypt_to: str | None, renewal: str | None, *, plain: bool) -> Iterator[str]:
+    yield f"`atoll backup status {saved.name} --wait` waits until all is copied"
     if encrypt_to:
         yield "keep the private key outside of this cluster: nothing can be restored without it"
     if renewal:
         yield renewal
-    if made.raw.get("target_versions"):
-        yield VERSIONS
+    if saved.raw.get("target_versions"):
+        yield VERSIONED_TARGET_ADVICE
     if plain:
         yield "a plain backup leaves out encrypted buckets, and the passwords and keys of accounts"
 
 
-def _danger(
+def _takeover_warning(
     client: Client, old: BackupInfo | None, to: str | None, credentials: dict[str, str] | None
 ) -> str:
     from tools.restoring.takeover import takeover_warnings
 
-    found = takeover_warnings(
+    warnings = takeover_warnings(
         client, old, to, lambda place: open_source(place, credentials, None), has_keys=bool(credentials)
     )
-    return "; ".join(filter(None, found))
+    return "; ".join(filter(None, warnings))
 
 
-def _warnings(made: BackupInfo, keep_s: float | None) -> Iterator[str]:
-    if of_takeover := made.raw.get("warning"):
+def _warnings(saved: BackupInfo, keep_s: float | None) -> Iterator[str]:
+    if of_takeover := saved.raw.get("warning"):
         yield of_takeover
     if keep_s is not None and keep_s < DAY_S:
-        yield backup_text.short_keep(made.name, round(keep_s))
-    if made.raw.get("same_disk"):
-        yield f"{made.to} is on the disk of a data directory, and would be lost with it; use another disk"
+        yield backup_text.short_keep(saved.name, round(keep_s))
+    if saved.raw.get("same_disk"):
+        yield f"{saved.to} is on the disk of a data directory, and would be lost with it; use another disk"
 
 
 def _place(client: Client, to: str) -> str:
-    """The target as the peers need it. A folder is meant on this machine if that is one of the cluster's."""
+    """The target as the peers need it. A folder is on this machine if the machine belongs to the cluster."""
     if sys.platform != "linux" or not (to.startswith(("/", "~", "./", "../")) or os.path.isdir(to)):
         return to
     folder, here = os.path.abspath(os.path.expanduser(to)), socket.gethostname()
@@ -253,10 +251,10 @@ def _place(client: Client, to: str) -> str:
 def list_backups() -> None:
     """List the backups of the cluster. `atoll backup ls` lists the files in one."""
     with _connected() as client:
-        every = client.backups()
-    emit((one.raw for one in every), backup_text.COLUMNS, lambda row: str(row["name"]))
-    if not every and current().output == "table":
-        note(NONE)
+        infos = client.backups()
+    emit((info.raw for info in infos), backup_text.COLUMNS, lambda row: str(row["name"]))
+    if not infos and current().output == "table":
+        note(NO_BACKUP)
 
 
 @backup.command()
@@ -272,31 +270,33 @@ def status(name: str | None, wait: bool) -> int:
     for a minute (--patience). Without NAME and --wait, a disk that is rotated out does not count.
     """
     with _connected() as client:
-        found, reached = _named(client, name), True
+        infos, reached = _find_backups(client, name), True
         if wait:
-            goals = {one.name: one.as_of for one in found}
+            goals = {info.name: info.as_of for info in infos}
 
-            def is_there(one: BackupInfo) -> bool:
-                goals[one.name] = min(goals[one.name], one.as_of)  # the clock may go back
-                return one.copied_up_to is not None and one.copied_up_to >= goals[one.name]
+            def has_caught_up(info: BackupInfo) -> bool:
+                goals[info.name] = min(goals[info.name], info.as_of)  # the clock may go back
+                return info.copied_up_to is not None and info.copied_up_to >= goals[info.name]
 
-            found = [_follow(client, each, is_there, backup_text.copying, at_target=True) for each in goals]
-            reached = all(map(is_there, found))
+            infos = [
+                _follow(client, goal, has_caught_up, backup_text.copying, at_target=True) for goal in goals
+            ]
+            reached = all(map(has_caught_up, infos))
             # While it waited for one, another may have failed.
-            now = [one for each in goals for one in _named(client, each)]
-            found = [
-                old if is_there(old) and old.state == new.state else new
-                for old, new in zip(found, now, strict=True)
+            now = [info for goal in goals for info in _find_backups(client, goal)]
+            infos = [
+                old if has_caught_up(old) and old.state == new.state else new
+                for old, new in zip(infos, now, strict=True)
             ]
     if current().output == "table":
-        for number, one in enumerate(found):
-            write("\n" * (number > 0) + clean(f"{one.name}: {one.message}"))
-            for title, text in backup_text.details(_told(one)):
+        for number, info in enumerate(infos):
+            write("\n" * (number > 0) + clean(f"{info.name}: {info.message}"))
+            for title, text in backup_text.details(_record(info)):
                 write(f"  {title:<10}{clean(text)}")
     else:
-        emit((one.raw for one in found), (), lambda row: str(row["name"]))
-    _write_notes(found[-1])
-    states = {one.state for one in found if name or wait or not one.raw.get("away")}
+        emit((info.raw for info in infos), (), lambda row: str(row["name"]))
+    _write_notes(infos[-1])
+    states = {info.state for info in infos if name or wait or not info.raw.get("away")}
     return (
         DEGRADED
         if not reached or states - {"complete", "partial"}
@@ -344,19 +344,19 @@ def check(name: str | None, everything: bool, share: float | None, place: str | 
             return CheckCommand(source, identities).run(1.0 if everything else share)
     assert name is not None
 
-    def has_ended(one: BackupInfo) -> bool:
-        told = _told(one)["check"]
-        return told is not None and told["ended"] is not None and told["asked"] >= asked
+    def has_ended(info: BackupInfo) -> bool:
+        state = _record(info)["check"]
+        return state is not None and state["ended"] is not None and state["asked"] >= asked
 
     with _connected() as client:
         asked = client.check_backup(name, everything=everything).raw["check"]["asked"]
-        found = _follow(client, name, has_ended, backup_text.checking, first_s=FAILED_BEFORE_S)
-    told = _told(found)
-    emit_one(found.raw, name, backup_text.findings(told))
-    _write_notes(found)
-    if not (has_ended(found) and backup_text.has_passed(told)):
+        result = _follow(client, name, has_ended, backup_text.checking, first_s=PATIENCE_IF_FAILING_S)
+    record = _record(result)
+    emit_one(result.raw, name, backup_text.findings(record))
+    _write_notes(result)
+    if not (has_ended(result) and backup_text.has_passed(record)):
         return DEGRADED
-    return PARTLY if found.raw["check"].get("unread") else DONE
+    return PARTLY if result.raw["check"].get("unread") else DONE
 
 
 @backup.command()
@@ -366,10 +366,10 @@ def check(name: str | None, everything: bool, share: float | None, place: str | 
 def remove(name: str) -> None:
     """Stop a backup. Its data stays at the target; if you add the backup again, it continues from there."""
     with _connected() as client:
-        (found,) = _named(client, name)
-        confirm(clean(f"Stop copying to {found.to}?"))
+        (existing,) = _find_backups(client, name)
+        confirm(clean(f"Stop copying to {existing.to}?"))
         client.remove_backup(name)
-    note(clean(f"backup {name} removed; what is at {found.to} stays there"))
+    note(clean(f"backup {name} removed; what is at {existing.to} stays there"))
 
 
 @contextmanager
@@ -383,24 +383,24 @@ def _connected() -> Iterator[Client]:
             raise AtollError("this peer's version has no backups; upgrade all peers first") from None
 
 
-def _told(one: BackupInfo) -> Backup:
-    return cast("Backup", one.raw)
+def _record(info: BackupInfo) -> Backup:
+    return cast("Backup", info.raw)
 
 
-def _write_notes(one: BackupInfo) -> None:
-    """Those about all backups together."""
-    for each in _told(one).get("notes", ()) if current().output == "table" else ():
-        write(clean(f"Note: {each['message']}"))
+def _write_notes(info: BackupInfo) -> None:
+    """Print the notes that concern all backups together."""
+    for entry in _record(info).get("notes", ()) if current().output == "table" else ():
+        write(clean(f"Note: {entry['message']}"))
 
 
-def _named(client: Client, name: str | None, at_target: bool = False) -> Sequence[BackupInfo]:
-    """The backup with this name, or all; at least one."""
-    every = client.backups(at_target=at_target)
-    if found := [one for one in every if name in (None, one.name)]:
-        return found
-    if not every:
-        raise NotFound(NONE, code="NoSuchBackup")
-    names = ", ".join(one.name for one in every)
+def _find_backups(client: Client, name: str | None, at_target: bool = False) -> Sequence[BackupInfo]:
+    """The backup with this name, or all of them. Raises NotFound rather than return none."""
+    infos = client.backups(at_target=at_target)
+    if matching := [info for info in infos if name in (None, info.name)]:
+        return matching
+    if not infos:
+        raise NotFound(NO_BACKUP, code="NoSuchBackup")
+    names = ", ".join(info.name for info in infos)
     raise NotFound(f"there is no backup {name!r}, only {names}", code="NoSuchBackup")
 
 
@@ -410,20 +410,21 @@ def _follow(
     reached: Callable[[BackupInfo], bool],
     progress: Callable[[Backup], str],
     at_target: bool = False,
-    first_s: float = FAILING_S,
+    first_s: float = PATIENCE_S,
 ) -> BackupInfo:
-    """Show a backup's progress until it has `reached` the goal, is held back, or keeps failing. `first_s`: the patience
-    until it has been seen to work."""
+    """Show a backup's progress until it has `reached` the goal, is held, or keeps failing. Until the backup has been
+    seen to work, a failure is tolerated for `first_s`.
+    """
     given, patience_s = current().patience, first_s
-    pauses, well_s = POLL.pauses(), time.monotonic()
+    pauses, last_ok_s = POLL.pauses(), time.monotonic()
     with Waiting() as screen:
         while True:
-            (found,) = _named(client, name, at_target)
-            if not found.raw["problem"]:
-                well_s, patience_s = time.monotonic(), FAILING_S
-            elif time.monotonic() - well_s >= (patience_s if given is None else given):
-                return found
-            if reached(found) or found.state == "held":
-                return found
-            screen.show(f"{name}: {found.raw['problem'] or progress(_told(found))}")
+            (latest,) = _find_backups(client, name, at_target)
+            if not latest.raw["problem"]:
+                last_ok_s, patience_s = time.monotonic(), PATIENCE_S
+            elif time.monotonic() - last_ok_s >= (patience_s if given is None else given):
+                return latest
+            if reached(latest) or latest.state == "held":
+                return latest
+            screen.show(f"{name}: {latest.raw['problem'] or progress(_record(latest))}")
             time.sleep(next(pauses))

@@ -77,8 +77,11 @@ def opened(
     undeletes: bool = False,
     compares: bool = False,
 ) -> Iterator[tuple[Source, Cipher | None]]:
-    """`named`, `at`, `files` and `undeletes` are those of `Selection`; they decide among a kit's backups. `compares`: if
-    --identity is a kit, say what its backups have that `place` lacks."""
+    """Open the backup that the options of `reads_target` name.
+
+    `named`, `at`, `files` and `undeletes` form the `Selection` that decides among a kit's backups. With `compares`, and a
+    kit as --identity, it reports what the kit's backups have that `place` lacks.
+    """
     from tools.restoring.choosing.choice import Verdict
     from tools.restoring.choosing.comparing import compare
     from tools.restoring.choosing.scanning import Selection
@@ -92,7 +95,7 @@ def opened(
     others: list[KitTarget] = []
     credentials, text = store_credentials(keys, ca), None if identity is None else kits.read_input(identity)
     if is_kit := _is_kit(place):
-        kit = _completed(kits.read(place), credentials, text)
+        kit = _with_given_keys(kits.read(place), credentials, text)
         name, verdict = choose_target(kit, target_at, wanted)
         target = kit.backups[name]
         place, credentials, text = target.place, target.credentials, _private_key(kit, target)
@@ -105,7 +108,7 @@ def opened(
             if others:
                 source.open(identities)
                 verdict = compare(source, others, open_source, target_at, wanted).verdict
-            _take_verdict(source, verdict, only_warns=bool(others and named))
+            _apply_verdict(source, verdict, only_warns=bool(others and named))
             yield source, identities
     except NotFound:
         if is_kit and place.startswith("/") and not os.path.isdir(f"{place}/.atoll"):
@@ -113,8 +116,7 @@ def opened(
         raise
 
 
-def _completed(kit: Kit, credentials: dict[str, str] | None, private_key: str | None) -> Kit:
-    """The kit, with the keys that the options give."""
+def _with_given_keys(kit: Kit, credentials: dict[str, str] | None, private_key: str | None) -> Kit:
     kit.backup_keys += [private_key] if private_key else []
     for target in kit.backups.values():
         if credentials and not target.machine:
@@ -125,7 +127,7 @@ def _completed(kit: Kit, credentials: dict[str, str] | None, private_key: str | 
 def _access_from(
     kit: Kit, place: str, credentials: dict[str, str] | None
 ) -> tuple[dict[str, str] | None, str | None]:
-    """The credentials and private key for a place. One that the kit does not name may have been moved there."""
+    """The credentials and private key for a place. If the kit does not name it, a backup may have been moved there."""
     for target in kit.backups.values():
         if target.place == place.rstrip("/"):
             return (target.credentials or {}) | (credentials or {}), _private_key(kit, target)
@@ -133,8 +135,8 @@ def _access_from(
     return credentials, "\n".join(lines) or "".join(kit.backup_keys)
 
 
-def _take_verdict(source: Source, verdict: Verdict, *, only_warns: bool) -> None:
-    """`only_warns`: the user has asked for certain files of this very place."""
+def _apply_verdict(source: Source, verdict: Verdict, *, only_warns: bool) -> None:
+    """`only_warns` turns caveats into warnings, because the user has asked for particular files of this place."""
     from tools.restoring.wording import caveat_text
 
     if only_warns:
@@ -186,7 +188,7 @@ def choose_target(kit: Kit, target_at: datetime | None, wanted: Selection) -> tu
                 places.unreadable.append(target.place)
             else:  # its names may be readable, as without its private key
                 places.scan_target(target)
-    if not (candidates := [one for one in places.candidates if one.place in names]):
+    if not (candidates := [candidate for candidate in places.candidates if candidate.place in names]):
         return next(iter(kit.backups)), Verdict([], [])
     best, caveats = choose_backup(candidates, wanted.bucket, places.candidates)
     note(f"of the kit's backups, only {names[best.place]} is read, at {best.place}")
@@ -295,7 +297,7 @@ def restore(
 
 
 def _file_options(files: dict[str, Path | str | None]) -> list[str]:
-    """For a command that is printed. A pipe cannot be read again."""
+    """Options for a command that is printed. A pipe is shown as FILE, because it cannot be read again."""
     words = []
     for option, name in files.items():
         if name is not None:
@@ -317,8 +319,8 @@ def open_source(place: str, credentials: dict[str, str] | None, target_at: datet
 
     has_drive = bool(os.path.splitdrive(place)[0])  # only on Windows
     if not has_drive and not os.path.isdir(place):
-        if on := re.fullmatch(r"([^/]+):(/(?!/).*)", place):
-            machine, place = on.groups()
+        if match := re.fullmatch(r"([^/]+):(/(?!/).*)", place):
+            machine, place = match.groups()
             if machine != socket.gethostname():
                 raise Invalid(
                     f"a folder is read where this command runs; run this on {machine}, with --from {place}"

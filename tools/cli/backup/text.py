@@ -38,7 +38,7 @@ def details(backup: Backup) -> Lines:
         lines.append(("copying", copying(backup)))
     if compared := backup.get("compared"):
         lines.append(("compared", _time(compared)))
-    lines += _many("left out", backup["left_out"])
+    lines += _titled("left out", backup["left_out"])
     if why := backup["pruning_refused"]:
         lines.append(("old files", f"stay, as {why}"))
     is_filling_gap = backup["state"] == "copying" and backup["copied_up_to"]
@@ -51,28 +51,32 @@ def details(backup: Backup) -> Lines:
         )
     if (check := backup["check"]) and not check["ended"]:
         lines.append(("checking", checking(backup)))
-    return lines + _wrong(backup)
+    return lines + _problems(backup)
 
 
 def findings(backup: Backup) -> Lines:
     """The result of a check, or how far it came."""
     check = backup["check"]
     if check is None or not check["ended"]:
-        goes_on = (
+        hint = (
             f"the check goes on in the cluster; `atoll backup status {backup['name']}` will show its result"
         )
         return [
             ("unfinished", checking(backup)),
-            ("", goes_on),
+            ("", hint),
             *_lacking(backup["waiting"]),
-            *_wrong(backup),
+            *_problems(backup),
         ]
     return [
         ("checked", checking(backup)),
         *_lacking(check.get("uncopied", 0)),
         *_unread(check.get("unread", 0)),
         *_known(known := check.get("known", 0)),
-        *([("found", "nothing new" if known else "nothing wrong")] if has_passed(backup) else _wrong(backup)),
+        *(
+            [("found", "nothing new" if known else "nothing wrong")]
+            if has_passed(backup)
+            else _problems(backup)
+        ),
     ]
 
 
@@ -106,11 +110,11 @@ def _progress(backup: Backup) -> list[str]:
 
 def copying(backup: Backup) -> str:
     parts = _progress(backup)
-    if (one := backup["comparison"]) and one["listed"]:
-        sizes = f"{size_text(one['done_bytes'])} of {size_text(one['bytes'])}"
-        parts.append(f"{one['done_keys']:,} of {count_text(one['keys'], 'key')} are there ({sizes})")
-    elif one and one["keys"]:
-        parts.append(f"{count_text(one['keys'], 'key')} listed so far ({size_text(one['bytes'])})")
+    if (state := backup["comparison"]) and state["listed"]:
+        sizes = f"{size_text(state['done_bytes'])} of {size_text(state['bytes'])}"
+        parts.append(f"{state['done_keys']:,} of {count_text(state['keys'], 'key')} are there ({sizes})")
+    elif state and state["keys"]:
+        parts.append(f"{count_text(state['keys'], 'key')} listed so far ({size_text(state['bytes'])})")
     if backup["waiting"]:
         oldest = f", longest of all {backup['oldest']}" if backup["oldest"] else ""
         parts.append(f"{count_text(backup['waiting'], 'key')} waiting{oldest}")
@@ -124,16 +128,16 @@ def checking(backup: Backup) -> str:
     return f"{count_text(check['keys'], 'key')} compared, {read}"
 
 
-def _wrong(backup: Backup) -> Lines:
+def _problems(backup: Backup) -> Lines:
     lines = [("problem", backup["problem"])] if backup["problem"] else []
     if (check := backup["check"]) and check["found"]:
         more = check["found"] - len(check["findings"])
-        lines += _many("found", [*check["findings"], *([f"and {more:,} more"] if more > 0 else [])])
+        lines += _titled("found", [*check["findings"], *([f"and {more:,} more"] if more > 0 else [])])
         lines.append(("mended", f"{check['mended']:,} of {count_text(check['found'], 'key')}"))
     return lines + ([("to do", backup["remedy"])] if backup["remedy"] else [])
 
 
-def _many(title: str, texts: list[str]) -> Lines:
+def _titled(title: str, texts: list[str]) -> Lines:
     return [("" if number else title, text) for number, text in enumerate(texts)]
 
 
@@ -148,7 +152,7 @@ def _up_to(backup: Backup) -> str:
 
 
 def _keeps(backup: Backup) -> str:
-    text = f"what was replaced or deleted, for {_span(backup['keep_s'])}"
+    text = f"what was replaced or deleted, for {_duration(backup['keep_s'])}"
     if since := backup["keep_from"]:
         text += f" from {_time(since)} on; until then the longer time before applies"
     return text
@@ -156,7 +160,7 @@ def _keeps(backup: Backup) -> str:
 
 def short_keep(name: str, keep_s: int) -> str:
     return (
-        f"--keep is only {_span(keep_s)}, so the backup soon loses what is replaced or deleted. m means minutes;"
+        f"--keep is only {_duration(keep_s)}, so the backup soon loses what is replaced or deleted. m means minutes;"
         f" for months give days, as in `atoll backup add {name} --keep 180d`"
     )
 
@@ -169,7 +173,7 @@ def narrowing(backup: Backup, buckets: Collection[str]) -> str | None:
     return f"backup {backup['name']} will stop copying {listed(dropped)}" if dropped else None
 
 
-def _span(seconds: int) -> str:
+def _duration(seconds: int) -> str:
     """A duration in the largest unit that is exact."""
     units = (("day", 86_400), ("hour", 3600), ("minute", 60), ("second", 1))
     return next(count_text(seconds // size, unit) for unit, size in units if seconds % size == 0)
@@ -184,7 +188,7 @@ COLUMNS = (
     Column("TO", lambda row: f"{row['machine']}:{row['to']}" if row["machine"] else row["to"]),
     Column("BUCKETS", _buckets),
     Column("ENCRYPTED", lambda row: "yes" if row["recipient"] else "no"),
-    Column("KEEPS", lambda row: _span(row["keep_s"])),
+    Column("KEEPS", lambda row: _duration(row["keep_s"])),
     Column("STATE", lambda row: "away" if row.get("away") else row["state"]),
     Column("UP TO", _up_to),
 )

@@ -25,7 +25,7 @@ Data = Mapping[str, Any]
 Key = tuple[str, ...]
 
 MAX_INTERVAL_S = 60.0
-MAX_TRANSITION_DELAY_S = 10.0
+TRANSITION_S = 10.0
 """The start or end of a worker's work is reported within this time, even if its progress is reported less often."""
 STALE_S = 10.0
 """Seconds without news from a peer that answers, after which that is reported."""
@@ -50,10 +50,7 @@ class Progress:
     wait_s: float
 
     def is_due(self, now: float, is_transition: bool = False) -> bool:
-        """`is_transition` means that some work has started or ended, which shortens the wait."""
-        return now - self.reported_s >= (
-            min(self.wait_s, MAX_TRANSITION_DELAY_S) if is_transition else self.wait_s
-        )
+        return now - self.reported_s >= (min(self.wait_s, TRANSITION_S) if is_transition else self.wait_s)
 
     def mark_reported(self, text: str, now: float, pace_s: float) -> None:
         """Record a report and double the wait. After a long quiet time the wait starts again at `pace_s`."""
@@ -75,7 +72,7 @@ class Changes:
         self.cluster: Cluster | None = None
         self.workers: list[Worker] | None = None
         self._url = ""
-        self._last_event: tuple[float, datetime] | None = None
+        self._heard: tuple[float, datetime] | None = None
         self._outage: Progress | None = None
         self._outage_since_s = 0.0
         self._stale = False
@@ -92,7 +89,7 @@ class Changes:
             return list(self._unreachable(data, now))
         if event.kind not in ("cluster", "repair", "requests"):
             return []
-        self._last_event, self._stale = (now, self._wall()), False
+        self._heard, self._stale = (now, self._wall()), False
         changes: list[Change] = []  # also looks for progress that was held back and is now due
         if (cluster := cluster_text.judged(data) if event.kind == "cluster" else self.cluster) is not None:
             changes += self._cluster(cluster, data, now)
@@ -102,15 +99,10 @@ class Changes:
 
     def tick(self, now: float) -> list[Change]:
         """Report once that a connected peer has sent nothing for STALE_S. Call it about once a second."""
-        if (
-            self._last_event is None
-            or self._outage is not None
-            or self._stale
-            or now - self._last_event[0] < STALE_S
-        ):
+        if self._heard is None or self._outage is not None or self._stale or now - self._heard[0] < STALE_S:
             return []
         self._stale = True
-        since = stamp(self._last_event[1])
+        since = stamp(self._heard[1])
         message = f"{self._peer_label(self._url)} answers, but has sent no news since {since}"
         return [Change("stale", message, {"url": self._url, "since": since})]
 
@@ -129,7 +121,7 @@ class Changes:
         else:
             message = f"{new}: {why}; connected again"
         self._url, self._outage = url, None
-        self._last_event = self._last_event and (now, self._last_event[1])
+        self._heard = self._heard and (now, self._heard[1])
         return Change("connected", message, {"url": url, "before": before, "why": why})
 
     def _unreachable(self, data: Data, now: float) -> Iterator[Change]:
@@ -137,22 +129,20 @@ class Changes:
         failures = [(str(url), str(why)) for url, why in data.get("failures") or ()]
         first = self._outage is None
         if self._outage is None:
-            self._outage_since_s = self._last_event[0] if self._last_event is not None else now
+            self._outage_since_s = self._heard[0] if self._heard is not None else now
             self._outage = Progress("", now, 2 * self._pace_s)
         elif not self._outage.is_due(now):
             return
         else:
             self._outage.mark_reported("", now, self._pace_s)
-        since = stamp(self._last_event[1]) if self._last_event is not None else None
+        since = stamp(self._heard[1]) if self._heard is not None else None
         heard = f"the last news came at {since}" if since else "none has answered yet"
         tried = "; ".join(f"{self._peer_label(url)}: {why}" for url, why in failures[:MAX_FAILURES_SHOWN])
         more = len(failures) - MAX_FAILURES_SHOWN
         tried += f"; and {more} others" if more > 0 else ""
         lasts = "" if first else f" for {seconds_text(now - self._outage_since_s)}"
         message = f"no peer answers{lasts}, {heard}; still trying ({tried})"
-        yield Change(
-            "unreachable", message, {"since": since, "failures": [list(failure) for failure in failures]}
-        )
+        yield Change("unreachable", message, {"since": since, "failures": [list(pair) for pair in failures]})
 
     def _peer_label(self, url: str) -> str:
         nodes = self.cluster["nodes"] if self.cluster is not None else ()
@@ -196,7 +186,7 @@ class Changes:
 
     def _reasons(self, kind: str, reasons: list[Reason], now: float) -> Iterator[Change]:
         """Report reasons or warnings that are new, over or reworded. `reasons` are all current ones of that `kind`."""
-        reported = {key: progress for key, progress in self._reported.items() if key[0] == kind}
+        reported = {key: last for key, last in self._reported.items() if key[0] == kind}
         new = _keyed(kind, reasons, reported)
         for key in [key for key in reported if key not in new]:
             message = f"{kind} is over: {self._reported.pop(key).text} ({key[1]})"
@@ -228,21 +218,16 @@ class Changes:
                     {"node": name, "member": True},
                 )
                 continue
-            for changed_field, message in _differences(was, node):
-                yield Change(
-                    "peer", f"{name}{message}", {"node": name, changed_field: node.get(changed_field)}
-                )
+            for attr, message in _differences(was, node):
+                yield Change("peer", f"{name}{message}", {"node": name, attr: node.get(attr)})
 
-    def _forget(self, node_id: str) -> None:
+    def _forget(self, gone: str) -> None:
         """Drop the workers of a former member, because a watch may run for months."""
-        self._reported = {
-            key: progress for key, progress in self._reported.items() if key[:2] != ("worker", node_id)
-        }
+        self._reported = {key: last for key, last in self._reported.items() if key[:2] != ("worker", gone)}
         if self.workers is not None:
-            self.workers = [worker for worker in self.workers if worker["node"]["id"] != node_id]
+            self.workers = [worker for worker in self.workers if worker["node"]["id"] != gone]
 
     def _repair(self, new: list[Worker], now: float) -> Iterator[Change]:
-        """Report workers whose work, pause or error has changed. The first state is reported as one summary."""
         first, self.workers = self.workers is None, new
         if first:
             yield Change("workers", "\n".join(cluster_text.workers(new)), {"workers": new})
@@ -259,7 +244,6 @@ class Changes:
                 yield Change("worker", message, {name: worker.get(name) for name in shown})
 
     def _progress(self, kind: str, text: str, now: float, at_once: bool, data: Any) -> Iterator[Change]:
-        """Report `text` if it has changed, and a report is due or `at_once` is set. An empty text is only stored."""
         known = self._reported.setdefault((kind,), Progress("", now - self._pace_s, self._pace_s))
         if known.text != text and (at_once or known.is_due(now)):
             known.mark_reported(text, now, self._pace_s)

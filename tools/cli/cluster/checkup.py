@@ -84,7 +84,6 @@ def _verdict(client: Client, problem: Denied) -> Finding:
 
 
 def health(cluster: Cluster) -> Iterator[Finding]:
-    """Yield a finding for the cluster's verdict, then one for each reason and warning, with its remedy."""
     state = VERDICTS.get(cluster["verdict"], PROBLEM)
     level = f"; the ring is at epoch {text.ring(cluster)}"
     after = text.upgrade(cluster) if state == OK else "the reasons follow"
@@ -93,12 +92,10 @@ def health(cluster: Cluster) -> Iterator[Finding]:
     # In a drill, each of these lines ends with the name of a worker.
     workers = [line.removeprefix(PAUSED) for line in cluster["summary"]["advice"] if line.startswith(PAUSED)]
     otherwise = PAUSED + "; atoll repair resume".join(workers) if workers else BY_ITSELF
-    for reason in (*cluster["reasons"], *cluster["warnings"]):
-        code = reason["code"]
-        advice = reason.get("remedy") or remedies.get(code) or remedy_of(code) or otherwise
-        yield Finding(
-            CHECKS.get(code, "health"), state if state != OK else WARNING, text.coded(reason), advice
-        )
+    for fault in (*cluster["reasons"], *cluster["warnings"]):
+        code = fault["code"]
+        todo = fault.get("remedy") or remedies.get(code) or remedy_of(code) or otherwise
+        yield Finding(CHECKS.get(code, "health"), state if state != OK else WARNING, text.coded(fault), todo)
     yield from (Finding("note", OK, note["message"]) for note in cluster.get("notes", ()))
 
 
@@ -207,7 +204,6 @@ def coding(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _access_keys(client: Client) -> Iterator[Finding]:
-    """Check the keys of all users, or only the caller's own if that request fails."""
     try:
         keys = client.access_keys(everybody=True)
     except AtollError:
@@ -219,7 +215,6 @@ def _access_keys(client: Client) -> Iterator[Finding]:
 
 
 def expiring(keys: Sequence[KeyInfo], now: datetime) -> Iterator[Finding]:
-    """Warn about access keys that expire within `SOON`, but not about expired ones."""
     soon = [key for key in keys if key.expires is not None and now <= key.expires < now + SOON]
     for key in soon[:MAX_NAMED]:
         label = f" ({key.label})" if key.label else ""
@@ -237,7 +232,7 @@ def _providers(
 ) -> Iterator[Finding]:
     """Check each provider from every living peer that this machine reaches. Only operators get findings."""
     try:
-        names = [provider["name"] for provider in client.providers()]
+        names = [entry["name"] for entry in client.providers()]
     except AtollError:
         return
 
@@ -247,25 +242,21 @@ def _providers(
         return None
 
     living = {node.api_url: node for node in nodes if names and node.state == "alive" and node.api_url}
-    answers = {
-        node.name: answer for node, answer in _ask_each(list(living.values()), ask) if answer is not None
-    }
-    if names and not answers:  # as behind a proxy
+    by_peer = {node.name: rows for node, rows in _ask_each(list(living.values()), ask) if rows is not None}
+    if names and not by_peer:  # as behind a proxy
         try:
-            answers = {"the peer that was asked": client.providers(check=True)}
+            by_peer = {"the peer that was asked": client.providers(check=True)}
         except AtollError as problem:
             yield Finding("providers", WARNING, sentence(problem), "ask another peer with --endpoint")
             return
     for name in names:
         peers: dict[str, list[str]] = {}
-        for peer, answer in answers.items():
-            for message in (
-                message for provider in answer if provider["name"] == name for message in provider["problems"]
-            ):
-                peers.setdefault(message, []).append(peer)
-        for message, affected in peers.items():
-            what, _, advice = message.partition("; ")
-            where = f", from {', '.join(affected[:MAX_NAMED])}" if len(affected) < len(answers) else ""
+        for peer, answer in by_peer.items():
+            for issue in (issue for entry in answer if entry["name"] == name for issue in entry["problems"]):
+                peers.setdefault(issue, []).append(peer)
+        for issue, affected in peers.items():
+            what, _, advice = issue.partition("; ")
+            where = f", from {', '.join(affected[:MAX_NAMED])}" if len(affected) < len(by_peer) else ""
             advice = (
                 advice
                 or "see that it runs, and that the peers reach it; `atoll provider list` shows its address"
@@ -273,7 +264,7 @@ def _providers(
             yield Finding("providers", PROBLEM, f"{name}{where}: {what}", advice)
         if not peers:
             yield Finding(
-                "providers", OK, f"{name} answers {count_text(len(answers), 'peer')}, and fits its settings"
+                "providers", OK, f"{name} answers {count_text(len(by_peer), 'peer')}, and fits its settings"
             )
 
 

@@ -106,9 +106,7 @@ def ring_show(partitions: bool) -> None:
         for row, indexes in zip(rows, holders, strict=False):
             row["holders"] = [None if index is None else members[index] for index in indexes]
         if holders:
-            columns.append(
-                Column("HOLDERS", lambda row: " ".join(holder or "-" for holder in row["holders"]))
-            )
+            columns.append(Column("HOLDERS", lambda row: " ".join(peer or "-" for peer in row["holders"])))
         emit(rows, columns, lambda row: str(row["partition"]))
         return
     held = [sum(row.count(i) for row in owners) for i in range(len(members))]
@@ -134,7 +132,7 @@ def ring_show(partitions: bool) -> None:
         [
             [
                 name,
-                *(str(counts[i]) for counts in numbers.values()),
+                *(str(values[i]) for values in numbers.values()),
                 share_text(shares[i] / (sum(shares) or 1)),
             ]
             for i, name in enumerate(members)
@@ -215,11 +213,8 @@ def ring_history() -> None:
         last = before.get(epoch_text(row))
         if last is None:
             return ""
-        added, removed = (
-            set(row["members"]) - set(last["members"]),
-            set(last["members"]) - set(row["members"]),
-        )
-        return " ".join([*(f"+{name}" for name in sorted(added)), *(f"-{name}" for name in sorted(removed))])
+        came, went = (set(row["members"]) - set(last["members"]), set(last["members"]) - set(row["members"]))
+        return " ".join([*(f"+{name}" for name in sorted(came)), *(f"-{name}" for name in sorted(went))])
 
     columns = [
         Column("EPOCH", epoch_text),

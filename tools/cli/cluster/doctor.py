@@ -71,15 +71,11 @@ for _option in doctor.params:
         doctor.callback = needs(_option.opts[0], "--data")(doctor.callback)
 
 
-def _print(finding: Finding) -> None:
-    state = (
-        click.style(f"{finding.state:<8}", fg=_COLOURS[finding.state])
-        if _is_coloured()
-        else f"{finding.state:<8}"
-    )
-    write(f"{state} {finding.check:<13} {clean(finding.message)}")
-    if finding.remedy:
-        for line in finding.remedy.split("\n"):
+def _print(item: Finding) -> None:
+    state = click.style(f"{item.state:<8}", fg=_COLOURS[item.state]) if _is_coloured() else f"{item.state:<8}"
+    write(f"{state} {item.check:<13} {clean(item.message)}")
+    if item.remedy:
+        for line in item.remedy.split("\n"):
             write(f"{'':<23}{clean(line.strip())}")
     sys.stdout.flush()
 
@@ -172,11 +168,9 @@ def _cluster(settings: Settings) -> Iterator[Finding]:
     with client:
         client.on_trouble(lambda message: None)
         yield from checkup.of_cluster(
-            client,
-            lambda url: Client(url, pin=True, patience_s=0.0, tls=tls),
-            partial(_pinned_client, profile),
+            client, lambda url: Client(url, pin=True, patience_s=0.0, tls=tls), partial(_client_at, profile)
         )
 
 
-def _pinned_client(profile: Profile, url: str) -> Client:
+def _client_at(profile: Profile, url: str) -> Client:
     return Client.from_profile(replace(profile, endpoints=(url,)), pin=True, patience_s=0.0)

@@ -66,13 +66,12 @@ async def write_events(source: AsyncIterator[Event], line: Line, out: IO[str]) -
 
 
 def recorded(at_s: float, event: Event) -> str:
-    """An event as a line of JSON, for recordings and JSON output. `at_s`: seconds since the start."""
+    """An event as a line of JSON, for recordings and JSON output."""
     record = {"at": round(at_s, 3), "event": event.kind, "data": event.data}
     return json_text(record, separators=(",", ":"))
 
 
 def as_text(at_s: float, event: Event) -> str:
-    """An event as a line for people: the time, the kind and the most important facts."""
     return clean(f"{at_s:8.1f}  {event.kind:<10}  {_summary(event.kind, event.data)}".rstrip())
 
 

@@ -30,7 +30,7 @@ MAX_LISTINGS = 8
 MIN_FILE_BYTES = 1024
 SENT_BYTES = 16 << 20
 ANNOUNCED_BYTES = 5 << 30
-INVALID_BUCKET = "_atoll-doctor"
+NO_BUCKET = "_atoll-doctor"
 """No bucket can have this name."""
 FILE_NAMES = ("%C3%A9(1)%281%29", "a%20b+%25%3F%23%3B")
 KEYS = ("x//y", "x/../y", "x%2Fy", *FILE_NAMES)
@@ -73,7 +73,7 @@ class Answer(NamedTuple):
     text: str
 
     @property
-    def is_from_peer(self) -> bool:
+    def from_peer(self) -> bool:
         return "x-request-id" in self.headers
 
     def all(self, tag: str) -> list[str]:
@@ -113,7 +113,7 @@ class Address:
                 raise HTTPException(f"the proxy answers {answer.status}")
             return Answer(answer.status, answer.msg, answer.read(MAX_ANSWER_BYTES).decode(errors="replace"))
 
-    def anonymous_put(self, target: str, size: int, *, send: bool) -> Answer:
+    def try_put(self, target: str, size: int, *, send: bool) -> Answer:
         """The first answer to a PUT without credentials. Without `send`, the body is only announced."""
         headers = {"content-length": str(size), "expect": "" if send else "100-continue"}
         with closing(self._open("PUT", target, headers)) as connection:
@@ -172,13 +172,13 @@ class ProtocolChecks(ABC):
 
     def announced_body(self) -> Iterator[Finding]:
         # The address may lead into a bucket that takes uploads from anybody, but no upload has such a part.
-        target = f"{self.root}{INVALID_BUCKET}/?partNumber=0&uploadId={INVALID_BUCKET}"
-        answer = self.address.anonymous_put(target, ANNOUNCED_BYTES, send=False)
+        target = f"{self.root}{NO_BUCKET}/?partNumber=0&uploadId={NO_BUCKET}"
+        answer = self.address.try_put(target, ANNOUNCED_BYTES, send=False)
         if (status := answer.status) == 413:
             yield _fault("large body", f"the proxy refuses an upload of {ANNOUNCED_BYTES >> 30} GiB")
         elif status >= 500:
             raise HTTPException(f"the answer is {status}")
-        elif status != 100 and not answer.is_from_peer:
+        elif status != 100 and not answer.from_peer:
             yield _fault("address", f"the proxy answers an upload with {status}")
 
     def conditions(self) -> Iterator[Finding]:
@@ -192,14 +192,14 @@ class ProtocolChecks(ABC):
             yield _fault(
                 "ETags", f"the proxy turns an ETag into {etag or 'nothing'}, which fails in If-Match"
             )
-        for name, value, expected in (
+        for name, value, wanted in (
             ("if-match", '"0"', 412),
             ("if-none-match", "*", 304),
             ("range", "bytes=0-0", 206),
         ):
-            if (status := self.get(target, {name: value}).status) != expected:
+            if (status := self.get(target, {name: value}).status) != wanted:
                 yield _fault(
-                    "conditions", f"a request with {name}: {value} gets {status} instead of {expected}"
+                    "conditions", f"a request with {name}: {value} gets {status} instead of {wanted}"
                 )
 
 
@@ -237,14 +237,12 @@ class S3Checks(ProtocolChecks):
     def names(self) -> Iterator[Finding]:
         changes = []
         for key in KEYS:
-            answer = self.get(path := f"{self.root}{INVALID_BUCKET}/{key}")
-            if not answer.is_from_peer:
+            answer = self.get(path := f"{self.root}{NO_BUCKET}/{key}")
+            if not answer.from_peer:
                 changes.append(f"answers {key} with {answer.status}")
             for request in answer.all("CanonicalRequest"):
                 if (arrived := request.split("\n")[1]) != path:
-                    changes.append(
-                        f"turns {key} into {arrived.removeprefix(f'{self.root}{INVALID_BUCKET}/')}"
-                    )
+                    changes.append(f"turns {key} into {arrived.removeprefix(f'{self.root}{NO_BUCKET}/')}")
         if changes:
             yield _fault("names", f"the proxy {', '.join(changes)}")
 
@@ -256,10 +254,8 @@ class S3Checks(ProtocolChecks):
             "if-none-match": ("conditions", "*"),
             "accept-encoding": ("encoding", ""),
         }
-        answer = self.get(
-            f"{self.root}{INVALID_BUCKET}/x", {name: value for name, (_, value) in sent.items()}
-        )
-        if not answer.is_from_peer:
+        answer = self.get(f"{self.root}{NO_BUCKET}/x", {name: value for name, (_, value) in sent.items()})
+        if not answer.from_peer:
             yield _fault("address", f"the proxy answers a signed request with {answer.status}")
         for line in "".join(answer.all("CanonicalRequest")).split("\n"):
             name, _, arrived = line.partition(":")
@@ -282,7 +278,7 @@ class S3Checks(ProtocolChecks):
 
     def head(self) -> Iterator[Finding]:
         """A cache may fetch what looks like a static file with GET. The name is new, so that no cache has it."""
-        target = f"{self.root}{INVALID_BUCKET}/{secrets.token_hex(8)}.jpg"
+        target = f"{self.root}{NO_BUCKET}/{secrets.token_hex(8)}.jpg"
         status = self.get(target, method="HEAD").status
         if status in (403, 405) and self.get(target).status != status:
             yield _fault(
@@ -316,13 +312,13 @@ class DavChecks(ProtocolChecks):
         answer = self.address.read(method, target, {"authorization": f"Basic {basic}", **headers})
         if answer.status >= 400 and "InvalidCredentials" in answer.text:
             raise Unusable("the key is wrong")
-        if answer.status >= 500 and answer.is_from_peer:
+        if answer.status >= 500 and answer.from_peer:
             raise Unusable(f"the peer answers {answer.status}")
         return answer
 
     def listing(self) -> Iterator[Finding]:
         answer = self.get(self.root, {"depth": "0"}, "PROPFIND")
-        if answer.status == 403 and answer.is_from_peer:
+        if answer.status == 403 and answer.from_peer:
             raise Skipped(f"this key may not list {self.root}")
         if answer.status == 404 and "urn:atoll" in answer.text:
             raise Unusable(f"this key finds no drive or folder at {self.root}")
@@ -340,10 +336,8 @@ class DavChecks(ProtocolChecks):
             )
 
     def prefix(self) -> Iterator[Finding]:
-        answer = self.get(self.root, {"depth": "0", "x-forwarded-prefix": f"/{INVALID_BUCKET}"}, "PROPFIND")
-        if INVALID_BUCKET in answer.text and self.root.startswith(
-            "/dav/"
-        ):  # on other paths, `listing` requires the proxy to set it
+        answer = self.get(self.root, {"depth": "0", "x-forwarded-prefix": f"/{NO_BUCKET}"}, "PROPFIND")
+        if NO_BUCKET in answer.text and self.root.startswith("/dav/"):  # elsewhere, `listing` requires it
             yield _fault(
                 "prefix", "the proxy passes on a client's X-Forwarded-Prefix, which peers believe", WARNING
             )
@@ -352,23 +346,19 @@ class DavChecks(ProtocolChecks):
         """WebDAV requests are not signed, so a proxy may change a name's encoding as long as it means the same."""
         changes = []
         for key in keys:
-            answer = self.get(f"{root or self.root}{INVALID_BUCKET}{key}")
-            if not answer.is_from_peer:
+            answer = self.get(f"{root or self.root}{NO_BUCKET}{key}")
+            if not answer.from_peer:
                 changes.append(f"answers {key} with {answer.status}")
             elif answer.status != 404:
                 raise Skipped(f"the peer answers {answer.status}")
-            elif INVALID_BUCKET + unquote(key) not in (unquote(answer.text) if root else answer.text):
+            elif NO_BUCKET + unquote(key) not in (unquote(answer.text) if root else answer.text):
                 changes.append(f"turns {key} into another name")
         if changes:
             yield _fault("names", f"the proxy {', '.join(changes)}")
 
     def large_body(self) -> Iterator[Finding]:
         """A peer reads the whole body before it asks for credentials."""
-        if (
-            status := self.address.anonymous_put(
-                f"{self.root}{INVALID_BUCKET}/", SENT_BYTES, send=True
-            ).status
-        ) != 401:
+        if (status := self.address.try_put(f"{self.root}{NO_BUCKET}/", SENT_BYTES, send=True).status) != 401:
             yield _fault("large body", f"the proxy answers an upload of {SENT_BYTES >> 20} MiB with {status}")
         else:
             yield from self.announced_body()
@@ -397,7 +387,7 @@ class ApiChecks(DavChecks):
 
     def host(self) -> Iterator[Finding]:
         origin = f"{self.address.url.scheme}://{self.address.host}"
-        if "other sites" in self.get(f"/v1/{INVALID_BUCKET}", {"origin": origin}).text:
+        if "other sites" in self.get(f"/v1/{NO_BUCKET}", {"origin": origin}).text:
             yield _fault("host", "the proxy changes the header Host, so the web UI forgets who is signed in")
 
 
@@ -421,13 +411,11 @@ def of_address(profile: Profile, path: str, *, named: bool) -> tuple[list[Findin
         return [], True
     if first.all("Code") not in (["WrongPort"], ["AuthorizationHeaderMalformed"]):
         what = (
-            "without its header Authorization"
-            if first.is_from_peer
-            else f"at no peer (status {first.status})"
+            "without its header Authorization" if first.from_peer else f"at no peer (status {first.status})"
         )
         findings = [_fault("address", f"a request for {root} arrives {what}")]
         is_api = not (path or is_s3)
-        return [] if is_api and first.is_from_peer and not is_proxy else findings, is_api
+        return [] if is_api and first.from_peer and not is_proxy else findings, is_api
     if is_s3:
         return list(S3Checks(address, root).findings({})), False
     checks = DavChecks(address, root) if path else ApiChecks(address, "/dav/")

@@ -24,7 +24,7 @@ from tools.clikit.rules import COMMAND, needs
 from tools.clikit.session import can_ask, confirm, connect, note
 
 Answer = Mapping[str, Any]
-SendChange = Callable[[Client, bool], Answer]
+Send = Callable[[Client, bool], Answer]
 
 
 def _plan_options(command: F) -> F:
@@ -44,9 +44,7 @@ def drain(name: str, plan: bool) -> None:
     refused during another change of the ring, or if fewer active peers would be left than there are replicas, or
     fragments of an erasure code. The command shows the plan and asks first.
     """
-    _change(
-        lambda client, plan_only: client.change_node(name, "drain", plan=plan_only), f"Drain {name}?", plan
-    )
+    _change(lambda client, dry: client.change_node(name, "drain", plan=dry), f"Drain {name}?", plan)
 
 
 @click.command()
@@ -54,11 +52,7 @@ def drain(name: str, plan: bool) -> None:
 @_plan_options
 def undrain(name: str, plan: bool) -> None:
     """Give a draining or leaving peer or machine its share of the data again."""
-    _change(
-        lambda client, plan_only: client.change_node(name, "undrain", plan=plan_only),
-        f"Undrain {name}?",
-        plan,
-    )
+    _change(lambda client, dry: client.change_node(name, "undrain", plan=dry), f"Undrain {name}?", plan)
 
 
 @click.command()
@@ -76,7 +70,7 @@ def remove(name: str, typed: str | None, plan: bool) -> None:
     NAME is a peer, or else a machine (zone) with all its peers; machine:NAME is always the machine.
     """
     _change(
-        lambda client, plan_only: client.change_node(name, "remove", plan=plan_only),
+        lambda client, dry: client.change_node(name, "remove", plan=dry),
         "",
         plan,
         lambda: _confirm_name(name, typed),
@@ -96,11 +90,7 @@ def set_node(name: str, capacity: str | None, zone: str | None, plan: bool) -> N
         wanted["capacity_bytes"] = parse_size(capacity, "--capacity")
     if zone is not None:
         wanted["zone"] = zone
-    _change(
-        lambda client, plan_only: client.change_node(name, "set", wanted, plan=plan_only),
-        f"Change {name}?",
-        plan,
-    )
+    _change(lambda client, dry: client.change_node(name, "set", wanted, plan=dry), f"Change {name}?", plan)
 
 
 @click.command("set-replicas")
@@ -111,7 +101,7 @@ def set_replicas(replicas: int, plan: bool) -> None:
 
     Afterwards the number no longer rises by itself when disks are added.
     """
-    send: SendChange = lambda client, plan_only: client.set_replicas(replicas, plan=plan_only)  # noqa: E731
+    send: Send = lambda client, dry: client.set_replicas(replicas, plan=dry)  # noqa: E731
     _change(send, f"Keep {replicas} copies of everything?", plan)
 
 
@@ -128,9 +118,9 @@ def set_code(code: tuple[str, ...], plan: bool) -> None:
     """
     wanted = " ".join(code)
 
-    def send(client: Client, plan_only: bool) -> Answer:
+    def send(client: Client, dry: bool) -> Answer:
         nonlocal wanted
-        answer = client.set_code(wanted, plan=plan_only)
+        answer = client.set_code(wanted, plan=dry)
         if _has_code(answer):  # apply the code that the plan for `auto` showed
             wanted = answer["outlook"]["after"]["code"] or "off"
         return answer
@@ -148,9 +138,9 @@ def upgrade(plan: bool) -> None:
     back to the earlier version.
     """
 
-    def send(client: Client, plan_only: bool) -> Answer:
-        answer = client.upgrade_ring(plan=plan_only)
-        if plan_only and answer.get("change") in [f"format level {level}" for level in range(READS)]:
+    def send(client: Client, dry: bool) -> Answer:
+        answer = client.upgrade_ring(plan=dry)
+        if dry and answer.get("change") in [f"format level {level}" for level in range(READS)]:
             _check_versions(client)
         return answer
 
@@ -191,9 +181,7 @@ def _describe_change(ring: Answer) -> str:
     before, owners = ring.get("before"), ring["owners"]
     if not before:  # peers of earlier versions do not name the former owners
         return "moving data between peers"
-    old, new = (
-        {ring["members"][index]["name"] for row in table for index in row} for table in (before, owners)
-    )
+    old, new = ({ring["members"][i]["name"] for row in table for i in row} for table in (before, owners))
     words = [f"moving data to {' and '.join(sorted(new - old))}"] * bool(new - old)
     words += [f"moving all data off {' and '.join(sorted(old - new))}"] * bool(old - new)
     if len(before[0]) != len(owners[0]):
@@ -202,12 +190,11 @@ def _describe_change(ring: Answer) -> str:
     return ", ".join(words) or f"giving {counted(moved, 'partition')} other owners"
 
 
-def _change(
-    send: SendChange, question: str, plan: bool, confirm_change: Callable[[], None] | None = None
-) -> None:
+def _change(send: Send, question: str, plan: bool, ask_user: Callable[[], None] | None = None) -> None:
     """Show what a change of the ring would move. Unless `plan` is set, confirm it and apply it.
 
-    `send(client, plan_only)` sends the request. `confirm_change`, if given, replaces the `question`.
+    `send(client, dry)` sends the request, which with `dry` changes nothing.
+    `ask_user`, if given, replaces the `question`.
     """
     with connect() as client:
         planned = send(client, True)
@@ -221,7 +208,7 @@ def _change(
             note(warning)
         if plan:
             return
-        confirm_change() if confirm_change is not None else confirm(question)
+        ask_user() if ask_user is not None else confirm(question)
         _show(send(client, False))
 
 

@@ -153,7 +153,6 @@ def health(alive: bool, ready: bool) -> int:
 
 
 def _peer_health(client: Client, what: str) -> int:
-    """Check whether a single peer is `what`, "alive" or "ready", and return the exit code."""
     try:
         reasons = list(client.ready())  # any answer means that the peer is alive
     except Unavailable as problem:

@@ -81,19 +81,18 @@ def space(cluster: Cluster, before: str = "code ") -> str:
     room = cluster["room"]["message"] if "room" in cluster else ""
     if "coding" not in cluster:
         return room
-    report = cluster["coding"]
+    stats = cluster["coding"]
     parts = [
-        f"{before}{report['code'] or 'off'}: {used_text(report['used_bytes'])} stored{room and f', {room}'}"
+        f"{before}{stats['code'] or 'off'}: {used_text(stats['used_bytes'])} stored{room and f', {room}'}"
     ]
-    if report["copy_bytes"]:
-        parts.append(f"{size_text(report['copy_bytes'])} are still copies")
-    if report["moving_bytes"]:
-        parts.append(f"{size_text(report['moving_bytes'])} of fragments are misplaced")
+    if stats["copy_bytes"]:
+        parts.append(f"{size_text(stats['copy_bytes'])} are still copies")
+    if stats["moving_bytes"]:
+        parts.append(f"{size_text(stats['moving_bytes'])} of fragments are misplaced")
     return "; ".join(parts)
 
 
 def chunk_cells(chunk: Chunk) -> list[str]:
-    """The cells of a table with CHUNK_TITLES."""
     copies, shown = chunk["copies"], fragments_to_show(chunk)
     held = sum(bool(copy["holds"]) for copy in copies)
     word = chunk["standing"]["word"] if "standing" in chunk else counted(held, "copy", "copies")
@@ -185,8 +184,7 @@ def summary(cluster: Cluster, *, for_people: bool = False) -> Iterator[str]:
 
 
 def everything(cluster: Cluster) -> Iterator[str]:
-    """The long form, without tables: health, all advice, the ring and each peer, but not the workers. Each line can
-    be understood by itself."""
+    """The long form of the status, without tables or workers. Each line can be understood by itself."""
     yield f"The cluster is {_headline(cluster)}."
     yield from ("{question} {answer}: {because}.".format_map(row) for row in cluster["summary"]["answers"])
     if redundancy_text := redundancy(cluster):
@@ -209,10 +207,8 @@ def everything(cluster: Cluster) -> Iterator[str]:
         yield f"A{possible[1:]}."
     yield "All of this is what {name} sees, version {version}.".format_map(cluster["peer"])
     for machine in cluster["machines"]["each"] if "machines" in cluster else ():
-        suffix = (
-            "" if machine["down"] else "; it may fail" if machine["may_fail"] else "; it must not fail now"
-        )
-        yield f"Machine {machine['name']}: {machine['word']}{suffix}."
+        tail = "" if machine["down"] else "; it may fail" if machine["may_fail"] else "; it must not fail now"
+        yield f"Machine {machine['name']}: {machine['word']}{tail}."
         yield from (
             f"Disk {disk['path']} on {machine['name']}: {disk['word']}." for disk in machine["other_disks"]
         )
@@ -226,38 +222,25 @@ def by_machine(cluster: Cluster) -> Iterator[list[str]]:
         yield from _machine_rows(machine, peers)
 
 
-def _machine_rows(machine: Machine, peers: Sequence[Node]) -> Iterator[list[str]]:
-    urls = {node["api_url"] for node in peers}
-    shared_url = peers[0]["api_url"] if len(urls) == 1 else ""
-    if len(peers) + len(machine["other_disks"]) == 1:
-        place = f"{machine['name']} {peers[0]['disk']['path']}" if "disk" in peers[0] else machine["name"]
-        yield [
-            place,
-            peers[0]["name"] + " *" * peers[0]["self"],
-            machine["word"],
-            *_figures(peers),
-            shared_url,
-        ]
+def _machine_rows(machine: Machine, own: Sequence[Node]) -> Iterator[list[str]]:
+    urls = {node["api_url"] for node in own}
+    api_url = own[0]["api_url"] if len(urls) == 1 else ""
+    if len(own) + len(machine["other_disks"]) == 1:
+        place = f"{machine['name']} {own[0]['disk']['path']}" if "disk" in own[0] else machine["name"]
+        yield [place, own[0]["name"] + " *" * own[0]["self"], machine["word"], *_figures(own), api_url]
         return
-    yield [
-        machine["name"],
-        f"all {len(peers)}" * machine["down"],
-        machine["word"],
-        *_figures(peers),
-        shared_url,
-    ]
+    yield [machine["name"], f"all {len(own)}" * machine["down"], machine["word"], *_figures(own), api_url]
     if machine["down"]:
         return
     rows = [[f"  {disk['path']}", "", disk["word"], "", "", "", ""] for disk in machine["other_disks"]]
-    for node in peers:
+    for node in own:
         path = node["disk"]["path"] if "disk" in node else ""
-        name, url = node["name"] + " *" * node["self"], "" if shared_url else node["api_url"]
+        name, url = node["name"] + " *" * node["self"], "" if api_url else node["api_url"]
         rows.append([f"  {path}", name, node["standing"]["word"], *_figures([node]), url])
     yield from sorted(rows, key=lambda row: (len(row[0]), row[0]))
 
 
 def _figures(nodes: Sequence[Node]) -> list[str]:
-    """The cells USED, FREE and SHARE, summed over the peers that report them."""
     used = [node["used_bytes"] for node in nodes if node["used_bytes"] is not None]
     free, share = [free_bytes(node) or 0 for node in nodes], sum(node["share"] for node in nodes)
     return [used_text(sum(used) if used else None), size_text(sum(free) if used else None), share_text(share)]
@@ -269,7 +252,6 @@ def state(word: object) -> str:
 
 
 def node(entry: Node) -> str:
-    """One peer as one line."""
     parts = [entry["standing"]["word"], f"{entry.get('ring', 'unknown')} in the ring"]
     if parts[0] == entry.get("ring"):
         del parts[0]

@@ -1,4 +1,4 @@
-"""Settings of buckets in the JSON of `aws s3api`, turned into that of the HTTP API and back. The peers check the values."""
+"""Converts bucket settings between the JSON of `aws s3api` and that of the HTTP API. The peers check the values."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _PERIODS = {
     "NoncurrentVersionExpiration": ("expire_old", {"NoncurrentDays": "days", "NewerNoncurrentVersions": "keep"}),
     "AbortIncompleteMultipartUpload": ("abort_uploads", {"DaysAfterInitiation": "days"}),
 }  # fmt: skip
-_MOVES = ("Transitions", "NoncurrentVersionTransitions")
+_TRANSITIONS = ("Transitions", "NoncurrentVersionTransitions")
 
 
 def cors_to_aws(cors: Json) -> Json:
@@ -36,13 +36,13 @@ def cors_to_aws(cors: Json) -> Json:
 
 def cors_from_aws(given: Json) -> Json:
     """The CORS rules of `aws s3api put-bucket-cors` as the API takes them. Raises Invalid."""
-    rules = _listed(_only(given, "the document", "CORSRules"), "CORSRules")
+    rules = _list_field(_check_fields(given, "the document", "CORSRules"), "CORSRules")
     return {"rules": read_each("rule", rules, _cors_rule)}
 
 
 def _cors_rule(given: Any) -> Json:
     """Checks the types, too, because a peer's error would have the API's names."""
-    rule = _renamed(given, "a rule", _CORS, "AllowedMethods", "AllowedOrigins")
+    rule = _rename_fields(given, "a rule", _CORS, "AllowedMethods", "AllowedOrigins")
     for name, value in given.items():
         if name == "MaxAgeSeconds":
             fits, form = (
@@ -61,13 +61,15 @@ def _cors_rule(given: Any) -> Json:
 def lifecycle_from_aws(given: Json) -> Json:
     """The rules of `aws s3api put-bucket-lifecycle-configuration` as the API takes them. Raises Invalid."""
     # The size has no effect, because Atoll has no transitions.
-    given = _only(given, "the document", "Rules", "TransitionDefaultMinimumObjectSize")
-    return {"rules": read_each("rule", _listed(given, "Rules"), _rule)}
+    given = _check_fields(given, "the document", "Rules", "TransitionDefaultMinimumObjectSize")
+    return {"rules": read_each("rule", _list_field(given, "Rules"), _lifecycle_rule)}
 
 
-def _rule(given: Any) -> Json:
-    given = _only(given, "a rule", "ID", "Status", "Prefix", "Filter", "Expiration", *_PERIODS, *_MOVES)
-    for name in _MOVES:
+def _lifecycle_rule(given: Any) -> Json:
+    given = _check_fields(
+        given, "a rule", "ID", "Status", "Prefix", "Filter", "Expiration", *_PERIODS, *_TRANSITIONS
+    )
+    for name in _TRANSITIONS:
         if given.get(name):
             raise Invalid(
                 f"Atoll has no {name}, as storage classes are only labels; remove them from the rule"
@@ -76,9 +78,9 @@ def _rule(given: Any) -> Json:
         raise Invalid("a rule's Status is Enabled or Disabled")
     if "Filter" in given and "Prefix" in given:
         raise Invalid("a rule has a Filter or a Prefix, not both")
-    expire = _renamed(given.get("Expiration", {}), "Expiration", _EXPIRATION)
+    expire = _rename_fields(given.get("Expiration", {}), "Expiration", _EXPIRATION)
     if "date" in expire:
-        expire["date"] = _day(expire["date"])
+        expire["date"] = _parse_day(expire["date"])
     rule = {
         "id": given.get("ID") or None,
         "enabled": given["Status"] == "Enabled",
@@ -88,27 +90,27 @@ def _rule(given: Any) -> Json:
     }
     for aws, (ours, names) in _PERIODS.items():
         if aws in given:
-            rule[ours] = _renamed(given[aws], aws, names)
+            rule[ours] = _rename_fields(given[aws], aws, names)
     return {name: value for name, value in rule.items() if value is not None}
 
 
 def _conditions(given: Any) -> Json:
     if isinstance(given, dict) and given.keys() == {"And"}:
-        given = _only(given["And"], "And", "Prefix", "Tags", *_SIZES)
+        given = _check_fields(given["And"], "And", "Prefix", "Tags", *_SIZES)
     else:
-        given = _only(given, "a Filter without And", "Prefix", "Tag", *_SIZES)
-    found = {ours: given[aws] for aws, ours in _SIZES.items() if aws in given}
+        given = _check_fields(given, "a Filter without And", "Prefix", "Tag", *_SIZES)
+    conditions = {ours: given[aws] for aws, ours in _SIZES.items() if aws in given}
     if given.get("Prefix", "") != "":
-        found["prefix"] = given["Prefix"]
-    for tag in [given["Tag"]] if "Tag" in given else _listed({"Tags": [], **given}, "Tags"):
-        key = _renamed(tag, "a Tag", {"Key": "key", "Value": "value"}, "Key", "Value")["key"]
-        if not isinstance(key, str) or key in found.setdefault("tags", {}):
+        conditions["prefix"] = given["Prefix"]
+    for tag in [given["Tag"]] if "Tag" in given else _list_field({"Tags": [], **given}, "Tags"):
+        key = _rename_fields(tag, "a Tag", {"Key": "key", "Value": "value"}, "Key", "Value")["key"]
+        if not isinstance(key, str) or key in conditions.setdefault("tags", {}):
             raise Invalid("the tags of a Filter have different texts as their Key")
-        found["tags"][key] = tag["Value"]
-    return found
+        conditions["tags"][key] = tag["Value"]
+    return conditions
 
 
-def _day(given: Any) -> str:
+def _parse_day(given: Any) -> str:
     try:
         when = datetime.fromisoformat(given) if isinstance(given, str) else datetime.fromtimestamp(given, UTC)
         when = when.astimezone(UTC) if when.tzinfo else when
@@ -119,7 +121,7 @@ def _day(given: Any) -> str:
     raise Invalid(f"Expiration.Date is at midnight UTC, as in 2027-01-31T00:00:00Z, not {str(given)[:80]}")
 
 
-def _only(given: Any, what: str, *names: str) -> Json:
+def _check_fields(given: Any, what: str, *names: str) -> Json:
     if not isinstance(given, dict):
         raise Invalid(f"{what} is an object, as in {{}}")
     if unknown := given.keys() - set(names):
@@ -129,14 +131,14 @@ def _only(given: Any, what: str, *names: str) -> Json:
     return given
 
 
-def _renamed(given: Any, what: str, names: Mapping[str, str], *needed: str) -> dict[str, Any]:
-    found = {names[name]: value for name, value in _only(given, what, *names).items()}
+def _rename_fields(given: Any, what: str, names: Mapping[str, str], *needed: str) -> dict[str, Any]:
+    renamed = {names[name]: value for name, value in _check_fields(given, what, *names).items()}
     if missing := [name for name in needed if name not in given]:
         raise Invalid(f"{what} lacks {' and '.join(missing)}")
-    return found
+    return renamed
 
 
-def _listed(given: Json, name: str) -> list[Any]:
-    if not isinstance(found := given.get(name), list):
+def _list_field(given: Json, name: str) -> list[Any]:
+    if not isinstance(value := given.get(name), list):
         raise Invalid(f"give {name} as a list")
-    return found
+    return value

@@ -58,7 +58,7 @@ def lifecycle(name: str, source: str | None, remove: bool) -> None:
 
     `-o json` prints the rules in the form that --set reads.
     """
-    rules = None if source is None else _read(source, '{"rules": [...]}')
+    rules = None if source is None else _read_object(source, '{"rules": [...]}')
     is_aws = "Rules" in (rules or {})
     if rules and is_aws:
         with located(f"lifecycle rules of {name}"):
@@ -71,17 +71,17 @@ def lifecycle(name: str, source: str | None, remove: bool) -> None:
                 _note_deletions(client, name, rules)
             if current().output == "table":
                 return
-        found = {"rules": []} if remove else client.lifecycle(name)
+        document = {"rules": []} if remove else client.lifecycle(name)
     if current().output == "json":
-        emit_one(found, name, [])
+        emit_one(document, name, [])
         return
     columns = [
         Column("RULE", lambda rule: str(rule.get("id"))),
         Column("ON", lambda rule: "yes" if rule.get("enabled") else "no"),
         Column("ABOUT", lambda rule: " and ".join(conditions(rule.get("filter") or {})) or "everything"),
-        Column("DOES", lambda rule: "; ".join(_does(rule))),
+        Column("DOES", lambda rule: "; ".join(_action_texts(rule))),
     ]
-    emit(found["rules"], columns, lambda rule: str(rule.get("id")))
+    emit(document["rules"], columns, lambda rule: str(rule.get("id")))
 
 
 @bucket.command()
@@ -145,7 +145,6 @@ def lock(
 
 
 def _lock_text(lock: Json | None) -> str:
-    """Describe the object lock of a bucket in a few words."""
     if lock is None:
         return "off"
     span = f"{lock['days']} days" if lock["days"] else f"{lock['years']} years"
@@ -174,18 +173,18 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
     """
     profile = resolve(current())
     if public is None and source is None and not remove:
-        write(text := _shown(profile, name, "policy")["policy"])
-        _note_repeat(name, text)
+        write(text := _get_setting(profile, name, "policy")["policy"])
+        _warn_of_repeated_key(name, text)
         return
     address, former = "", None
     if public is not None:
         with client_of(profile, current()) as client:
             address = s3_addresses(client.members(), profile.endpoints)[0]
         with suppress(NotFound, Denied):
-            former = _shown(profile, name, "policy")
-    document = public_policy(name, public) if source is None else _read(source, '{"Statement": [...]}')
+            former = _get_setting(profile, name, "policy")
+    document = public_policy(name, public) if source is None else _read_object(source, '{"Statement": [...]}')
     text = policy_in(json.dumps(document), f"--set {source}").text
-    _change(profile, name, "policy", None if remove else {"policy": text})
+    _set_setting(profile, name, "policy", None if remove else {"policy": text})
     emit_done()
     for warning in policy_warnings(former, {"policy": text}):
         note(f"warning: {warning}")
@@ -211,13 +210,13 @@ def cors(name: str, source: str | None, remove: bool) -> None:
     """Show, set or remove a bucket's CORS rules: which websites may use it from a browser, through S3."""
     profile = resolve(current())
     if source is None and not remove:
-        write(json.dumps(cors_to_aws(_shown(profile, name, "cors")), indent=2))
+        write(json.dumps(cors_to_aws(_get_setting(profile, name, "cors")), indent=2))
         return
-    rules = None if source is None else _read(source, '{"CORSRules": [...]}')
+    rules = None if source is None else _read_object(source, '{"CORSRules": [...]}')
     if rules is not None and "rules" not in rules:
         with located(f"CORS rules of {name}"):
             rules = cors_from_aws(rules)
-    _change(profile, name, "cors", rules)
+    _set_setting(profile, name, "cors", rules)
     emit_done()
     note(f"the CORS rules of {name} were {'removed' if remove else 'set'}")
 
@@ -267,10 +266,10 @@ def website(name: str, publish: bool, index: str | None, error: str | None, remo
 
 
 def _note_obstacles(client: Client, name: str, site: Json) -> None:
-    """Say why visitors would get no first page."""
+    """Say why visitors would not get the index page."""
     if "index" not in site:
         return
-    if not _present(client, name, "policy"):
+    if not _setting_or_empty(client, name, "policy"):
         note(f"{name} has no policy, so visitors get only objects with a public ACL; --publish opens all")
     try:
         client.stat(name, site["index"])
@@ -282,17 +281,17 @@ def _note_obstacles(client: Client, name: str, site: Json) -> None:
 
 def _publish(client: Client, name: str, documents: dict[str, str | None]) -> None:
     """Set the documents, and add the public statement to the policy. Rules and other statements stay."""
-    former, public = _present(client, name, "website"), public_policy(name, "")
-    if _present(client, name, "public-access-block").get("restrict_public_buckets"):
+    former, public = _setting_or_empty(client, name, "website"), public_policy(name, "")
+    if _setting_or_empty(client, name, "public-access-block").get("restrict_public_buckets"):
         raise Invalid(
             f"the public access block of {name} shuts out visitors;"
             f" `atoll bucket setting {name} public-access-block --remove` lifts it"
         )
     policy = parse_json(
-        _present(client, name, "policy").get("policy") or json.dumps(public), f"the policy of {name}"
+        _setting_or_empty(client, name, "policy").get("policy") or json.dumps(public), f"the policy of {name}"
     )
     statements = policy["Statement"] if isinstance(policy["Statement"], list) else [policy["Statement"]]
-    policy["Statement"] = statements + [one for one in public["Statement"] if one not in statements]
+    policy["Statement"] = statements + [item for item in public["Statement"] if item not in statements]
     site = {"index": "index.html", "error": "404.html", **former, "redirect_all": None}
     given = {field: value.lstrip("/") for field, value in documents.items() if value is not None}
     client.set_bucket_setting(name, "website", site | given)
@@ -303,12 +302,11 @@ def _publish(client: Client, name: str, documents: dict[str, str | None]) -> Non
         raise
     if "redirect_all" in former:
         note(f"warning: {name} no longer redirects all requests to {former['redirect_all']['host']}")
-    denied = any(one["Effect"] == "Deny" for one in statements)
+    denied = any(item["Effect"] == "Deny" for item in statements)
     note(f"everybody may read all objects of {name}{', except what its policy denies' if denied else ''}")
 
 
-def _present(client: Client, name: str, setting: str) -> Json:
-    """A setting of the bucket; {} if it is not set."""
+def _setting_or_empty(client: Client, name: str, setting: str) -> Json:
     try:
         return client.bucket_setting(name, setting)
     except NotFound as error:
@@ -337,7 +335,7 @@ def setting(name: str, called: str, source: str | None, remove: bool) -> None:
     advice = "check the name (tagging, public-access-block, cors and so on)"
     if called in ("objects", "uploads", "versions"):  # their routes list things
         raise Invalid(f"a bucket has no setting {called!r}; {advice}")
-    value = None if source is None else _read(source, '{"tags": {...}}')
+    value = None if source is None else _read_object(source, '{"tags": {...}}')
     try:
         with connect() as client:
             if value is None and not remove:
@@ -395,7 +393,7 @@ def notify(name: str, target: str | None, events: str, prefix: str, suffix: str,
         if remove:
             given = {"target": target, "prefix": prefix or None, "suffix": suffix or None}
             wanted = {part: value for part, value in given.items() if value is not None}
-            left = list(_without(rules, wanted, named if chosen else None))
+            left = list(_remove_events(rules, wanted, named if chosen else None))
             client.set_notifications(name, {"rules": left})
             note(_removal_text(name, rules, left))
             if current().output == "table":
@@ -416,8 +414,7 @@ def notify(name: str, target: str | None, events: str, prefix: str, suffix: str,
 
 
 def events_in(text: str) -> list[str]:
-    """S3's names for the value of --events. Raises UsageError if it has none, or a name that is neither in EVENTS nor
-    begins with `s3:`."""
+    """Parse the value of --events into S3's event names."""
     named = [EVENTS.get(event, event) for event in map(str.strip, text.split(",")) if event]
     if not named or not all(event.startswith("s3:") for event in named):
         raise click.UsageError(
@@ -426,21 +423,24 @@ def events_in(text: str) -> list[str]:
     return named
 
 
-def _without(rules: list[Json], wanted: Mapping[str, str], events: list[str] | None) -> Iterator[Json]:
-    """Remove `events` (None: all) from the notification rules whose fields match `wanted`, and yield the rules that
-    remain. A rule that loses all its events is dropped. `FAMILY:*` also removes the members of its family, but a member
-    does not remove `FAMILY:*`."""
+def _remove_events(rules: list[Json], wanted: Mapping[str, str], events: list[str] | None) -> Iterator[Json]:
+    """Yield the rules that remain after `events` (None: all) are removed from those that match `wanted`.
+    `FAMILY:*` also removes the members of its family, but a member does not remove `FAMILY:*`.
+    """
     for rule in rules:
         if wanted != {part: rule.get(part) for part in wanted}:
             yield rule
         elif events is not None:
-            kept = [one for one in rule["events"] if {one, f"{one.rpartition(':')[0]}:*"}.isdisjoint(events)]
+            kept = [
+                event
+                for event in rule["events"]
+                if {event, f"{event.rpartition(':')[0]}:*"}.isdisjoint(events)
+            ]
             if kept:
                 yield {**rule, "events": kept}
 
 
 def _removal_text(name: str, before: list[Json], after: list[Json]) -> str:
-    """What `notify --remove` did to the rules of the bucket `name`."""
     if not before:
         return f"{name} has no rules; nothing was removed"
     if before == after:
@@ -453,56 +453,55 @@ def _removal_text(name: str, before: list[Json], after: list[Json]) -> str:
 # Earlier peers have policy and CORS rules only on their S3 port.
 
 
-def _shown(profile: Profile, name: str, called: str) -> Json:
+def _get_setting(profile: Profile, name: str, kind: str) -> Json:
     try:
         with client_of(profile, current()) as client:
-            return client.bucket_setting(name, called)
+            return client.bucket_setting(name, kind)
     except NotFound as error:
         if error.code != "NoSuchPath":
             raise
-    found = _ask_s3(profile, name, called, "get")
+    answer = _ask_s3(profile, name, kind, "get")
     return (
-        cors_from_aws({"CORSRules": found["CORSRules"]}) if called == "cors" else {"policy": found["Policy"]}
+        cors_from_aws({"CORSRules": answer["CORSRules"]}) if kind == "cors" else {"policy": answer["Policy"]}
     )
 
 
-def _change(profile: Profile, name: str, called: str, value: Json | None) -> None:
+def _set_setting(profile: Profile, name: str, kind: str, value: Json | None) -> None:
     try:
         with client_of(profile, current()) as client:
-            return client.set_bucket_setting(name, called, value)
+            return client.set_bucket_setting(name, kind, value)
     except AtollError as error:
         if error.status == 501:  # such as a condition that Atoll lacks: the exit code is that of bad input
             raise Invalid(str(error), code=error.code) from None
         if error.code != "NoSuchPath":
             raise
     if value is None:
-        _ask_s3(profile, name, called, "delete")
-    elif called == "cors":
-        _ask_s3(profile, name, called, "put", CORSConfiguration=cors_to_aws(value))
+        _ask_s3(profile, name, kind, "delete")
+    elif kind == "cors":
+        _ask_s3(profile, name, kind, "put", CORSConfiguration=cors_to_aws(value))
     else:
-        _ask_s3(profile, name, called, "put", Policy=value["policy"])
+        _ask_s3(profile, name, kind, "put", Policy=value["policy"])
 
 
-def _ask_s3(profile: Profile, name: str, called: str, verb: str, **arguments: object) -> Json:
-    about = f"{'CORS rules' if called == 'cors' else called} of {name}"
+def _ask_s3(profile: Profile, name: str, kind: str, verb: str, **arguments: object) -> Json:
+    about = f"{'CORS rules' if kind == 'cors' else kind} of {name}"
     if not profile.access_key:
         raise Invalid(
             f"{about}: this peer is of an earlier version, which serves this only to S3 clients, and they need an access"
             " key. Upgrade the peer, or create a key with `atoll key create -o json > key.json`, and run"
-            f" `atoll --credentials-file key.json bucket {called} {name}`"
+            f" `atoll --credentials-file key.json bucket {kind} {name}`"
         )
     from tools.importing.places import Place  # imported here, as boto3 is slow to import
 
-    _, addresses = s3_access(f"bucket {called} {name}", profile)
+    _, addresses = s3_access(f"bucket {kind} {name}", profile)
     place = Place(
         addresses, profile.access_key, profile.secret_key, jobs=1, ca_file=profile.ca_file, name=about
     )
-    return place.ask(f"{verb}_bucket_{called}", Bucket=name, **arguments)
+    return place.ask(f"{verb}_bucket_{kind}", Bucket=name, **arguments)
 
 
 def public_policy(name: str, prefix: str | None) -> Json:
-    """A policy that lets everybody read the objects of the bucket `name` whose keys begin with `prefix`; None: all. `*`
-    and `?` in `prefix` are not escaped, so they act as wildcards."""
+    """A policy that lets everybody read the keys that begin with `prefix`, in which `*` and `?` act as wildcards."""
     read = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
     return {
         "Version": "2012-10-17",
@@ -558,7 +557,7 @@ def set_(
         if limited:
             info = client.change_bucket(name, tenant=tenant, max_bytes=max_bytes, max_objects=max_objects)
         else:
-            with suppress(AtollError):  # only operators are told the tenant
+            with suppress(AtollError):  # only operators may see the tenant
                 info = replace(info, tenant=client.bucket(name).tenant)
     lines = [
         ("bucket", info.name),
@@ -591,9 +590,7 @@ def _open(client: Client, name: str) -> None:
     note(f"{name} is open; for its missing files, policy, quota and other settings, finish the restore")
 
 
-def _read(source: str, example: str) -> Json:
-    """Read a JSON object from a file, or from stdin for `-`. Raises UsageError. `example`: what it should look like, for
-    the message."""
+def _read_object(source: str, example: str) -> Json:
     try:
         rules = parse_json(read_json_text(source), name_of(source))
     except Invalid as problem:
@@ -605,7 +602,7 @@ def _read(source: str, example: str) -> Json:
 
 def _note_deletions(client: Client, name: str, rules: Json) -> None:
     versioned = None
-    with suppress(AtollError):  # the rules are set, also if the sender may not see the bucket
+    with suppress(AtollError):  # the rules are set, even if the caller may not see the bucket
         versioned = client.bucket(name).versioning == "enabled"
     for warning in null_warnings(rules):
         note(f"warning: {warning}")
@@ -613,7 +610,7 @@ def _note_deletions(client: Client, name: str, rules: Json) -> None:
         note(sentence)
 
 
-def _note_repeat(name: str, policy: str) -> None:
+def _warn_of_repeated_key(name: str, policy: str) -> None:
     """Earlier versions stored policies with a repeated key."""
     try:
         parse_json(policy, f"the policy of {name}")
@@ -621,8 +618,7 @@ def _note_repeat(name: str, policy: str) -> None:
         note(f"warning: {error}")
 
 
-def _does(rule: Json) -> Iterator[str]:
-    """The actions of a lifecycle rule, as text."""
+def _action_texts(rule: Json) -> Iterator[str]:
     expire, old = rule.get("expire") or {}, rule.get("expire_old") or {}
     if "days" in expire:
         yield f"objects expire after {_days(expire)}"
@@ -639,5 +635,4 @@ def _does(rule: Json) -> Iterator[str]:
 
 
 def _days(action: Json) -> str:
-    """The days of a lifecycle action as text: "1 day", "30 days"."""
     return "1 day" if action.get("days") == 1 else f"{action.get('days')} days"

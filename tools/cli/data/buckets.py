@@ -72,26 +72,25 @@ def ls(target: str | None, recursive: bool, limit: int | None, after: str | None
     """List buckets, or the objects and folders whose keys begin with PREFIX. Objects inside those folders need -r."""
     with connect() as client:
         if not target:
-            _buckets(client, after, limit)
+            _list_buckets(client, after, limit)
             return 0
         bucket, prefix = split_target(target)
-        return _objects(client, bucket, prefix, None if recursive else "/", after, limit, at)
+        return _list_objects(client, bucket, prefix, None if recursive else "/", after, limit, at)
 
 
-def _buckets(client: Client, after: str | None, limit: int | None) -> None:
-    """Print up to `limit` buckets whose names sort after `after`, and say if more follow. None: no such restriction."""
-    found = [bucket for bucket in client.buckets() if after is None or bucket.name > after]
+def _list_buckets(client: Client, after: str | None, limit: int | None) -> None:
+    infos = [bucket for bucket in client.buckets() if after is None or bucket.name > after]
     columns = [
         Column("CREATED", lambda row: time_text(parse_time(row["created"]))),
         Column("SHARDS", lambda row: str(row["shards"]), right=True),
         Column("NAME", lambda row: row["name"]),
     ]
-    emit((bucket.to_json() for bucket in found[:limit]), columns, lambda row: str(row["name"]))
-    if limit is not None and len(found) > limit:
-        _more_follow(found[limit - 1].name)
+    emit((bucket.to_json() for bucket in infos[:limit]), columns, lambda row: str(row["name"]))
+    if limit is not None and len(infos) > limit:
+        _note_more(infos[limit - 1].name)
 
 
-def _objects(
+def _list_objects(
     client: Client,
     bucket: str,
     prefix: str,
@@ -100,8 +99,7 @@ def _objects(
     limit: int | None,
     at: datetime | None,
 ) -> int:
-    """Print up to `limit` (None: all) objects and folders of a listing, and say if more follow. To find that out, the
-    peer is asked for one more. Returns the exit code."""
+    """Print a listing and return the exit code. One more than `limit` is requested, to learn whether more follow."""
     page_limit = limit + 1 if limit is not None and limit < 1000 else None
     earlier = None if at is None else Earlier(client, bucket, at)
     if earlier is None:
@@ -111,7 +109,6 @@ def _objects(
     last = ""
 
     def wanted() -> Iterator[ObjectInfo | Prefix]:
-        """Yield up to `limit` entries, and keep the name of the latest one in `last`."""
         nonlocal last
         for entry in islice(entries, limit and min(limit, sys.maxsize)):
             last = name_of(entry)
@@ -121,12 +118,11 @@ def _objects(
     if "*" in prefix and not last:
         note(NO_WILDCARDS)
     if next(entries, None) is not None:
-        _more_follow(last)
+        _note_more(last)
     return PARTLY if earlier and earlier.missing else 0
 
 
-def _more_follow(last: str) -> None:
-    """Say on stderr how to go on with a listing that --limit has ended at the name `last`."""
+def _note_more(last: str) -> None:
     sys.stdout.flush()
     note(clean(f"more follow; go on with --after {shlex.quote(last)}"))
 
@@ -142,15 +138,13 @@ def _print(entries: Iterable[ObjectInfo | Prefix]) -> None:
 
 
 def _line(entry: ObjectInfo | Prefix) -> str:
-    """One line of a listing: time, size and key of an object, or a prefix."""
     if isinstance(entry, Prefix):
         return f"{'':20}  {'':>10}  {clean(entry.prefix)}"
     return f"{time_text(entry.modified):20}  {size_text(entry.size):>10}  {clean(entry.key)}"
 
 
 def describe_bucket(client: Client, name: str) -> tuple[dict[str, Any], list[tuple[str, str]]]:
-    """Fetch a bucket. Returns its JSON record, and (title, text) pairs for people. The pairs omit versioning and object
-    lock."""
+    """A bucket's JSON record, and (title, text) pairs for people, which omit versioning and object lock."""
     info = client.bucket(name)
     lines = [("bucket", info.name), ("created", time_text(info.created)), ("shards", str(info.shards))]
     if info.title:

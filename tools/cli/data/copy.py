@@ -45,8 +45,7 @@ J = TypeVar("J")
 Work = Callable[[Client, Pair], Stored]
 
 
-def _names(command: Callable[..., int]) -> Callable[..., int]:
-    """Add the arguments and options that `cp` and `mv` both have."""
+def _shared_options(command: Callable[..., int]) -> Callable[..., int]:
     for decorate in (
         excludes("--recursive", Case("several sources", lambda given: len(given["names"]) > 2)),
         connects,
@@ -74,7 +73,7 @@ def _names(command: Callable[..., int]) -> Callable[..., int]:
 @click.option(
     "--meta", metavar="NAME=VALUE", multiple=True, help="User metadata of the copy, in place of the source's."
 )
-@_names
+@_shared_options
 def cp(
     names: tuple[str, ...],
     recursive: bool,
@@ -107,7 +106,6 @@ def cp(
     metadata = pairs_in("--meta", meta) or None
 
     def copy(client: Client, pair: Pair) -> Stored:
-        """Copy one object with the command's options."""
         return client.copy(
             *pair.source,
             *pair.target,
@@ -132,7 +130,7 @@ def cp(
     is_flag=True,
     help="Keep the object's time, and leave no old version behind that would count towards quotas.",
 )
-@_names
+@_shared_options
 def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs: int, rename: bool) -> int:
     """Move or rename objects within the cluster. The data does not pass through this machine.
 
@@ -161,11 +159,10 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
         current().resolved = current().resolved or resolve(current())
         with connect() as client:
             if (code := move_folder(client, source, target, replace=not if_none_match)) is not None:
-                _tell_remaining(client, named, recursive)
+                _note_remaining_shares(client, named, recursive)
                 return code
 
     def move(client: Client, pair: Pair) -> Moved:
-        """Move one object. Raises Conflict if the source has changed meanwhile; the copy stays then."""
         try:
             moved = client.move(*pair.source, *pair.target, if_none_match=if_none_match, rename=rename)
         except UnknownArgument:
@@ -186,7 +183,7 @@ def _local(names: tuple[str, ...], recursive: bool) -> list[bool]:
 
 
 def _transfer(names: tuple[str, ...], local: list[bool], options: dict[str, Any]) -> int:
-    """Run `put` or `get` for a `cp` with local names. Raises UsageError for an option that it lacks."""
+    """Run `put` or `get` for a `cp` with local names."""
     from tools.cli.data.get import get
     from tools.cli.data.put import put
 
@@ -210,31 +207,30 @@ def _transfer(names: tuple[str, ...], local: list[bool], options: dict[str, Any]
 def _run(
     verb: str, names: tuple[str, ...], recursive: bool, jobs: int, work: Work, *, with_links: bool = False
 ) -> int:
-    """Call `work` for each object to copy or move, `jobs` at a time, and return the exit code. `names`: the sources, then
-    the target. `verb`: "copied" or "moved", for messages. Raises UsageError if the names cannot be used, NotFound if the
-    target's bucket is missing or nothing is below the source's prefix. If a single object is named without `recursive`, its
-    error is raised; otherwise failures of objects are printed and counted (`copy_each`, which may give up)."""
+    """Copy or move each object with `work`, and return the exit code. `names` are the sources, then the target.
+    The error of a single named object is raised; with several objects, failures are printed and counted.
+    """
     with terminable(), connect() as client, ExitStack() as stack:
         pairs: Iterator[Pair]
         if recursive:
             source, target = _folders(names)
             total = _count(client, source)
-            pairs = _in_tree(client, source, target)
+            pairs = _tree_pairs(client, source, target)
             named = [Pair((source.bucket, source.prefix), (target.bucket, target.prefix))]
         else:
-            singles = list(_singles(names))
+            singles = list(_object_pairs(names))
             total, pairs = len(singles), iter(singles)
-            named = [one for one in singles if not one.source[1].endswith("/")]
+            named = [single for single in singles if not single.source[1].endswith("/")]
         audience = Audience(client)
         if verb == "moved":
             if not recursive:
                 _check_new_keys(singles)
             elif len(target.prefix.encode(errors="replace")) > len(source.prefix.encode()):
-                _check_new_keys(_in_tree(client, source, target))
-            stack.enter_context(_telling_remaining(client, named, recursive))
-            work = partial(_warning_of_acl, work, audience)
+                _check_new_keys(_tree_pairs(client, source, target))
+            stack.enter_context(_noting_shares_at_end(client, named, recursive))
+            work = partial(_move_and_warn_of_acl, work, audience)
         if with_links:
-            stack.enter_context(links_following(client, [(one.source, one.target) for one in named]))
+            stack.enter_context(links_following(client, [(move.source, move.target) for move in named]))
         if total == 1 and not recursive:
             audience.stores(*singles[0].target)
             with explain_folder(client, *singles[0].source):
@@ -244,7 +240,7 @@ def _run(
             audience.say = steps.say
             return copy_each(
                 client,
-                _announced(pairs, audience),
+                _noting_readers(pairs, audience),
                 lambda pair: work(client, pair),
                 lambda pair: "/".join(pair.source),
                 steps,
@@ -262,27 +258,26 @@ def _check_new_keys(pairs: Iterable[Pair]) -> None:
             )
 
 
-def _warning_of_acl(move: Work, audience: Audience, client: Client, pair: Pair) -> Stored:
+def _move_and_warn_of_acl(move: Work, audience: Audience, client: Client, pair: Pair) -> Stored:
     moved = move(client, pair)
     if pair.public or (isinstance(moved, Moved) and moved.was_public):
         audience.say(clean(f"warning: {'/'.join(pair.target)} has lost its public ACL in the move"))
     return moved
 
 
-def _announced(pairs: Iterable[Pair], audience: Audience) -> Iterator[Pair]:
+def _noting_readers(pairs: Iterable[Pair], audience: Audience) -> Iterator[Pair]:
     for pair in pairs:
         audience.stores(*pair.target)
         yield pair
 
 
 @contextmanager
-def _telling_remaining(client: Client, moves: list[Pair], recursive: bool) -> Iterator[None]:
+def _noting_shares_at_end(client: Client, moves: list[Pair], recursive: bool) -> Iterator[None]:
     yield
-    _tell_remaining(client, moves, recursive)
+    _note_remaining_shares(client, moves, recursive)
 
 
-def _tell_remaining(client: Client, moves: list[Pair], recursive: bool) -> None:
-    """Name the shares that have stayed at the old names."""
+def _note_remaining_shares(client: Client, moves: list[Pair], recursive: bool) -> None:
     audience = Audience(client)
     with suppress(RuntimeError):  # a command that gives up has closed its client
         for move in moves:
@@ -298,9 +293,9 @@ def copy_each(
     steps: Steps,
     jobs: int,
 ) -> int:
-    """Make each copy with `work`, `jobs` at a time. Prints failures, a summary and, unless the output is a table, a
-    record for each copy. `name` returns the name of a copy's source, for messages. Returns the exit code. If it gives
-    up (`Tally.count`) or is interrupted, `client` is closed."""
+    """Make each copy with `work`, `jobs` at a time, print the results, and return the exit code.
+    `name` names a copy's source in messages. If it gives up (`Tally.count`) or is interrupted, `client` is closed.
+    """
     client.on_trouble(steps.say)
     tally, records = Tally(jobs, steps.say), Records(steps.write)
     with closing(run_parallel(copies, work, workers=jobs, stop=client.close)) as outcomes:
@@ -316,7 +311,6 @@ def copy_each(
 
 
 def _single(verb: str, name: str, work: Callable[[], Stored]) -> int:
-    """Call `work` to copy or move the object `name`, print the result and return 0. Errors are raised."""
     records = Records()
     stored = work()
     records.add(stored.to_json(), stored.key)
@@ -325,10 +319,8 @@ def _single(verb: str, name: str, work: Callable[[], Stored]) -> int:
     return 0
 
 
-def _singles(names: tuple[str, ...]) -> Iterator[Pair]:
-    """The source and target of each object. `names`: the sources, then the target. If there are several sources, or the
-    target is a bucket or ends in `/`, each keeps the last part of its key. Raises UsageError if a source has no key, if
-    the part to keep is empty, or if two sources would get the same key."""
+def _object_pairs(names: tuple[str, ...]) -> Iterator[Pair]:
+    """With several sources, or a target that is a bucket or ends in `/`, each keeps the last part of its key."""
     bucket, key = split_target(names[-1])
     into_folder = len(names) > 2 or not key or key.endswith("/")
     folder = below(names[-1]).prefix if into_folder else ""
@@ -355,16 +347,14 @@ def _folders(names: tuple[str, ...]) -> tuple[Below, Below]:
 
 
 def _count(client: Client, source: Below) -> int | None:
-    """Count the objects below the source. Returns None if there are too many to count in COUNT_S, or without a terminal
-    if there are 1,000 or more. Raises NotFound if there are no objects below a prefix. An empty bucket counts as 0."""
+    """Count the objects for the progress display. Returns None if there are too many to count quickly."""
     extent = measure(client.list(source.bucket, source.prefix), COUNT_S if has_terminal() else 0.0)
     if source.prefix and not extent.objects:
         raise NotFound(f"there is nothing below {source}")
     return extent.objects if extent.whole else None
 
 
-def _in_tree(client: Client, source: Below, target: Below) -> Iterator[Pair]:
-    """Each object below `source`, with the place below `target` to which it is copied."""
+def _tree_pairs(client: Client, source: Below, target: Below) -> Iterator[Pair]:
     for info in client.list(source.bucket, source.prefix):
         key, public = name_of(info), isinstance(info, ObjectInfo) and bool(info.public)
         yield Pair(

@@ -13,34 +13,31 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def of_version(what: str) -> Callable[[F], F]:
-    """The option that selects one version of an object. Its environment variable is not ATOLL_VERSION, as scripts that
-    install Atoll may set that. `what`: the start of its help text."""
+    """The option --version, whose help begins with `what`. It does not read ATOLL_VERSION, which installers may set."""
     return click.option(
         "--version", metavar="ID", envvar="ATOLL_OBJECT_VERSION", help=f"{what}; see `atoll versions`."
     )
 
 
 def pairs_in(option: str, given: tuple[str, ...]) -> dict[str, str]:
-    """Parse the NAME=VALUE texts in `given`; the last value of a repeated name wins. Raises UsageError, whose message
-    begins with `option`."""
-    found = {}
+    """Parse the NAME=VALUE texts of `option`. The last value of a repeated name wins."""
+    pairs = {}
     for pair in given:
         name, equals, value = pair.partition("=")
         if not name or not equals:
             raise click.UsageError(f"{option} {pair!r}: write NAME=VALUE".lstrip())
-        found[name] = value
-    return found
+        pairs[name] = value
+    return pairs
 
 
 def headers_in(lines: tuple[str, ...]) -> dict[str, str]:
-    """Parse the values of `--header 'NAME: VALUE'`. The names become those of the arguments of `Client.put`. Raises
-    UsageError for a line without a colon, or a header that is not in DESCRIBED."""
+    """Parse the values of `--header 'NAME: VALUE'` into keyword arguments of `Client.put`."""
     headers = {}
     for line in lines:
         name, colon, value = line.partition(":")
         argument = name.strip().lower().replace("-", "_")
         if not colon or argument not in DESCRIBED:
-            known = ", ".join(one.replace("_", "-") for one in DESCRIBED)
+            known = ", ".join(header.replace("_", "-") for header in DESCRIBED)
             raise click.UsageError(f"--header {line!r}: write 'NAME: VALUE'; possible names are {known}")
         headers[argument] = value.strip()
     return headers

@@ -1,5 +1,4 @@
-"""`atoll du`: counts the objects and bytes in a bucket or below a prefix, for each folder. In a terminal it also says
-what else takes space."""
+"""`atoll du`: counts the objects and bytes in a bucket or below a prefix, for each folder."""
 
 from __future__ import annotations
 
@@ -25,7 +24,7 @@ from tools.clikit.session import connect
 
 PAGE = 1000
 """How many objects are counted between two updates of the progress."""
-LISTED_MOST = 5000
+MAX_LISTED = 5000
 """A bucket with more versions is summed up from the peers' running totals, which may lag behind a write for a moment."""
 
 
@@ -41,7 +40,6 @@ class Sum:
     """Versions that were replaced or deleted and are still kept."""
 
     def add(self, other: Sum) -> None:
-        """Add the counts and sizes of `other` to this sum."""
         self.size += other.size
         self.objects += other.objects
         self.old_size += other.old_size
@@ -76,15 +74,14 @@ def du(target: str | None, depth: int) -> None:
             client.on_trouble(steps.say)
             usage = [] if place and place.prefix and not explains else _usage(client)
             totals = _totals(usage)
-            found = _place(client, place, depth, steps, totals) if place else _buckets(client, steps, totals)
-            _print(found, steps)
+            rows = _place(client, place, depth, steps, totals) if place else _buckets(client, steps, totals)
+            _print(rows, steps)
         if explains:
             for line in chain(upload_lines(usage, place), () if place else table_lines(client)):
                 write(line)
 
 
 def _buckets(client: Client, steps: Steps, totals: dict[Below, Sum]) -> Iterator[Sum]:
-    """One sum for each bucket."""
     for bucket in client.buckets():
         place = Below(bucket.name, "")
         yield from [totals[place]] if place in totals else _below(client, place, 0, steps, bucket)
@@ -110,8 +107,8 @@ def _usage(client: Client) -> list[UsageInfo]:
 
 
 def _totals(lines: Sequence[UsageInfo]) -> dict[Below, Sum]:
-    """The sums of the large buckets that need no listing. There are none for a key that may see only a part of them."""
-    found = {}
+    """The sums of large buckets, which need no listing. Empty for an access key that may see only part of a bucket."""
+    totals = {}
     for line in lines if any(line.kind == "tenant" for line in lines) else ():
         old_size, old, parts = line.old_bytes, line.old_objects, line.part_bytes
         if (
@@ -119,29 +116,27 @@ def _totals(lines: Sequence[UsageInfo]) -> dict[Below, Sum]:
             and old is not None
             and parts is not None
             and line.complete
-            and line.objects > LISTED_MOST
+            and line.objects > MAX_LISTED
         ):
             place = Below(line.name, "")
-            found[place] = Sum(str(place), line.bytes - old_size - parts, line.objects - old, old_size, old)
-    return found
+            totals[place] = Sum(str(place), line.bytes - old_size - parts, line.objects - old, old_size, old)
+    return totals
 
 
 def _below(
     client: Client, place: Below, depth: int, steps: Steps, bucket: BucketInfo | None = None
 ) -> Iterator[Sum]:
-    """List a place, including old versions, and yield its `sums`. `bucket`: its bucket's record; None: fetch it. Raises
-    NotFound if there is nothing below a prefix."""
     listing = _listing(client, place, bucket)
-    for found in sums(_counted(listing, steps), place, depth):
-        if place.prefix and not found.objects and not found.old_versions:
+    for total in sums(_with_progress(listing, steps), place, depth):
+        if place.prefix and not total.objects and not total.old_versions:
             raise NotFound(f"there is nothing below {place}")
-        yield found
+        yield total
 
 
 def _listing(
     client: Client, place: Below, bucket: BucketInfo | None
 ) -> Iterable[ObjectInfo | VersionInfo | Prefix]:
-    """Without old versions for a sender who may not see them, such as the recipient of a share."""
+    """Old versions are left out for a caller who may not see them, such as the recipient of a share."""
     with suppress(Denied, NotFound):
         if (bucket or client.bucket(place.bucket)).versioning != "off":
             versions = iter(client.versions(place.bucket, place.prefix))
@@ -150,16 +145,14 @@ def _listing(
 
 
 def sums(objects: Iterable[ObjectInfo | VersionInfo], place: Below, depth: int) -> Iterator[Sum]:
-    """The sums of the folders down to `depth` levels below a place, each after the folders in it, and that of the place
-    itself at the end.
-
+    """Yield the sum of each folder down to `depth`, after those of its subfolders, and the place's own sum last.
     The objects must come in the order of a listing.
     """
     path = [Sum(str(place))]
     for info in objects:
         name = f"{place.bucket}/{info.key}"
         while not name.startswith(path[-1].name):
-            yield _close(path)
+            yield _pop_folder(path)
         while len(path) <= depth and (end := name.find("/", len(path[-1].name))) >= 0:
             path.append(Sum(name[: end + 1]))
         if isinstance(info, ObjectInfo) or info.latest:
@@ -167,21 +160,19 @@ def sums(objects: Iterable[ObjectInfo | VersionInfo], place: Below, depth: int) 
         else:
             path[-1].add(Sum("", 0, 0, info.size, 1))
     while path:
-        yield _close(path)
+        yield _pop_folder(path)
 
 
-def _close(path: list[Sum]) -> Sum:
-    """Remove the last folder from `path`, add its sum to the folder above, and return the removed folder's sum."""
+def _pop_folder(path: list[Sum]) -> Sum:
     closed = path.pop()
     if path:
         path[-1].add(closed)
     return closed
 
 
-def _counted(
+def _with_progress(
     entries: Iterable[ObjectInfo | VersionInfo | Prefix], steps: Steps
 ) -> Iterator[ObjectInfo | VersionInfo]:
-    """The objects of a listing, or their versions without delete markers. Updates the progress meanwhile."""
     new = 0
     for entry in entries:
         assert not isinstance(entry, Prefix)  # a listing without a delimiter has no prefixes
@@ -193,11 +184,11 @@ def _counted(
             new = 0
 
 
-def _print(found: Iterable[Sum], steps: Steps) -> None:
+def _print(results: Iterable[Sum], steps: Steps) -> None:
     """Print each sum as soon as it is complete: there may be more folders than fit into memory."""
     records = Records(steps.write)
-    for one in found:
-        old = f"  and {count_text(one.old_versions, 'old version')}, {size_text(one.old_size)}"
-        line = f"{size_text(one.size):>10}  {count_text(one.objects, 'object'):>15}  {clean(one.name)}"
-        records.add(asdict(one), one.name, line + old * (one.old_versions > 0))
+    for total in results:
+        old = f"  and {count_text(total.old_versions, 'old version')}, {size_text(total.old_size)}"
+        line = f"{size_text(total.size):>10}  {count_text(total.objects, 'object'):>15}  {clean(total.name)}"
+        records.add(asdict(total), total.name, line + old * (total.old_versions > 0))
     records.end()

@@ -21,14 +21,13 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def at_time(command: F) -> F:
-    """Add the option --at."""
-    says = "As it was then, in a bucket with versions: 'yesterday 18:00', '2h ago', 2026-12-24T18:00 (local)."
-    return click.option("--at", type=PastTime(), help=says)(command)
+    text = "As it was then, in a bucket with versions: 'yesterday 18:00', '2h ago', 2026-12-24T18:00 (local)."
+    return click.option("--at", type=PastTime(), help=text)(command)
 
 
 @contextmanager
 def needing_rewind(what: str) -> Iterator[None]:
-    """Explain the refusal of a peer that cannot look into the past. `what`: the option or command."""
+    """Explain the error of a peer that is too old for `what`, an option or command that reads earlier states."""
     try:
         yield
     except AtollError as error:
@@ -42,23 +41,22 @@ def needing_rewind(what: str) -> Iterator[None]:
 class Warnings:
     """Prints each warning of a peer once, although every page repeats it."""
 
-    MOST = 1000
+    MAX_REMEMBERED = 1000
 
     def __init__(self, say: Callable[[str], None] = note) -> None:
         self._say = say
-        self._said: set[str] = set()
+        self._printed: set[str] = set()
 
     def tell(self, warnings: Iterable[str]) -> None:
-        """Print those that are new."""
         for warning in warnings:
-            if warning not in self._said:
+            if warning not in self._printed:
                 self._say(clean(f"warning: {warning}"))
-                if len(self._said) < self.MOST:
-                    self._said.add(warning)
+                if len(self._printed) < self.MAX_REMEMBERED:
+                    self._printed.add(warning)
 
 
 class Earlier:
-    """A bucket as it was at a time. Says at once how the time was understood."""
+    """A bucket as it was at an earlier time. The constructor prints how the time was understood."""
 
     def __init__(self, client: Client, bucket: str, at: datetime, say: Callable[[str], None] = note) -> None:
         self._client, self._bucket, self._at = client, bucket, at
@@ -66,7 +64,7 @@ class Earlier:
         self._warnings = Warnings(say)
         self.missing = 0
         """How many objects of that time `entries` could not list."""
-        self._named_to = ""
+        self._last_missing_key = ""
         say(f"as of {moment_text(at)}")
 
     def entries(
@@ -76,12 +74,12 @@ class Earlier:
         after: str | None = None,
         page_limit: int | None = None,
     ) -> Iterator[ObjectInfo | Prefix]:
-        """As `Client.list`, and prints warnings and missing objects. A second listing does not repeat them."""
+        """List like `Client.list`, and print warnings and missing objects. A second listing does not repeat them."""
         while True:
             page = self._page(prefix, delimiter, after, page_limit)
             for key, why in page.missing.items():
-                if key > self._named_to:
-                    self.missing, self._named_to = self.missing + 1, key
+                if key > self._last_missing_key:
+                    self.missing, self._last_missing_key = self.missing + 1, key
                     self._say(clean(f"atoll: {why}"))
             yield from page.entries()
             if page.next is None:
@@ -89,7 +87,7 @@ class Earlier:
             after = page.next
 
     def find(self, key: str) -> ObjectInfo:
-        """The object that had this key. Raises NotFound, or Denied if it was renamed out of reach."""
+        """The object that had this key. Raises NotFound, or Denied if the caller may not read its new name."""
         page = self._page(key, None, None, 1)  # a key sorts before all others that begin with it
         if page.objects and page.objects[0].key == key:
             return page.objects[0]

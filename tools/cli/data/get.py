@@ -39,8 +39,7 @@ from tools.clikit.session import connect, explain_folder, need_key
 
 @dataclass(frozen=True, slots=True)
 class Fetch:
-    """One object to fetch into the file at `parts`, or with `folder` as the folder there. `size` is None unless a listing
-    gave it."""
+    """One object to fetch to the path `parts`, or a folder to create there. `size` is known only from a listing."""
 
     key: str
     parts: list[str]
@@ -75,17 +74,15 @@ def get(
     """
     with terminable():
         if recursive:
-            return _tree(source, target, jobs, at)
-        return _single(source, target, version, at)
+            return _get_tree(source, target, jobs, at)
+        return _get_object(source, target, version, at)
 
 
-def _single(source: str, target: str | None, version: str | None, at: datetime | None) -> int:
-    """Fetch one object to `target`: a file, a device or pipe, or `-` for stdout. If `target` is a folder or None (the
-    current folder), the file is named after the last part of the key. Returns 0; errors are raised."""
+def _get_object(source: str, target: str | None, version: str | None, at: datetime | None) -> int:
     bucket, key = need_key(source)
 
     def locate(client: Client) -> tuple[tuple[str, str], str | None]:
-        """The name that has the object now, and its version."""
+        """The object's current bucket and key, and the version to fetch."""
         if at is None:
             return (bucket, key), version
         then = Earlier(client, bucket, at).find(key)
@@ -129,7 +126,7 @@ def _record(records: Records, bucket: str, key: str, path: Path) -> None:
 
 @contextmanager
 def explain_broken_pipe(source: str) -> Iterator[None]:
-    """While an object is written to a pipe: raise an error that says so if the reader closes it too early."""
+    """Turn a BrokenPipeError into an error that names the object."""
     try:
         yield
     except BrokenPipeError:
@@ -137,9 +134,7 @@ def explain_broken_pipe(source: str) -> Iterator[None]:
 
 
 def path_for(key: str, target: str | None) -> Path:
-    """The file to which a single object is written. If `target` is a folder, ends in `/` or is None (the current
-    folder), the file is in that folder and is named after the last part of the key. Otherwise it is `target`. Raises
-    UsageError if that part is needed and cannot be a file name."""
+    """The file for a single object: `target`, or the last part of the key if `target` is a folder or None."""
     if target is not None and not target.endswith(("/", os.sep)) and not is_dir(Path(target)):
         return Path(target)
     name = key.rpartition("/")[2]
@@ -147,7 +142,7 @@ def path_for(key: str, target: str | None) -> Path:
         what = "give a PATH, or -r for everything below it" if key.endswith("/") else "give a PATH"
         raise click.UsageError(f"the end of {key!r} cannot be a file name; {what}")
     folder = Path(target or ".")
-    # The first condition saves the listing on most disks that tell case apart.
+    # The first condition avoids the listing on most case-sensitive disks.
     if (not name.isascii() or os.path.lexists(folder / name.swapcase())) and (
         why := clash(folder, name, Spellings())
     ):
@@ -155,9 +150,7 @@ def path_for(key: str, target: str | None) -> Path:
     return folder / name
 
 
-def _tree(source: str, target: str | None, jobs: int, at: datetime | None) -> int:
-    """Fetch everything below a key into a folder. Returns the exit code. Raises UsageError if `target` is None or `-`,
-    NotFound if there is nothing below the key."""
+def _get_tree(source: str, target: str | None, jobs: int, at: datetime | None) -> int:
     if target is None or target == "-":
         raise click.UsageError("give the folder to write to: get -r BUCKET/KEY DIR")
     place, unmapped = below(source), 0
@@ -177,7 +170,6 @@ def _tree(source: str, target: str | None, jobs: int, at: datetime | None) -> in
         tally = Tally(jobs, transfers.say)
 
         def refuse(key: str, why: Unmappable) -> None:
-            """Print why the key is not written, and count it, so that the exit code is PARTLY."""
             nonlocal unmapped
             unmapped += 1
             tally.fail(f"{key}: not written", why)
@@ -186,7 +178,6 @@ def _tree(source: str, target: str | None, jobs: int, at: datetime | None) -> in
         fetches = _plan(entries, prefix, None if extent.whole else transfers, refuse)
 
         def work(job: Fetch) -> None:
-            """Fetch one object into the tree, or create its folder. Runs in a worker thread."""
             fetch(client, bucket, job, tree, transfers)
 
         outcomes = run_parallel(fetches, work, workers=jobs, stop=client.close)
@@ -209,9 +200,9 @@ def _plan(
     growing: Transfers | None,
     refuse: Callable[[str, Unmappable], None],
 ) -> Iterator[Fetch]:
-    """Yield a `Fetch` for each entry of a listing, with its path relative to `prefix`. The folder marker of `prefix`
-    itself is skipped. A key that cannot be a path goes to `refuse` instead. Each fetch is added to the totals of
-    `growing`; None: the totals are known already."""
+    """Yield a `Fetch` for each entry, with its path relative to `prefix`. A key that cannot be a path goes to `refuse`.
+    Each fetch is added to the totals of `growing`, which is None if they are already known.
+    """
     shadows = Shadows()
     for entry in entries:
         assert isinstance(entry, ObjectInfo)  # without a delimiter there are no prefixes
@@ -231,11 +222,10 @@ def _plan(
 
 
 def fetch(client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: Transfers) -> None:
-    """Fetch one object into a temporary file, verify it if its ETag allows that, and rename it into place. The file
-    gets the modification time in the object's metadata, or else the time when it was stored. With `job.folder`, only
-    create the folder. Raises Unmappable if something in the tree is in the way.
+    """Fetch one object into a temporary file, verify it if its ETag allows that, and rename it into place.
 
-    If `job.size` is None, the object is added to the totals of `transfers`. Otherwise they must include it already.
+    Raises Unmappable if something in the tree is in the way. If `job.size` is known, the totals of `transfers` must
+    already include it.
     """
     if job.folder:
         tree.make_folder(job.parts)
@@ -244,8 +234,8 @@ def fetch(client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: T
     single = job.size is None
     owner = True if single else None
     name = job.now or (bucket, job.key)
-    known = client.get(*name, size_hint=job.size, prefer_owner=owner, version=job.version)
-    with known as download:
+    response = client.get(*name, size_hint=job.size, prefer_owner=owner, version=job.version)
+    with response as download:
         part = tree.create(job.parts)
         try:
             with _progress(download, job.key, transfers, expected=not single):
@@ -260,8 +250,7 @@ def fetch(client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: T
 def _progress(
     download: Download, key: str, transfers: Transfers, *, expected: bool = False
 ) -> Iterator[None]:
-    """Show a download's progress, and count it as fetched unless the block raises. `expected`: the totals include it
-    already."""
+    """Count the download as fetched unless the block raises. `expected` means that the totals already include it."""
     if not expected:
         transfers.expect(1, download.length)
     with transfers.begin(key, download.length) as item:

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from tools.importing.report import Report
 
 EVERY_S = 10.0
-SAID_MOST = 10_000
+MAX_REMEMBERED_PROBLEMS = 10_000
 BUCKET = Case("BUCKET", lambda given: given["source"] is not None)
 
 
@@ -95,10 +95,10 @@ def import_(
     With --users, MinIO's clients keep their keys and their rights. Rights that cannot be imported are listed; nobody
     gets more rights than before. Users, keys, groups and policies that exist here are not changed.
     """
-    named = _named(source, into)
+    named = _named_bucket(source, into)
     there_keys = keys_in(keys) if keys is not None else (None, None)
     profile = resolve(current())
-    code = DONE if users is None else _users(profile, users, tenant, dry_run, alone=url is None)
+    code = DONE if users is None else _import_users(profile, users, tenant, dry_run, alone=url is None)
     if url is None:
         return code
     from tools.importing.places import Place
@@ -106,28 +106,28 @@ def import_(
     there = Place([normal_url(url)], *there_keys, jobs=jobs, ca_file=from_ca, name=normal_url(url))
     profile, addresses = s3_access("import ...", profile)
     here = Place(addresses, profile.access_key, profile.secret_key, jobs=jobs, ca_file=profile.ca_file)
-    return _buckets(profile, there, here, named, versions, dry_run, follow, jobs) or code
+    return _import_buckets(profile, there, here, named, versions, dry_run, follow, jobs) or code
 
 
-def _users(profile: Profile, file: Path, tenant: str | None, dry_run: bool, *, alone: bool) -> int:
-    """Import the users. Unless they come `alone`, standard output is left to the buckets."""
+def _import_users(profile: Profile, file: Path, tenant: str | None, dry_run: bool, *, alone: bool) -> int:
+    """Unless the users are imported `alone`, stdout is left to the records of the buckets."""
     from tools.importing.minio_export import read_export
     from tools.importing.users import UserImport
 
     export = read_export(file)
     with terminable(), client_of(profile, current()) as client:
         work = UserImport(client, tenant, lambda text: note(clean(text)), dry=dry_run)
-        rows = [one._asdict() for one in work.run(export)]
+        rows = [result._asdict() for result in work.run(export)]
     if alone:
         emit(rows, USER_COLUMNS, lambda row: str(row["name"]))
     note(clean(work.summary()))
     return PARTLY if work.differs else DONE
 
 
-def _buckets(
+def _import_buckets(
     profile: Profile,
-    there: Place,
-    here: Place,
+    source: Place,
+    target: Place,
     named: Wanted,
     versions: bool | None,
     dry_run: bool,
@@ -136,30 +136,30 @@ def _buckets(
 ) -> int:
     from tools.importing.plan import need_another, plan
 
-    with terminable(), closing(Import(there, here, jobs, versions)) as work:
-        wanted = named or _all(there)
-        need_another(there, here, wanted)
-        planned = plan(there, here, wanted, jobs)
+    with terminable(), closing(Import(source, target, jobs, versions)) as work:
+        wanted = named or _all_buckets(source)
+        need_another(source, target, wanted)
+        planned = plan(source, target, wanted, jobs)
         with client_of(profile, current()) as client:
             audience = Audience(client)
             for (_, into, prefix), bucket in zip(wanted, planned, strict=True):
                 if bucket.exists:
                     audience.stores(into, prefix, is_folder=True)
         if dry_run:
-            rows = [_row(one, work.look(bucket, one)) for bucket, one in zip(wanted, planned, strict=True)]
+            rows = [_row(item, work.look(bucket, item)) for bucket, item in zip(wanted, planned, strict=True)]
             emit(rows, COLUMNS, lambda row: str(row["bucket"]))
             return PARTLY if any(row["problem"] or row["differs"] for row in rows) else DONE
         with Records(click.echo) as records:  # echo flushes, for --follow
             code = work.run(wanted, planned, records)
-            silent = False
+            is_down = False
             while follow:
                 time.sleep(EVERY_S)
                 try:
-                    code, silent = work.run(named or _all(there), None, records), False
+                    code, is_down = work.run(named or _all_buckets(source), None, records), False
                 except Unavailable as error:  # a store is down: the next pass copies what this one missed
-                    if not silent:
+                    if not is_down:
                         note(clean(f"waiting until the store answers again: {error}"))
-                    silent = True
+                    is_down = True
     return code
 
 
@@ -167,13 +167,8 @@ Wanted = Sequence[tuple[str, str, str]]
 """The buckets to copy: the name at the source, the name here, and the prefix of the keys."""
 
 
-def _named(source: str | None, into: str | None) -> Wanted:
-    """The one bucket to copy, from the arguments BUCKET[/PREFIX] and INTO; [] if neither is given. Without `into` the
-    bucket keeps its name.
-
-    Raises UsageError for an `into` without a bucket to copy. Also raises it if `into` has another prefix than `source`,
-    apart from a final slash: keys are not changed, as the copied policy and lifecycle rules refer to them.
-    """
+def _named_bucket(source: str | None, into: str | None) -> Wanted:
+    """Parse BUCKET[/PREFIX] and INTO. Keys cannot change, because the copied policy and lifecycle rules refer to them."""
     if not source:
         if into:
             raise click.UsageError("BUCKET is empty; name the bucket that is to be copied into INTO")
@@ -188,21 +183,19 @@ def _named(source: str | None, into: str | None) -> Wanted:
     return [(name, target, prefix)]
 
 
-def _all(there: Place) -> Wanted:
-    """All buckets of the source, each into one of the same name."""
+def _all_buckets(source: Place) -> Wanted:
     from tools.importing.plan import buckets_of
 
-    return [(name, name, "") for name in buckets_of(there)]
+    return [(name, name, "") for name in buckets_of(source)]
 
 
 class Import:
     """Copies the buckets of one command, pass after pass."""
 
-    def __init__(self, there: Place, here: Place, jobs: int, versions: bool | None) -> None:
-        """`there`: the source store. `here`: this cluster. `jobs`: objects at a time. `versions`: whether to copy old
-        versions; None: for each bucket that has ever kept them."""
-        self._there = there
-        self._here = here
+    def __init__(self, source: Place, target: Place, jobs: int, versions: bool | None) -> None:
+        """If `versions` is None, old versions are copied for each bucket that has ever kept them."""
+        self._source = source
+        self._target = target
         self._jobs = jobs
         self._versions = versions
         self._passes: dict[str, Passes] = {}
@@ -211,7 +204,7 @@ class Import:
         """The progress of the present pass."""
         self._refused: set[str] = set()
         """Buckets that cannot be copied."""
-        self._said: set[str] = set()
+        self._reported: set[str] = set()
         """Problems that were already reported, as each pass finds them again."""
         self._open = ExitStack()
 
@@ -229,7 +222,7 @@ class Import:
         report = Report(planned.name, lambda text: note(clean(text)))
         try:
             Passes(
-                self._there, self._here, bucket, report, jobs=self._jobs, versions=self._versions, dry=True
+                self._source, self._target, bucket, report, jobs=self._jobs, versions=self._versions, dry=True
             ).look()
         except AtollError as error:
             report.not_copied(str(error))
@@ -238,20 +231,18 @@ class Import:
     def run(
         self, wanted: Wanted, planned: Sequence[Plan] | None = None, records: Records | None = None
     ) -> int:
-        """Run one pass over all buckets and return the exit code. The pass ends early if it gives up (`Tally.count`).
-        `planned`: the plan in the first pass, None in later ones, which print a summary only if they changed something
-        or found a new problem. A bucket that fails with another error than Unavailable is skipped in later passes.
+        """Run one pass over all buckets and return the exit code. `planned` is given only in the first pass.
 
-        Raises AtollError if the only bucket cannot be copied, Unavailable if in a later pass a store does not answer a
-        request about a whole bucket, such as a listing.
+        Later passes print a summary only if they change something or find a new problem. They skip buckets that have
+        failed with an error other than Unavailable, and raise Unavailable if a store fails a request about a whole bucket.
         """
-        amounts = {one.name: one.amount for one in planned or () if not one.problem}
+        amounts = {plan.name: plan.amount for plan in planned or () if not plan.problem}
         counted = (
             planned is not None and all(amount.whole for amount in amounts.values()) and not self._versions
         )
         with Transfers("imported") as transfers:
-            self._transfers, said_before = transfers, len(self._said)
-            tally = Tally(self._jobs, self._say)
+            self._transfers, reported_before = transfers, len(self._reported)
+            tally = Tally(self._jobs, self._report_once)
             if counted:
                 for amount in amounts.values():
                     transfers.expect(amount.objects, amount.size)
@@ -271,19 +262,18 @@ class Import:
                 if records and (copied or planned is not None):
                     records.add({"bucket": name, "into": into, "copied": copied, "unchanged": same}, name)
                 if len(wanted) > 1 and copied:
-                    there = f", {same:,} there already" if same else ""
-                    transfers.say(f"{name}: {count_text(copied, 'object')}{there}")
+                    unchanged_text = f", {same:,} there already" if same else ""
+                    transfers.say(f"{name}: {count_text(copied, 'object')}{unchanged_text}")
                 if not going_on:
                     break
             same_text = f", {count_text(transfers.same, 'object')} there already" if transfers.same else ""
-            if transfers.done or len(self._said) > said_before or planned is not None:
+            if transfers.done or len(self._reported) > reported_before or planned is not None:
                 transfers.summary(tally.failed, same_text)
             differs = any(report.differs for report in self._reports)
             return tally.exit_code(partly=transfers.same > 0) or (PARTLY if differs else DONE)
 
     def _skip_bucket(self, name: str, error: AtollError, tally: Tally, *, alone: bool, first: bool) -> bool:
-        """Count a bucket that has failed, and return whether the pass goes on. Raises `error` if the bucket is `alone`,
-        or if a store does not answer in another pass than the `first`."""
+        """Count a bucket that has failed, and return whether the pass continues."""
         if error.code == "NoSuchBucket":  # the source has no such bucket
             error = NotFound(f"{error}; run this with --dry-run and no bucket to list all")
         if alone or (isinstance(error, Unavailable) and not first):
@@ -292,39 +282,37 @@ class Import:
             self._refused.add(name)
         return tally.count(name, error)
 
-    def _say(self, text: str) -> None:
-        """Print a problem unless it was printed before. At most SAID_MOST problems are remembered."""
+    def _report_once(self, text: str) -> None:
         assert self._transfers is not None, "a pass is running"
-        if text not in self._said:
-            if len(self._said) < SAID_MOST:
-                self._said.add(text)
+        if text not in self._reported:
+            if len(self._reported) < MAX_REMEMBERED_PROBLEMS:
+                self._reported.add(text)
             self._transfers.say(text)
 
     def _passes_of(self, bucket: tuple[str, str, str]) -> Passes:
-        """The import of a bucket, which its first pass begins."""
         from tools.importing.passes import Passes
         from tools.importing.report import Report
 
         name = bucket[0]
         if name not in self._passes:
-            report = Report(name, self._say)
+            report = Report(name, self._report_once)
             self._reports.append(report)
-            passes = Passes(self._there, self._here, bucket, report, jobs=self._jobs, versions=self._versions)
+            passes = Passes(
+                self._source, self._target, bucket, report, jobs=self._jobs, versions=self._versions
+            )
             self._passes[name] = self._open.enter_context(closing(passes))
         return self._passes[name]
 
 
-def _row(one: Plan, differs: bool) -> dict[str, Any]:
-    """The plan for one bucket as JSON. `differs`: whether the copy would not equal the source."""
+def _row(plan: Plan, differs: bool) -> dict[str, Any]:
     return {
-        "bucket": one.name, "into": one.into, "objects": one.amount.objects, "bytes": one.amount.size,
-        "counted": one.amount.whole and not one.problem, "exists": one.exists, "problem": one.problem or None,
+        "bucket": plan.name, "into": plan.into, "objects": plan.amount.objects, "bytes": plan.amount.size,
+        "counted": plan.amount.whole and not plan.problem, "exists": plan.exists, "problem": plan.problem or None,
         "differs": differs,
     }  # fmt: skip
 
 
 def _state(row: Any) -> str:
-    """What will happen to a bucket, in words."""
     if row["problem"]:
         return f"not copied: {row['problem']}"
     state = "exists already: what is missing is added" if row["exists"] else "new"
@@ -347,6 +335,4 @@ USER_COLUMNS = (
 
 
 def _amount(row: Any, text: str) -> str:
-    """The formatted number `text`, with a plus if there is more than was counted; "?" if the bucket cannot be
-    copied."""
     return "?" if row["problem"] else text if row["counted"] else f"{text}+"

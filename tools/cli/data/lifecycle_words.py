@@ -9,9 +9,8 @@ from tools.clikit.output import count_text, size_text
 
 
 def deletions(lifecycle: Json, versioned: bool | None) -> Iterator[str]:
-    """A sentence for each enabled rule of a valid document that deletes objects or old versions. `versioned`: whether the
-    bucket keeps versions; None if that is unknown."""
-    fate = {True: "; they become old versions", False: "; they cannot be restored", None: ""}[versioned]
+    """A sentence for each deletion by an enabled rule of a valid document. `versioned` is None if it is unknown."""
+    effect = {True: "; they become old versions", False: "; they cannot be restored", None: ""}[versioned]
     for number, rule in enumerate(lifecycle["rules"], 1):
         if rule.get("enabled") is False:
             continue
@@ -20,9 +19,9 @@ def deletions(lifecycle: Json, versioned: bool | None) -> Iterator[str]:
         objects = f"objects ({only})" if only else "ALL objects in the bucket"
         expire = rule.get("expire") or {}
         if days := expire.get("days"):
-            yield f"{start} {objects} once they are {count_text(days, 'day')} old{fate}"
+            yield f"{start} {objects} once they are {count_text(days, 'day')} old{effect}"
         if date := expire.get("date"):
-            yield f"{start} {objects} from {date} on, new ones too{fate}"
+            yield f"{start} {objects} from {date} on, new ones too{effect}"
         if old := rule.get("expire_old"):
             kept = f", except the newest {old['keep']} of each" if old.get("keep") else ""
             yield f"{start} old versions of {objects} {count_text(old['days'], 'day')} after they were replaced{kept}"
@@ -41,7 +40,7 @@ def null_warnings(lifecycle: Json) -> Iterator[str]:
 
 
 def conditions(given: Json) -> Iterator[str]:
-    """The conditions of a rule's filter. Null and an empty prefix are none."""
+    """The conditions of a rule's filter. Null and an empty prefix do not count."""
     if prefix := given.get("prefix"):
         yield f"keys that begin with {prefix}"
     yield from (f"tag {name}={value}" for name, value in (given.get("tags") or {}).items())

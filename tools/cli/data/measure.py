@@ -1,4 +1,4 @@
-"""Counts a listing for a limited time, for questions and for the time left."""
+"""Counts a listing for a limited time, for confirmation prompts and estimates of the time left."""
 
 from __future__ import annotations
 
@@ -23,7 +23,6 @@ class Extent:
     what: str
 
     def __str__(self) -> str:
-        """The count and the size as text, each with "more than" if the count is incomplete."""
         more = "" if self.whole else "more than "
         return f"{more}{count_text(self.objects, self.what)} ({more}{size_text(self.size)})"
 
@@ -31,8 +30,7 @@ class Extent:
 def measure(
     listing: Iterable[ObjectInfo | Prefix | VersionInfo], within_s: float, what: str = "object"
 ) -> Extent:
-    """Count the entries and bytes of a listing until it ends or `within_s` has passed. The time is checked only after
-    every 1,000 entries. `what`: the noun for one entry."""
+    """Count a listing until it ends or `within_s` has passed. `what` is the noun for one entry."""
     end_s = time.monotonic() + within_s
     objects = size = 0
     for info in listing:

@@ -1,4 +1,4 @@
-"""`atoll mv -r --rename`: has the cluster move a folder, and shows how far it is."""
+"""`atoll mv -r --rename`: asks the cluster to move a folder, and shows the progress."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ from tools.clikit.output import clean, count_text, size_text
 from tools.clikit.progress import Steps
 from tools.clikit.session import can_ask, confirm_or_warn, note
 
-MUCH_BYTES = 100_000_000
+BACKUP_WARNING_BYTES = 100_000_000
 MAX_LISTED = 1000
-"""Among so many objects, those that lose a public ACL are named. Otherwise they are counted."""
-GOES_ON = "the cluster continues the move; run the command again to follow it"
+"""Objects that lose a public ACL are named if they are among this many first ones, and otherwise only counted."""
+STILL_RUNNING = "the cluster continues the move; run the command again to follow it"
 
 
 def move_folder(client: Client, source: Below, target: Below, *, replace: bool) -> int | None:
@@ -61,7 +61,7 @@ def move_folder(client: Client, source: Below, target: Below, *, replace: bool) 
 
 def _warn_of_backup(client: Client, source: Below, target: Below) -> None:
     preview = client.preview_move(source.bucket, {source.prefix: target.prefix}, to_bucket=target.bucket)
-    if preview.backup_bytes >= (MUCH_BYTES if preview.complete else 1):
+    if preview.backup_bytes >= (BACKUP_WARNING_BYTES if preview.complete else 1):
         amount = ("" if preview.complete else "more than ") + size_text(preview.backup_bytes)
         confirm_or_warn(f"the backup will send {amount} after this move")
 
@@ -70,13 +70,13 @@ def _follow(client: Client, move: MoveInfo) -> MoveInfo:
     try:
         return _wait(client, move)
     except Unavailable:
-        note(GOES_ON)
+        note(STILL_RUNNING)
         raise
     except Denied:
         note("the move stops with its credentials; run the command with valid ones to move the rest")
         raise
     except KeyboardInterrupt:
-        note(GOES_ON)
+        note(STILL_RUNNING)
         if current().yes or not can_ask() or not click.confirm("Stop the move instead?", err=True):
             raise
     client.stop_move(move.id)

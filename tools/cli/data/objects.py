@@ -58,13 +58,12 @@ def stat(target: str, version: str | None) -> None:
             row, lines = describe_bucket(client, bucket)
             emit_one(row, bucket, lines)
             return
-        info = _described(client, bucket, key, version)
+        info = _stat(client, bucket, key, version)
     emit_one({"bucket": bucket} | info.to_json(), key, _lines(info))
 
 
-def _described(client: Client, bucket: str, key: str, version: str | None = None) -> ObjectInfo:
-    """The object's record. Raises NotFound that says whether the bucket, the key or the version is missing. The answer
-    to a HEAD does not tell that, so further requests check the bucket."""
+def _stat(client: Client, bucket: str, key: str, version: str | None = None) -> ObjectInfo:
+    """The answer to a HEAD does not say whether the bucket, the key or the version is missing, so this finds out."""
     try:
         return client.stat(bucket, key, version=version)
     except NotFound:
@@ -80,17 +79,16 @@ def _described(client: Client, bucket: str, key: str, version: str | None = None
 
 
 def _require(client: Client, bucket: str, key: str, version: str | None) -> None:
-    """Raise NotFound unless the object or version exists. A delete marker does, although it cannot be described."""
+    """Raise NotFound unless the object or version exists. A delete marker exists, although a HEAD of it fails."""
     try:
         with explain_folder(client, bucket, key):
-            _described(client, bucket, key, version)
+            _stat(client, bucket, key, version)
     except AtollError as error:
         if version is None or error.code != "MethodNotAllowed":
             raise
 
 
 def _lines(info: ObjectInfo) -> list[tuple[str, str]]:
-    """The properties of an object as lines of (name, value)."""
     return [
         ("bucket", info.bucket),
         ("key", info.key),

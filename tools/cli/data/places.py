@@ -30,7 +30,6 @@ class Below:
     prefix: str
 
     def __str__(self) -> str:
-        """The place as BUCKET/PREFIX."""
         return f"{self.bucket}/{self.prefix}"
 
     def overlaps(self, other: Below) -> bool:
@@ -40,8 +39,7 @@ class Below:
 
 
 def is_path(name: str) -> bool:
-    """Whether a name can only be a local path: it begins with `/`, or its first part is `.`, `..` or `~`. On Windows
-    also if that part has a drive or a backslash."""
+    """Whether a name can only be a local path, and not a place in a bucket."""
     if sys.platform == "win32" and re.match(r"[A-Za-z]:|[^/]*\\", name):
         return True
     return name in (".", "..", "~") or name.startswith(_PATHS)
@@ -50,8 +48,8 @@ def is_path(name: str) -> bool:
 def local_names(names: Sequence[str], recursive: bool) -> list[bool]:
     """Which of the sources and the target of `cp` are on this machine.
 
-    Paths such as ./x are, and `-`. A bare name is if it exists here or the other side has s3://, unless it can mean
-    something in a bucket: the bucket always wins. Only such names make this ask the cluster.
+    Explicit paths such as ./x and `-` are local. A bare name is local if it exists here or the other side has s3://,
+    unless it can mean something in a bucket: the bucket always wins. Only bare names need a request to the cluster.
     """
 
     @cache
@@ -79,39 +77,39 @@ def local_names(names: Sequence[str], recursive: bool) -> list[bool]:
 
 
 def below(name: str) -> Below:
-    """Parse BUCKET[/KEY] as a folder in a bucket: a key gets a final `/` if it lacks one. Raises UsageError if `name`
-    has no bucket part."""
+    """Parse BUCKET[/KEY] as a folder in a bucket, adding a final `/` to the key if it lacks one."""
     bucket, prefix = split_target(name)
     return Below(bucket, f"{prefix}/" if prefix and not prefix.endswith("/") else prefix)
 
 
 def resolve(client: Client, source: str, target: str) -> tuple[Path | Below, Path | Below]:
-    """Return `source` and `target`, each as a local path or a place in a bucket. At most one is local. Asks the cluster
-    whether the buckets exist; an error such as Denied is raised.
+    """Interpret `source` and `target`, each as a local path or a place in a bucket. At most one may be local.
 
-    An explicit path (`/x`, `./x`, `../x`, `~/x`) is not checked. Any other name must be an existing folder or lie in an
-    existing bucket; otherwise this raises UsageError for a local file, and NotFound for the rest. Also raises
-    UsageError if a name is empty, the pair is ambiguous, both are local, or both are the same.
+    An explicit path such as `./x` is not checked. Any other name must be an existing folder or lie in an existing bucket.
     """
-    found = {name: _readings(client, name) for name in (source, target)}
-    readings = [
-        (one, other)
-        for one in found[source]
-        for other in found[target]
-        if not (isinstance(one, Path) and isinstance(other, Path)) and one != other
+    meanings = {name: _meanings(client, name) for name in (source, target)}
+    candidates = [
+        (first, second)
+        for first in meanings[source]
+        for second in meanings[target]
+        if not (isinstance(first, Path) and isinstance(second, Path)) and first != second
     ]
-    if len(readings) == 1:
-        return readings[0]
-    if readings:
-        name = next(name for name, meant in found.items() if len(meant) > 1)
+    if len(candidates) == 1:
+        return candidates[0]
+    if candidates:
+        name = next(name for name, options in meanings.items() if len(options) > 1)
         raise click.UsageError(
             f"{name!r} is both a folder here and a place in a bucket: write ./{name} for the folder,"
             f" {SCHEMES[0]}{name} for the bucket"
         )
-    if all(found.values()):
-        same = "source and target are the same" if found[source] == found[target] else "both are folders here"
+    if all(meanings.values()):
+        same = (
+            "source and target are the same"
+            if meanings[source] == meanings[target]
+            else "both are folders here"
+        )
         raise click.UsageError(f"{same}; one of the two must be BUCKET[/PREFIX]")
-    name = next(name for name, meant in found.items() if not meant)
+    name = next(name for name, options in meanings.items() if not options)
     if Path(name).is_file():
         raise click.UsageError(f"{name} is a file; for single files use `atoll put` and `atoll get`")
     folder = (
@@ -120,22 +118,20 @@ def resolve(client: Client, source: str, target: str) -> tuple[Path | Below, Pat
     raise NotFound(f"there is no bucket {below(name).bucket!r}{folder}", code="NoSuchBucket")
 
 
-def _readings(client: Client, name: str) -> list[Path | Below]:
-    """What a name can mean: an existing local folder, a place in an existing bucket, both or neither. A name that can
-    only be a path is returned whether or not it exists. Raises UsageError for an empty name, AtollError if the cluster
-    does not tell whether the bucket exists."""
+def _meanings(client: Client, name: str) -> list[Path | Below]:
+    """What a name can mean: an existing local folder, a place in an existing bucket, both or neither."""
     if not name:
         raise click.UsageError("an empty name; write BUCKET[/PREFIX], or `.` for this folder")
     if is_path(name):
         return [Path(name).expanduser()]
-    found: list[Path | Below] = []
+    meanings: list[Path | Below] = []
     if not name.startswith(SCHEMES) and Path(name).is_dir():
-        found.append(Path(name))
+        meanings.append(Path(name))
     place = below(name)
     try:
         client.bucket(place.bucket)
     except Invalid as problem:
         if isinstance(problem, NotFound) or problem.code == "InvalidBucketName":
-            return found
+            return meanings
         raise
-    return [*found, place]
+    return [*meanings, place]

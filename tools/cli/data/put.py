@@ -30,13 +30,13 @@ from tools.clikit.progress import Transfers
 from tools.clikit.rules import needs
 from tools.clikit.session import connect, note, split_target
 
-MANY_PARTS, SOME_PARTS = 4, 2
+PARTS_SINGLE_FILE, PARTS_SEVERAL_FILES = 4, 2
 """How many parts of a large file are sent at once: if it is the only file, and if there are several."""
 TRIES = 3
-"""How often a file is tried that becomes shorter while it is read, as logs do."""
+"""Attempts for a file that shrinks while it is read, as logs do."""
 COMPRESSED = {"gzip": "application/gzip", "bzip2": "application/x-bzip2", "xz": "application/x-xz"}
 """Media types for files whose names end in .gz and so on."""
-OF_WEBSITES = {
+WEB_TYPES = {
     ".js": "text/javascript", ".mjs": "text/javascript", ".wasm": "application/wasm", ".woff": "font/woff",
     ".woff2": "font/woff2", ".ttf": "font/ttf", ".otf": "font/otf", ".webp": "image/webp", ".avif": "image/avif",
 }  # fmt: skip
@@ -54,7 +54,7 @@ class Upload:
 
 
 @dataclass(frozen=True, slots=True)
-class Manner:
+class PutOptions:
     """How the objects of one command are stored."""
 
     content_type: str | None
@@ -63,7 +63,7 @@ class Manner:
     tags: dict[str, str]
     if_match: str | None
     if_none_match: str | None
-    parts: int = SOME_PARTS
+    parts: int = PARTS_SEVERAL_FILES
     """How many parts of a large file are sent at once."""
     resume: bool = True
 
@@ -128,7 +128,7 @@ def put(
     if len(names) < 2:
         raise click.UsageError("give at least one PATH and then BUCKET[/KEY]")
     bucket, key = split_target(names[-1])
-    manner = Manner(
+    options = PutOptions(
         content_type,
         pairs_in("--meta", meta),
         headers_in(header),
@@ -145,11 +145,10 @@ def put(
         files, size = plan.totals()
         transfers.expect(files, size)
         if files <= 1:
-            manner = replace(manner, parts=MANY_PARTS)
+            options = replace(options, parts=PARTS_SINGLE_FILE)
 
         def work(upload: Upload) -> Stored:
-            """Store one file or stream in the bucket; runs in a worker thread."""
-            return store(client, bucket, upload, manner, transfers)
+            return store(client, bucket, upload, options, transfers)
 
         def uploads() -> Iterator[Upload]:
             audience = Audience(client, transfers.say)
@@ -170,14 +169,11 @@ def put(
 
 
 def _has_no_bucket(error: Exception | None) -> bool:
-    """Whether `error` says that the bucket does not exist, so that nothing can be stored."""
     return isinstance(error, NotFound) and error.code == "NoSuchBucket"
 
 
 @contextmanager
 def _hint_if_interrupted(plan: _Plan) -> Iterator[None]:
-    """If the command is interrupted and `plan` has a file that is sent in parts, say that running it again continues
-    the upload. The KeyboardInterrupt is raised again."""
     try:
         yield
     except KeyboardInterrupt:
@@ -187,20 +183,16 @@ def _hint_if_interrupted(plan: _Plan) -> Iterator[None]:
 
 
 def type_of(name: str) -> str | None:
-    """The media type for a file's name; None if it is unknown. For a compressed file, it is that of the compression,
-    not of the content."""
+    """The media type for a file's name. A compressed file gets the type of the compression, not of the content."""
     kind, encoding = mimetypes.guess_type(name)
-    kind = OF_WEBSITES.get(Path(name).suffix.lower(), kind)
+    kind = WEB_TYPES.get(Path(name).suffix.lower(), kind)
     return kind if encoding is None else COMPRESSED.get(encoding)
 
 
 class _Plan:
-    """Which files are stored under which keys. The folders are read twice, first for the totals, so memory does not grow
-    with them."""
+    """Maps files to keys. Folders are read twice, first for the totals, so that memory does not grow with them."""
 
     def __init__(self, sources: tuple[str, ...], key: str, recursive: bool, links: str) -> None:
-        """Raises UsageError if stdin comes with other sources or without a whole key. Without `recursive`, also for a
-        folder, and for several files unless `key` is "" or ends in `/`. `links`: one of LINKS."""
         self._folder = f"{key}/" if key and not key.endswith("/") else key
         self._key = key
         self._sources = sources
@@ -218,8 +210,7 @@ class _Plan:
                 raise click.UsageError(f"{source} is a folder; to store its content, use -r")
 
     def totals(self) -> tuple[int, int]:
-        """Walk the sources and return (files, bytes), without stdin. Also sets `largest`. Raises UsageError if two
-        files would get the same key, OSError if a source is missing."""
+        """Return (files, bytes) without stdin, set `largest`, and check that no two files get the same key."""
         files = size = 0
         self.largest = 0
         for number, source in enumerate(self._sources):
@@ -228,12 +219,11 @@ class _Plan:
                 if isinstance(item, LocalFile):
                     files, size = files + 1, size + item.size
                     self.largest = max(self.largest, item.size)
-                    self._check_alone(item, earlier)
+                    self._check_unique_key(item, earlier)
         return files, size
 
-    def _check_alone(self, item: LocalFile, earlier: tuple[str, ...]) -> None:
-        """Raise UsageError if an earlier source has a file with the same key: the later one would silently replace
-        it."""
+    def _check_unique_key(self, item: LocalFile, earlier: tuple[str, ...]) -> None:
+        """A later file with the same key would silently replace the earlier one."""
         for source in earlier:
             path = Path(source)
             other = path / item.relative if is_dir(path) else path
@@ -255,7 +245,6 @@ class _Plan:
                     yield Upload(item.path, key, *known)
 
     def _files(self, source: str) -> Iterator[LocalFile | Unmappable]:
-        """The files to store for one argument: all in a folder, or the file itself; none for stdin."""
         path = Path(source)
         if source == "-":
             return
@@ -266,20 +255,19 @@ class _Plan:
             yield LocalFile(path, path.name, status.st_size, status.st_mtime_ns)
 
 
-def store(client: Client, bucket: str, upload: Upload, manner: Manner, transfers: Transfers) -> Stored:
-    """Store one file or stream and show its progress. A file that shrinks while it is read is tried up to TRIES times;
-    then Invalid is raised. If it changes in another way, the object is kept and a warning is printed."""
+def store(client: Client, bucket: str, upload: Upload, options: PutOptions, transfers: Transfers) -> Stored:
+    """Store one file or stream. A file that shrinks meanwhile is retried; any other change only gives a warning."""
     changed = False
     for tries_left in reversed(range(TRIES)):
-        before = _state(upload)
+        before = _size_and_mtime(upload)
         try:
-            stored = _store(client, bucket, replace(upload, modified_ns=before[1]), manner, transfers)
+            stored = _store(client, bucket, replace(upload, modified_ns=before[1]), options, transfers)
         except Invalid as problem:
             if problem.code != SHRANK or not tries_left:
                 raise
         else:
             with suppress(FileNotFoundError):
-                changed = _state(upload) != before
+                changed = _size_and_mtime(upload) != before
             if changed:
                 transfers.say(
                     f"atoll: {upload.path}: it changed while it was stored; store it again when it no longer changes"
@@ -288,38 +276,34 @@ def store(client: Client, bucket: str, upload: Upload, manner: Manner, transfers
     raise AssertionError
 
 
-def _state(upload: Upload) -> tuple[int | None, int | None]:
-    """The file's size and modification time (ns since 1970) now; (None, None) for a stream. Raises OSError."""
+def _size_and_mtime(upload: Upload) -> tuple[int | None, int | None]:
     if upload.modified_ns is None or upload.path is None:
         return None, None
-    found = upload.path.stat()
-    return found.st_size, found.st_mtime_ns
+    status = upload.path.stat()
+    return status.st_size, status.st_mtime_ns
 
 
-def _store(client: Client, bucket: str, upload: Upload, manner: Manner, transfers: Transfers) -> Stored:
-    """Put one object as `manner` says, and show its progress. For a file, adds the metadata entry `mtime` unless it is
-    given or has no room. Without a content type in `manner`, guesses one from the key."""
-    given = manner.metadata
+def _store(client: Client, bucket: str, upload: Upload, options: PutOptions, transfers: Transfers) -> Stored:
+    given = options.metadata
     with transfers.begin(upload.key, upload.size) as item, _source(upload) as data:
         return client.put(
             bucket,
             upload.key,
             data,
-            content_type=manner.content_type or type_of(upload.key),
+            content_type=options.content_type or type_of(upload.key),
             metadata=given if upload.modified_ns is None else with_time(given, upload.modified_ns),
-            if_match=manner.if_match,
-            if_none_match=manner.if_none_match,
+            if_match=options.if_match,
+            if_none_match=options.if_none_match,
             progress=item.moved,
-            tags=manner.tags,
-            parts=manner.parts,
-            resume=manner.resume,
-            **manner.headers,
+            tags=options.tags,
+            parts=options.parts,
+            resume=options.resume,
+            **options.headers,
         )
 
 
 @contextmanager
 def _source(upload: Upload) -> Iterator[BinaryIO | Path]:
-    """What the client reads: the path of a regular file, or a stream, such as stdin or the pipe of `<(COMMAND)`."""
     if upload.path is None:
         yield sys.stdin.buffer
     elif is_file(upload.path):

@@ -20,18 +20,14 @@ from tools.clikit.session import confirm, connect, note
 
 
 def remove_tree(targets: tuple[str, ...], jobs: int, force: bool, versions: bool) -> int:
-    """Remove all keys below each BUCKET/KEY/, or the content of a whole bucket. Returns the exit code of the last target
-    that failed, otherwise 0. An error of a listing, as for a missing bucket, is raised, and the later targets are skipped.
-    They are also skipped, with a message, after giving up on a target (`Tally.count`).
-
-    `force`: it is no error if there is nothing below a key. `versions`: also remove old versions, so that nothing can
-    be restored. Asks for a confirmation for each target that is not empty, and raises UnsafeRefusal without one.
+    """Remove all keys below each target, after a confirmation. Returns the exit code of the last target that failed.
+    `force` accepts a target with nothing below it. `versions` also removes old versions and delete markers.
     """
     code = 0
     with terminable(), connect() as client:
         gave_up = False
         for target in targets:
-            if gave_up:  # which has closed the client
+            if gave_up:  # giving up has closed the client
                 note(clean(f"atoll: skipped {target}"))
             else:
                 place = below(target)
@@ -45,16 +41,14 @@ def remove_tree(targets: tuple[str, ...], jobs: int, force: bool, versions: bool
 
 
 def _remove(client: Client, place: Below, jobs: int, force: bool, versions: bool) -> tuple[int, bool]:
-    """Remove everything below one place; with `versions` also old versions and delete markers. Returns the exit code,
-    and whether it gave up and closed `client`. The code is NOT_FOUND if there is nothing below a prefix, unless `force` is
-    set. Asks first, and raises UnsafeRefusal without a confirmation."""
-    counts = COUNT_S if has_terminal() or not current().yes else 0.0
+    """Returns the exit code, and whether it gave up and closed `client`."""
+    count_s = COUNT_S if has_terminal() or not current().yes else 0.0
     keys: Iterable[str | tuple[str, str]]
     if versions:
-        extent = measure(client.versions(place.bucket, place.prefix), counts, "version")
-        keys = ((one.key, one.version) for one in client.versions(place.bucket, place.prefix))
+        extent = measure(client.versions(place.bucket, place.prefix), count_s, "version")
+        keys = ((version.key, version.version) for version in client.versions(place.bucket, place.prefix))
     else:
-        extent = measure(client.list(place.bucket, place.prefix), counts)
+        extent = measure(client.list(place.bucket, place.prefix), count_s)
         keys = (name_of(entry) for entry in client.list(place.bucket, place.prefix))
     if not extent.objects:
         note(clean(f"there is nothing below {place}"))
@@ -73,11 +67,7 @@ def _remove(client: Client, place: Below, jobs: int, force: bool, versions: bool
 def _remove_keys(
     client: Client, bucket: str, keys: Iterable[str | tuple[str, str]], steps: Steps, tally: Tally, jobs: int
 ) -> None:
-    """Remove `keys`, each a key or (key, version), in batches with `jobs` requests at once. Failed deletions are counted in
-    `tally`; an error from iterating `keys` is raised. If `tally` gives up, the rest is skipped and `client` is closed."""
-
     def remove(page: Sequence[str | tuple[str, str]]) -> Sequence[Deleted]:
-        """Delete one batch of keys or versions, and return the result of each."""
         return client.delete_many(bucket, page)
 
     with closing(run_parallel(pages(keys), remove, workers=jobs, stop=client.close)) as outcomes:

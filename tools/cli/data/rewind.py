@@ -1,4 +1,4 @@
-"""`atoll rewind`: makes a bucket, a folder or an object what it was at an earlier time."""
+"""`atoll rewind`: rolls a bucket, a folder or an object back to an earlier time."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ from tools.clikit.parallel import terminable
 from tools.clikit.progress import Steps
 from tools.clikit.session import confirm, connect, note, split_target
 
-NAMED = 5
-"""How many keys of each kind are named before the question."""
+MAX_NAMED = 5
+"""How many keys of each kind are listed before the confirmation."""
 KINDS = {"returns": "come back", "changes": "change", "goes": "go"}
 STAYS = "cannot be rewound"
-UPGRADE = (
+UPGRADE_ADVICE = (
     "not all can come back, and the peer's earlier version would delete objects all the same; upgrade all peers,"
     " name a newer one with --endpoint, or rewind a smaller folder"
 )
@@ -51,8 +51,7 @@ class Range:
     def __str__(self) -> str:
         return f"{self.bucket}/{self.name}"
 
-    def holds(self, change: Change) -> bool:
-        """Whether the key lies in the range."""
+    def contains(self, change: Change) -> bool:
         inside = change.key.startswith(self.name) if self.folder else change.key == self.name
         return inside and change.bucket == self.bucket
 
@@ -85,7 +84,7 @@ class Summary:
         self._first: dict[str, list[Change]] = {kind: [] for kind in (*KINDS.values(), STAYS)}
         self._counts = Counter[str]()
         self._bytes = Counter[str]()
-        self._outsiders = 0
+        self._outside_range = 0
         self._added_bytes = Counter[str]()  # by bucket
         self._added_objects = Counter[str]()
         self.refusal: AtollError | None = None
@@ -94,31 +93,27 @@ class Summary:
 
     @property
     def failed(self) -> int:
-        """The number of keys that have an error."""
         return self._counts[STAYS]
 
     @property
     def changed(self) -> int:
-        """The number of the other keys."""
         return self._counts.total() - self.failed
 
     def add(self, change: Change) -> None:
-        """Count one change."""
         kind = _kind(change)
         if change.error and change.change != "goes" and change.error.code != "ChangedMeanwhile":
             self.addition_failed = True
         self._counts[kind] += 1
         self._bytes[kind] += change.size
-        if len(first := self._first.setdefault(kind, [])) < NAMED:
+        if len(first := self._first.setdefault(kind, [])) < MAX_NAMED:
             first.append(change)
-        if not change.error and not self._place.holds(change):
-            self._outsiders += 1
+        if not change.error and not self._place.contains(change):
+            self._outside_range += 1
         if not change.error and change.change != "goes":
             self._added_bytes[change.bucket] += change.size
             self._added_objects[change.bucket] += 1
 
     def lines(self, *, names: bool) -> Iterator[str]:
-        """The preview for people."""
         for kind, first in self._first.items():
             if count := self._counts[kind]:
                 what = count_text(count, "object")
@@ -131,20 +126,20 @@ class Summary:
                     yield from (f"  {_name(change)}" for change in first)
                     if count > len(first):
                         yield f"  and {count - len(first):,} more; --dry-run lists all"
-        if self._outsiders:
-            yield f"renames are undone, which reaches {count_text(self._outsiders, 'object')} outside {self._place}"
+        if self._outside_range:
+            yield f"renames are undone, which reaches {count_text(self._outside_range, 'object')} outside {self._place}"
         if added := self._added_bytes.total():
             yield f"the new versions count as {size_text(added)} towards quotas"
 
     def check(self, *, overruns: bool) -> None:
-        """Raise if the peer would refuse the rewind, or an earlier one would remove after a failed addition."""
+        """Raise if the peer would refuse the rewind, or is so old that it would still delete after a failed addition."""
         if self.refusal:
             raise self.refusal
         if not self.adds_first and self._counts[KINDS["goes"]] and (overruns or self.addition_failed):
-            raise Conflict(UPGRADE)
+            raise Conflict(UPGRADE_ADVICE)
 
     def overruns(self, client: Client) -> Iterator[str]:
-        """A warning for each quota that has no room for the new versions, as far as the sender may see quotas."""
+        """A warning for each quota that has no room for the new versions, as far as the caller may see quotas."""
         usage: list[UsageInfo] = []
         effect = (
             "a rewind may use twice the quota, but uploads are refused while it is exceeded"
@@ -154,16 +149,16 @@ class Summary:
         if self._added_objects and not self.refusal:
             with suppress(AtollError):
                 usage = client.usage()
-        own = [one.name for one in usage if one.kind == "bucket"]
-        for one in usage:
-            buckets = [one.name] if one.kind == "bucket" else own
-            for added, held, most, text in (
-                (self._added_bytes, one.bytes, one.max_bytes, size_text),
-                (self._added_objects, one.objects, one.max_objects, partial(count_text, noun="object")),
+        own = [info.name for info in usage if info.kind == "bucket"]
+        for info in usage:
+            buckets = [info.name] if info.kind == "bucket" else own
+            for added, used, cap, text in (
+                (self._added_bytes, info.bytes, info.max_bytes, size_text),
+                (self._added_objects, info.objects, info.max_objects, partial(count_text, noun="object")),
             ):
-                if most and (needed := sum(added[name] for name in buckets)) > (left := max(0, most - held)):
+                if cap and (needed := sum(added[name] for name in buckets)) > (left := max(0, cap - used)):
                     yield (
-                        f"warning: this needs {text(needed)}, but the quota of {one.kind} {one.name} leaves"
+                        f"warning: this needs {text(needed)}, but the quota of {info.kind} {info.name} leaves"
                         f" {text(left)}; {effect}"
                     )
 
@@ -208,12 +203,11 @@ def rewind(target: str, to: datetime, dry_run: bool) -> int:
                     Records().end()
             return PARTLY if plan.failed else 0
         confirm(f"Rewind {count_text(plan.changed, 'object')}?")
-        return _act(client, place, to, as_of, plan.changed, pages)
+        return _apply(client, place, to, as_of, plan.changed, pages)
 
 
 def _range_of(client: Client, target: str) -> Range:
-    """A name without a final slash is an object if one ever had it, and otherwise a folder. Raises NotFound if neither
-    has a version."""
+    """A name without a final slash is an object if one ever had that key, and otherwise a folder."""
     bucket, name = split_target(target)
     if not name or name.endswith("/"):
         folder = Range(bucket, name, folder=True)
@@ -225,7 +219,7 @@ def _range_of(client: Client, target: str) -> Range:
                     note(clean(f"this is the object {bucket}/{name}; for the folder write {folder}"))
                 return Range(bucket, name, folder=False)
         except Denied:
-            pass  # the rights may begin at the folder
+            pass  # the caller may have rights only inside the folder
     if name and _first_key(client, bucket, folder.name) is None:
         raise NotFound(
             f"{bucket}/{name}: there is no such object or folder, and there are no versions of one"
@@ -234,12 +228,11 @@ def _range_of(client: Client, target: str) -> Range:
 
 
 def _first_key(client: Client, bucket: str, prefix: str) -> str | None:
-    return next((one.key for one in client.versions(bucket, prefix, page_limit=1)), None)
+    return next((version.key for version in client.versions(bucket, prefix, page_limit=1)), None)
 
 
 def _preview(client: Client, place: Range, to: datetime, dry_run: bool) -> tuple[Summary, datetime, int]:
-    """What a rewind would do, the peer's time at the start of the preview, and the number of its pages. A dry run
-    prints every change."""
+    """Returns what a rewind would do, the peer's time at the start of the preview, and the number of pages."""
     plan, as_of, pages = Summary(place), None, 0
     with Steps("compared") as steps:
         client.on_trouble(steps.say)
@@ -267,10 +260,10 @@ def _preview(client: Client, place: Range, to: datetime, dry_run: bool) -> tuple
     return plan, as_of, pages
 
 
-def _act(client: Client, place: Range, to: datetime, as_of: datetime, total: int, pages: int) -> int:
+def _apply(client: Client, place: Range, to: datetime, as_of: datetime, total: int, pages: int) -> int:
     """Rewind, and say how to undo it; after an interruption also how to finish it. Returns the exit code."""
     done, undo = Summary(place), f"to undo: {place.command(as_of)}"
-    if pages > 1:  # a command that is killed cannot say it at its end
+    if pages > 1:  # print it now, in case the command is killed
         note(undo)
     try:
         with Steps("rewound", total) as steps:
@@ -285,7 +278,7 @@ def _act(client: Client, place: Range, to: datetime, as_of: datetime, total: int
                             steps.say(REWIND_MAKE_ROOM.sub("", f"atoll: {change.error}"))
                     steps.advance(done.changed - steps.done)
                     if done.addition_failed and not page.adds_first and page.next is not None:
-                        raise Conflict(UPGRADE)
+                        raise Conflict(UPGRADE_ADVICE)
             finally:
                 records.end()
     except (AtollError, KeyboardInterrupt) as problem:

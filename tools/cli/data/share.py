@@ -24,7 +24,7 @@ from tools.clikit.rules import Case, excludes, needs, overrides
 from tools.clikit.session import connect, note, read_secret, split_target
 
 GROUP: Final = "group:"
-STEPS_MOST: Final = 200
+MAX_STEPS: Final = 200
 OBSTACLES: Final = {
     "version": "it opens one version only",
     "empty": "it opens nothing that could take it along",
@@ -39,7 +39,6 @@ class ShareGroup(click.Group):
     """Makes `atoll share BUCKET/KEY` mean `atoll share create BUCKET/KEY`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Assume the subcommand `create` if the first argument is neither a subcommand nor a request for help."""
         if args[:1] in (["download"], ["upload"]) and re.match(r"[^-].*/", "".join(args[1:2])):  # as in `mc`
             ctx.fail(unknown_command(["share"], args[:1], []))
         if args and args[0] not in self.commands and args[0] not in ("--help", "-h"):
@@ -130,10 +129,10 @@ def create(
     if ask:
         secret = click.prompt("Password of the link", hide_input=True, confirmation_prompt=True, err=True)
     folder: dict[str, Any] = {"prefix": key and key.removesuffix("/") + "/"}
-    with connect() as client, _needing("links that receive files"):
-        made = client.share(
+    with connect() as client, _needs_feature("links that receive files"):
+        info = client.share(
             bucket,
-            **(_meant(client, bucket, key, version) if receive is None else folder),
+            **(_share_target(client, bucket, key, version) if receive is None else folder),
             version=version,
             life=None if forever else lasts or SHARE_LIFE,
             password=secret,
@@ -141,31 +140,31 @@ def create(
             receive=receive,
         )
     if current().output == "table":
-        write(made.url)
+        write(info.url)
         does = (
-            f"receives {size_text(receive)} into {bucket}/{made.prefix}"
+            f"receives {size_text(receive)} into {bucket}/{info.prefix}"
             if receive
-            else f"opens {_what(made)}"
+            else f"opens {_target_text(info)}"
         )
-        note(clean(f"{does} {_until(made)}; `atoll share revoke {made.id}` ends it"))
+        note(clean(f"{does} {_validity_text(info)}; `atoll share revoke {info.id}` ends it"))
     else:
-        emit_one(made.to_json(), made.url, [])
+        emit_one(info.to_json(), info.url, [])
 
 
-def _share_with(bucket: str, key: str, whom: str, **terms: Any) -> None:
-    terms["group" if whom.startswith(GROUP) else "user"] = whom.removeprefix(GROUP)
-    with connect() as client, _needing("shares with people"):
-        made = client.share_with(bucket, **_meant(client, bucket, key, None), **terms)
+def _share_with(bucket: str, key: str, recipient: str, **terms: Any) -> None:
+    terms["group" if recipient.startswith(GROUP) else "user"] = recipient.removeprefix(GROUP)
+    with connect() as client, _needs_feature("shares with people"):
+        info = client.share_with(bucket, **_share_target(client, bucket, key, None), **terms)
     if current().output == "table":
-        write(made.id)
-        told = f"shared {_what(made)} {_people(made.to_json())}, {_until(made)}"
-        note(clean(f"{told}; `atoll share revoke {made.id}` ends it"))
+        write(info.id)
+        message = f"shared {_target_text(info)} {_people(info.to_json())}, {_validity_text(info)}"
+        note(clean(f"{message}; `atoll share revoke {info.id}` ends it"))
     else:
-        emit_one(made.to_json(), made.id, [])
+        emit_one(info.to_json(), info.id, [])
 
 
 @contextmanager
-def _needing(feature: str) -> Iterator[None]:
+def _needs_feature(feature: str) -> Iterator[None]:
     try:
         yield
     except UnknownArgument:
@@ -180,7 +179,7 @@ def _expiry(row: Mapping[str, Any]) -> str:
     return time_text(parse_time(row["expires"])) if row["expires"] else "never"
 
 
-def _use(row: Mapping[str, Any]) -> str:
+def _usage_text(row: Mapping[str, Any]) -> str:
     if "receive" in row:
         return f"received {size_text(row['received'])} of {size_text(row['receive'])}"
     return f"{row['used']} of {row['downloads']}" if row["downloads"] else str(row["used"] or 0)
@@ -193,12 +192,8 @@ def _people(row: Mapping[str, Any]) -> str:
     return f"{who} to {'edit' if row.get('edit') else 'view'}"
 
 
-def _meant(client: Client, bucket: str, key: str, version: str | None) -> dict[str, Any]:
-    """The argument for `Client.share`: {"key": ...} for an object, {"prefix": ...} for a folder or a whole bucket.
-
-    For a key without a final `/` and without `version`, the cluster is asked which exists. The object wins if both do;
-    NotFound is raised if neither does.
-    """
+def _share_target(client: Client, bucket: str, key: str, version: str | None) -> dict[str, Any]:
+    """The `key` or `prefix` argument for `Client.share`. If an object and a folder have the name, the object wins."""
     if not key or key.endswith("/"):
         return {"prefix": key}
     if version is None:
@@ -208,7 +203,7 @@ def _meant(client: Client, bucket: str, key: str, version: str | None) -> dict[s
             if not _has_objects(client, bucket, f"{key}/"):
                 raise
             return {"prefix": f"{key}/"}
-        except Denied:  # the rights may begin at the folder
+        except Denied:  # the caller may have rights only inside the folder
             with suppress(Denied):
                 if _has_objects(client, bucket, f"{key}/"):
                     return {"prefix": f"{key}/"}
@@ -230,20 +225,20 @@ def list_links() -> None:
     """
     with connect() as client:
         try:
-            found = list(client.shares(people=True))
+            infos = list(client.shares(people=True))
             if current().output != "name":
-                found += [one for one in client.shares(received=True) if one.user]
+                infos += [entry for entry in client.shares(received=True) if entry.user]
         except UnknownArgument:  # an earlier peer has only links
-            found = list(client.shares())
+            infos = list(client.shares())
     columns = [
         Column("ID", lambda row: row["id"]),
         Column("EXPIRES", _expiry),
-        Column("DOWNLOADS", _use, right=True),
+        Column("DOWNLOADS", _usage_text, right=True),
         Column("PASSWORD", lambda row: "yes" if row["password"] else "no"),
         Column("OPENS", lambda row: f"{row['bucket']}/{row.get('key') or row.get('prefix') or ''}"),
         Column("LINK", lambda row: row["url"] or _people(row)),
     ]
-    emit((one.to_json() for one in found), columns, lambda row: str(row["url"] or row["id"]))
+    emit((entry.to_json() for entry in infos), columns, lambda row: str(row["url"] or row["id"]))
 
 
 @share.command()
@@ -264,16 +259,16 @@ def revoke(links: tuple[str, ...]) -> None:
 
 @contextmanager
 def links_following(client: Client, renames: Sequence[tuple[Name, Name]]) -> Iterator[None]:
-    """Let share links follow the renames that are made within the block. They are named first."""
+    """Make share links follow the renames within the block. The affected links are printed first."""
     grouped: dict[tuple[str, str], list[tuple[str, str]]] = {}
     for (bucket, key), (to_bucket, to) in renames:
         grouped.setdefault((bucket, to_bucket), []).append((key, to))
     begun = []
     try:
         for (bucket, to_bucket), steps in grouped.items():
-            for at in range(0, len(steps), STEPS_MOST):
+            for start in range(0, len(steps), MAX_STEPS):
                 announce = partial(
-                    client.announce_moves, bucket, dict(steps[at : at + STEPS_MOST]), to_bucket=to_bucket
+                    client.announce_moves, bucket, dict(steps[start : start + MAX_STEPS]), to_bucket=to_bucket
                 )
                 links = _begin(announce)
                 begun += [announce] if links else []
@@ -286,7 +281,7 @@ def links_following(client: Client, renames: Sequence[tuple[Name, Name]]) -> Ite
 
 
 def name_links(bucket: str, links: Sequence[Mapping[str, Any]]) -> None:
-    """Say of each link that `announce_moves` has returned whether it follows."""
+    """Print for each link that `announce_moves` has returned whether it follows the rename."""
     for link in links:
         kind = "share" if "to" in link else "link"
         whose = f"the {kind} of {link['user']}" if link["user"] else f"your {kind}"
@@ -294,7 +289,9 @@ def name_links(bucket: str, links: Sequence[Mapping[str, Any]]) -> None:
             note(clean(f"{whose} to {bucket}/{link['key']} cannot follow, and ends: {why}"))
         else:
             who = next(iter(link["to"].values())) if "to" in link else "whoever has it"
-            does = "will still see the files" if "to" in link else "can still use it"  # it may only receive
+            does = (
+                "will still see the files" if "to" in link else "can still use it"
+            )  # "use", as it may only receive
             note(clean(f"note: {whose} to {bucket}/{link['key']} follows, so {who} {does}"))
 
 
@@ -302,7 +299,7 @@ def _begin(announce: Callable[[str], Sequence[Mapping[str, Any]]]) -> Sequence[M
     try:
         return announce("begin")
     except AtollError as error:
-        if error.status != 405:  # earlier peers take the path for that of a link
+        if error.status != 405:  # older peers mistake the path for that of a link
             raise
         raise cannot_rename() from None
 
@@ -319,13 +316,11 @@ def _end(begun: Sequence[Callable[[str], object]]) -> None:
             announce("end")
 
 
-def _what(made: ShareInfo) -> str:
-    """What a link shares, in words."""
-    if made.key is not None:
-        return f"{made.bucket}/{made.key}"
-    return f"everything below {made.bucket}/{made.prefix}" if made.prefix else f"all of {made.bucket}"
+def _target_text(info: ShareInfo) -> str:
+    if info.key is not None:
+        return f"{info.bucket}/{info.key}"
+    return f"everything below {info.bucket}/{info.prefix}" if info.prefix else f"all of {info.bucket}"
 
 
-def _until(made: ShareInfo) -> str:
-    """How long the share is valid: "until" and a time, or "until it is revoked"."""
-    return "until it is revoked" if made.expires is None else f"until {time_text(made.expires)}"
+def _validity_text(info: ShareInfo) -> str:
+    return "until it is revoked" if info.expires is None else f"until {time_text(info.expires)}"

@@ -26,7 +26,7 @@ def upload_lines(usage: Sequence[UsageInfo], place: Below | None) -> Iterator[st
 
 
 def table_lines(client: Client) -> Iterator[str]:
-    """Nothing for those who may not see the cluster, and from a peer before 0.28."""
+    """The table of the cluster's space. Empty if the caller may not see the cluster, or the peer is older than 0.28."""
     try:
         space = client.cluster().raw.get("space")
     except Denied:

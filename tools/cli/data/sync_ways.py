@@ -1,5 +1,4 @@
-"""The directions of `atoll sync`: from a folder into a bucket, from a bucket into a folder, and between places in
-buckets."""
+"""The directions of `atoll sync`: folder to bucket, bucket to folder, and bucket to bucket."""
 
 from __future__ import annotations
 
@@ -20,7 +19,7 @@ from peer.client.sync import Client
 from peer.errors import AtollError, Invalid, NotFound
 from tools.cli.data.get import Fetch, fetch
 from tools.cli.data.places import Below
-from tools.cli.data.put import Manner, Upload, store
+from tools.cli.data.put import PutOptions, Upload, store
 from tools.clikit.differences import Entry, look_alikes
 from tools.clikit.folders import Folder, Spellings, file_system, folded, refusal
 from tools.clikit.localtree import LocalFile, LocalTree, Shadows, Unmappable, clash, parts_of, walk
@@ -29,14 +28,14 @@ from tools.clikit.progress import Transfers
 From = TypeVar("From", Path, Below)
 To = TypeVar("To", Path, Below)
 
-_PLAIN = Manner(content_type=None, metadata={}, headers={}, tags={}, if_match=None, if_none_match=None)
-_ALIKE = ("e", "E", "e.", "e ", "\u00e9", "e\u0301")
+_PLAIN = PutOptions(content_type=None, metadata={}, headers={}, tags={}, if_match=None, if_none_match=None)
+_CONFUSABLE_NAMES = ("e", "E", "e.", "e ", "\u00e9", "e\u0301")
 """A disk that keeps these names apart confuses no others."""
 FAT_MAX_BYTES = 2**32 - 1
 
 
-class Way(ABC, Generic[From, To]):
-    """One direction: reads both sides and changes the target. `move` and `remove` may be called from many threads."""
+class Direction(ABC, Generic[From, To]):
+    """One direction: reads both sides and changes the target. `transfer` and `remove` may be called from many threads."""
 
     action: str
     """What is done to an entry, as in "store"."""
@@ -46,7 +45,6 @@ class Way(ABC, Generic[From, To]):
     """What an entry of the target is called: "file" or "object"."""
 
     def __init__(self, client: Client, origin: From, destination: To, links: str) -> None:
-        """`links`: the value of --links, for listing a folder."""
         self.origin: From = origin
         self.destination: To = destination
         self._client = client
@@ -62,20 +60,18 @@ class Way(ABC, Generic[From, To]):
 
     @abstractmethod
     def source(self) -> Iterator[Entry | Unmappable]:
-        """The entries of the source, ordered by `Entry.place`. What cannot be read, or cannot exist at the target, is
-        an Unmappable with the reason."""
+        """The source's entries, ordered by `Entry.place`. Unmappable if one is unreadable or cannot exist at the target."""
 
     @abstractmethod
     def target(self) -> Iterator[Entry]:
         """The entries of the target, ordered by `Entry.place`. What cannot be listed in a local folder is left out."""
 
-    def has_folder(self, mark: Entry) -> bool:
-        """Whether the entry is an object that stands for a folder, and this folder exists on this machine. Always False
-        between buckets."""
-        return _is_mark(mark) and any(
+    def has_folder(self, entry: Entry) -> bool:
+        """Whether the entry is a folder marker whose folder exists on this machine. Always False between buckets."""
+        return _is_folder_marker(entry) and any(
             isinstance(side, Path)
-            and not clash(side, mark.name, self._spellings)
-            and is_dir(side / mark.name)
+            and not clash(side, entry.name, self._spellings)
+            and is_dir(side / entry.name)
             for side in (self.origin, self.destination)
         )
 
@@ -98,36 +94,31 @@ class Way(ABC, Generic[From, To]):
         with other.path.open("rb") as file, self._client.get(stored.bucket, stored.key) as blocks:
             return all(file.read(len(block)) == block for block in blocks) and not file.read(1)
 
-    def adopt(self, new: Entry, old: Entry) -> None:
-        """Give the target's entry `old` the modification time of the source's entry `new`, as both have the same
-        content. Failures are ignored. Does nothing between buckets."""
+    def copy_mtime(self, new: Entry, old: Entry) -> None:
+        """Give `old` the modification time of `new`, which has the same content. Failures are ignored."""
 
-    def make_room(self, names: Sequence[str], leaves_out: Callable[[str], bool]) -> None:
+    def make_room(self, names: Sequence[str], is_excluded: Callable[[str], bool]) -> None:
         """Remove the empty local folders that are in the way of these entries, unless they are excluded."""
 
     @abstractmethod
-    def move(self, entry: Entry, transfers: Transfers) -> None:
-        """Copy the entry to the target; the source keeps it. Raises Unmappable if something in a target folder is in
-        the way."""
+    def transfer(self, entry: Entry, transfers: Transfers) -> None:
+        """Copy the entry to the target. Raises Unmappable if something in a target folder is in the way."""
 
     @abstractmethod
     def remove(self, entries: Sequence[Entry]) -> Sequence[Exception | None]:
-        """Remove entries from the target. Returns the error of each, None if there was none. Raises AtollError if a
-        request fails as a whole; some entries may be gone then."""
+        """Remove entries from the target, and return the error of each. If it raises, some entries may already be gone."""
 
 
 def objects_below(client: Client, place: Below) -> Iterator[Entry]:
-    """The objects of a place, each named by its key without the prefix. An object whose key is the prefix itself is
-    left out."""
+    """The objects of a place, each named by its key without the prefix."""
     for info in client.list(place.bucket, place.prefix, metadata=True):
         name = info.key[len(place.prefix) :]
-        if name:  # an object without a rest stands for the folder itself
+        if name:  # the key that equals the prefix stands for the folder itself
             stored_ns = int(info.modified.timestamp()) * 10**9  # whole seconds, as `get` receives it
             yield Entry(name, info.size, modified_ns(info.metadata, stored_ns), info)
 
 
 def files_below(folder: Path, links: str) -> Iterator[Entry | Unmappable]:
-    """The files below a folder, and an Unmappable for each thing that cannot be stored. `links`: as for `walk`."""
     for file in walk(folder, links):
         if isinstance(file, Unmappable):
             yield file
@@ -135,7 +126,7 @@ def files_below(folder: Path, links: str) -> Iterator[Entry | Unmappable]:
             yield Entry(file.relative, file.size, file.modified_ns, file)
 
 
-class _IntoBucket(Way[From, Below]):
+class _IntoBucket(Direction[From, Below]):
     """A direction whose target is a place in a bucket."""
 
     noun = "object"
@@ -160,12 +151,10 @@ class Up(_IntoBucket[Path]):
         self._folds: dict[int, bool] = {}
 
     def __enter__(self) -> Self:
-        """Check that the source folder can be read. Raises OSError otherwise."""
         with os.scandir(self.origin):  # raises OSError early if the folder cannot be read
             return self
 
     def source(self) -> Iterator[Entry | Unmappable]:
-        """The folder's files. One that cannot be stored, such as one with an invalid key, is an Unmappable."""
         for entry in files_below(self.origin, self._links):
             if isinstance(entry, Entry):
                 try:
@@ -188,8 +177,9 @@ class Up(_IntoBucket[Path]):
         return self._disk_refusal(old)
 
     def _disk_refusal(self, old: Entry) -> str | None:
-        """Why the disk could not have held this object. Of keys that it confuses, it has held at most one, and nothing
-        says which once that file is gone."""
+        """Why the disk could not have held this object. Of several keys that the disk treats as one name, it has held
+        at most one, and once that file is gone there is no way to know which.
+        """
         paths = _paths_to(old.name.removesuffix("/"))
         present = [path for path in paths[:-1] if os.path.isdir(self.origin / path)]
         folder = Folder(str(self.origin.joinpath(*present[-1:])))
@@ -202,9 +192,9 @@ class Up(_IntoBucket[Path]):
         return None
 
     def _folds_names(self, folder: Folder) -> bool:
-        """Asked once for each disk. It saves ordinary disks the listing for `_look_alikes`."""
+        """Tested once for each disk, so that ordinary disks do not need the listing for `_look_alikes`."""
         if (device := os.stat(folder.path).st_dev) not in self._folds:
-            self._folds[device] = refusal(folder, *_ALIKE) is not None
+            self._folds[device] = refusal(folder, *_CONFUSABLE_NAMES) is not None
         return self._folds[device]
 
     @cached_property
@@ -219,21 +209,20 @@ class Up(_IntoBucket[Path]):
         objects = self._client.list(place.bucket, place.prefix)
         return {name for info in objects for name in shadows.above(info.key[len(place.prefix) :])}
 
-    def adopt(self, new: Entry, old: Entry) -> None:
-        """Copy the object `old` onto itself with the time of the file `new` in its metadata. The next run then need not
-        compare the contents. In a bucket that keeps versions, this adds one. The copy has neither the object's ACL nor
-        its lock, so a public object is left alone. Failures are ignored."""
+    def copy_mtime(self, new: Entry, old: Entry) -> None:
+        """Copy the object onto itself with the new time, so that the next run need not compare contents.
+        This adds a version if the bucket keeps them. A copy loses the ACL and the lock, so public objects are skipped.
+        """
         assert isinstance(old.origin, ObjectInfo)
         if old.origin.public:
             return
-        here = self.destination.bucket, old.origin.key
+        target = self.destination.bucket, old.origin.key
         kept = {name: value for name, value in old.origin.metadata.items() if name != MTIME}
         metadata = with_time(kept, new.modified_ns)
         with suppress(AtollError):  # an older peer cannot copy; then the next run compares the contents again
-            self._client.copy(*here, *here, metadata=metadata, source_if_match=old.origin.etag)
+            self._client.copy(*target, *target, metadata=metadata, source_if_match=old.origin.etag)
 
-    def move(self, entry: Entry, transfers: Transfers) -> None:
-        """Upload the file. The local file stays."""
+    def transfer(self, entry: Entry, transfers: Transfers) -> None:
         assert isinstance(entry.origin, LocalFile)
         upload = Upload(
             entry.origin.path, self.destination.prefix + entry.name, entry.size, entry.modified_ns
@@ -241,7 +230,7 @@ class Up(_IntoBucket[Path]):
         store(self._client, self.destination.bucket, upload, _PLAIN, transfers)
 
 
-class Down(Way[Below, Path]):
+class Down(Direction[Below, Path]):
     """Fetches the objects of a place in a bucket into a folder. Never writes outside the folder."""
 
     action, verb, noun = "fetch", "fetched", "file"
@@ -253,15 +242,13 @@ class Down(Way[Below, Path]):
         self._spellings = self._tree.spellings  # it knows the new folders without a listing
 
     def __exit__(self, *_: object) -> None:
-        """Close the target folder's descriptor, if it was opened."""
         self._tree.__exit__()
 
     def source(self) -> Iterator[Entry | Unmappable]:
-        """The objects below the prefix. One whose key cannot become a local path is an Unmappable."""
         shadows = Shadows()
         for entry in objects_below(self._client, self.origin):
             try:
-                parts_of(entry.name.removesuffix("/") if _is_mark(entry) else entry.name)
+                parts_of(entry.name.removesuffix("/") if _is_folder_marker(entry) else entry.name)
                 shadows.check(entry.name)
             except Unmappable as why:
                 yield Unmappable(f"{self.origin}{entry.name}: not written: {why}", entry.name)
@@ -269,37 +256,33 @@ class Down(Way[Below, Path]):
                 yield entry
 
     def target(self) -> Iterator[Entry]:
-        """The local folder's files, without what cannot be listed; nothing if the folder does not exist."""
         if is_dir(self.destination):
             for entry in files_below(self.destination, self._links):
                 if isinstance(entry, Entry):
                     yield entry
 
-    def adopt(self, new: Entry, old: Entry) -> None:
-        """Give the local file `old` the modification time of the object `new`. Failures are ignored."""
+    def copy_mtime(self, new: Entry, old: Entry) -> None:
         with suppress(Unmappable, OSError):
             self._tree.set_time(old.name.split("/"), new.modified_ns)
 
-    def make_room(self, names: Sequence[str], leaves_out: Callable[[str], bool]) -> None:
+    def make_room(self, names: Sequence[str], is_excluded: Callable[[str], bool]) -> None:
         taken = {folded(path) for name in names for path in _paths_to(name)}
         needed = {path for name in names for path in _paths_to(name)[:-1]}
         for folder, _, _ in os.walk(self.destination, topdown=False):
             parts = list(Path(folder).relative_to(self.destination).parts)
             name = "/".join(parts)
             in_the_way = any(folded(path) in taken and path not in needed for path in _paths_to(name))
-            if parts and in_the_way and not leaves_out(f"{name}/") and not self._is_marked(parts):
+            if parts and in_the_way and not is_excluded(f"{name}/") and not self._must_keep_folder(parts):
                 self._tree.remove_empty(parts)
 
-    def move(self, entry: Entry, transfers: Transfers) -> None:
-        """Download the object, or create the folder that it stands for. The object stays."""
-        folder = _is_mark(entry)
+    def transfer(self, entry: Entry, transfers: Transfers) -> None:
+        folder = _is_folder_marker(entry)
         parts = entry.name.removesuffix("/").split("/")
         job = Fetch(self.origin.prefix + entry.name, parts, entry.size, folder)
         fetch(self._client, self.origin.bucket, job, self._tree, transfers)
 
     def remove(self, entries: Sequence[Entry]) -> Sequence[Exception | None]:
-        """Delete these files, and the folders that become empty and have no folder object at the source. Returns the
-        error of each file, None if there was none. Raises AtollError if the source cannot be asked about a folder."""
+        """Also removes the folders that become empty, except for the root and those with a marker at the source."""
         errors: list[Exception | None] = []
         for entry in entries:
             try:
@@ -310,17 +293,15 @@ class Down(Way[Below, Path]):
         return errors
 
     def _remove(self, parts: list[str]) -> None:
-        """Remove a file if it exists, and each folder above it that is then empty and has no folder object at the
-        source. The root folder stays."""
         with suppress(FileNotFoundError):
             self._tree.remove(parts)
         # If a folder is missing, another thread has removed it, and goes on with those above it.
         with suppress(FileNotFoundError):
-            while len(parts) > 1 and not self._is_marked(parts := parts[:-1]):
+            while len(parts) > 1 and not self._must_keep_folder(parts := parts[:-1]):
                 if not self._tree.remove_empty(parts):
                     return
 
-    def _is_marked(self, parts: list[str]) -> bool:
+    def _must_keep_folder(self, parts: list[str]) -> bool:
         """Whether the folder must stay: it is not empty, or the source has an object that stands for it."""
         with os.scandir(self.destination.joinpath(*parts)) as entries:  # `iterdir` would read them all
             if any(entries):
@@ -338,11 +319,9 @@ class Across(_IntoBucket[Below]):
     action, verb = "copy", "copied"
 
     def source(self) -> Iterator[Entry | Unmappable]:
-        """The objects below the source prefix."""
         return objects_below(self._client, self.origin)
 
-    def move(self, entry: Entry, transfers: Transfers) -> None:
-        """Copy the object to the target on the server. The source keeps it."""
+    def transfer(self, entry: Entry, transfers: Transfers) -> None:
         source, target = self.origin, self.destination
         with transfers.begin(entry.name, entry.size) as item:
             self._client.copy(
@@ -356,6 +335,6 @@ def _paths_to(name: str) -> list[str]:
     return list(accumulate(name.split("/"), "{}/{}".format))
 
 
-def _is_mark(entry: Entry) -> bool:
+def _is_folder_marker(entry: Entry) -> bool:
     """Whether this is the empty object by which S3 tools mark a folder."""
     return entry.size == 0 and entry.name.endswith("/")

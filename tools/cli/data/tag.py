@@ -30,15 +30,15 @@ def tag(target: str, tags: tuple[str, ...], remove: bool, version: str | None) -
     """
     bucket, key = need_key(target)
     with connect() as client:
-        found = dict(client.tags(bucket, key, version=version))
+        old_tags = dict(client.tags(bucket, key, version=version))
         if remove:
-            unknown = set(tags) - found.keys()
+            unknown = set(tags) - old_tags.keys()
             if unknown:
                 raise click.UsageError(f"{target} has no tag {min(unknown)!r}")
-            wanted = {name: value for name, value in found.items() if tags and name not in tags}
+            wanted = {name: value for name, value in old_tags.items() if tags and name not in tags}
         else:
-            wanted = found | pairs_in("", tags)
-        if wanted != found:
+            wanted = old_tags | pairs_in("", tags)
+        if wanted != old_tags:
             client.set_tags(bucket, key, wanted, version=version)
     rows = [{"name": name, "value": value} for name, value in wanted.items()]
     columns = [Column("NAME", lambda row: row["name"]), Column("VALUE", lambda row: row["value"])]

@@ -27,25 +27,25 @@ def uploads(target: str, abort: bool) -> int:
     """
     bucket, prefix = split_target(target)
     with connect() as client:
-        found = client.uploads(bucket, prefix)
+        unfinished = client.uploads(bucket, prefix)
         if not abort:
             columns = [
                 Column("BEGUN", lambda row: time_text(parse_time(row["begun"]))),
                 Column("UPLOAD", lambda row: row["upload"]),
                 Column("KEY", lambda row: row["key"]),
             ]
-            emit((one.to_json() for one in found), columns, lambda row: str(row["key"]))
+            emit((upload.to_json() for upload in unfinished), columns, lambda row: str(row["key"]))
             return 0
-        if found:
-            confirm(f"Abort {count_text(len(found), 'unfinished upload')} to {target}?")
+        if unfinished:
+            confirm(f"Abort {count_text(len(unfinished), 'unfinished upload')} to {target}?")
         tally, records = Tally(1, note), Records()
-        for one in found:
+        for upload in unfinished:
             try:
-                client.abort_upload(bucket, one.key, one.upload)
-                tally.count(one.key, None)
-                records.add(one.to_json(), one.key)
+                client.abort_upload(bucket, upload.key, upload.upload)
+                tally.count(upload.key, None)
+                records.add(upload.to_json(), upload.key)
             except AtollError as problem:
-                if not tally.count(one.key, problem):
+                if not tally.count(upload.key, problem):
                     break
     records.end()
     note(f"aborted {count_text(tally.done, 'upload')}")

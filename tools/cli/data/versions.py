@@ -26,7 +26,7 @@ from tools.clikit.session import confirm_or_warn, connect, need_key, note
 NULL = "null"
 """The id of the version that is stored while a bucket keeps no versions. A key has at most one."""
 TRIES = 5
-"""How often restoring an object is tried if answers are lost."""
+"""Attempts to restore an object if answers are lost."""
 
 
 @click.command()
@@ -44,35 +44,34 @@ def versions(target: str, recursive: bool) -> None:
     with connect() as client:
         if recursive:
             place = below(target)
-            found: Iterable[VersionInfo] = client.versions(place.bucket, place.prefix)
+            infos: Iterable[VersionInfo] = client.versions(place.bucket, place.prefix)
         else:
-            found = _of_object(client, *need_key(target))
+            infos = _of_object(client, *need_key(target))
         records = Records()
-        for one in found:
-            records.add(one.to_json(), one.version, _line(one, recursive))
+        for info in infos:
+            records.add(info.to_json(), info.version, _line(info, recursive))
         records.end()
 
 
-def _line(one: VersionInfo, with_key: bool) -> str:
-    """The table line for a version or delete marker: time, size, id, state and, if `with_key`, the key."""
-    state = "renamed" if one.moved_to else "deleted" if one.marker else "current" if one.latest else ""
-    size = "" if one.marker else size_text(one.size)
-    line = f"{time_text(one.modified):20}  {size:>10}  {one.version:32}  {state:7}"
+def _line(info: VersionInfo, with_key: bool) -> str:
+    state = "renamed" if info.moved_to else "deleted" if info.marker else "current" if info.latest else ""
+    size = "" if info.marker else size_text(info.size)
+    line = f"{time_text(info.modified):20}  {size:>10}  {info.version:32}  {state:7}"
     if with_key:
-        line += f"  {clean(one.key)}"
-    if one.moved_to:
-        return f"{line} to {clean('/'.join(one.moved_to))}"
+        line += f"  {clean(info.key)}"
+    if info.moved_to:
+        return f"{line} to {clean('/'.join(info.moved_to))}"
     return line if with_key else line.rstrip()
 
 
 def _of_object(client: Client, bucket: str, key: str) -> list[VersionInfo]:
-    """All versions and delete markers of one object, newest first. Raises NotFound if there are none."""
-    found = list(takewhile(lambda one: one.key == key, client.versions(bucket, key)))
-    if not found:
+    """All versions and delete markers of one object, newest first."""
+    history = list(takewhile(lambda info: info.key == key, client.versions(bucket, key)))
+    if not history:
         raise NotFound(
             f"{bucket}/{key}: there is no such object, and there are no versions of it", code="NoSuchKey"
         )
-    return found
+    return history
 
 
 @click.command()
@@ -117,11 +116,11 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
                     f"{target} is not deleted, but was renamed to {'/'.join(newest.moved_to)}; move it back, or give the"
                     " --version of an older one"
                 )
-            version = _last(older)
+            version = _newest_restorable(older)
             if version is None:
                 raise NotFound(f"{target}: no version is left", code="NoSuchVersion")
             _guard_null(client, bucket, key, version)
-            stored = _bring_back(client, bucket, key, version, _ended(client, bucket))
+            stored = _bring_back(client, bucket, key, version, _ended_shares(client, bucket))
         else:
             _guard_null(client, bucket, key, version)
             stored = client.copy(bucket, key, bucket, key, version=version)
@@ -132,7 +131,7 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
     return 0
 
 
-def _suspension(client: Client, bucket: str) -> str:
+def _suspension_warning(client: Client, bucket: str) -> str:
     """The beginning of a warning if versioning is suspended, or if the credentials may not read that; otherwise ""."""
     try:
         return "versioning is suspended, so" if client.bucket(bucket).versioning == "suspended" else ""
@@ -142,51 +141,44 @@ def _suspension(client: Client, bucket: str) -> str:
 
 def _drops_null(versions: Iterable[VersionInfo], restored: str | None) -> bool:
     """Whether an object with these versions loses data if `restored` is restored while versioning is suspended."""
-    stored = {one.version for one in versions if not one.marker}
+    stored = {info.version for info in versions if not info.marker}
     return NULL in stored and restored in stored and restored != NULL
 
 
 def _guard_null(client: Client, bucket: str, key: str, version: str) -> None:
-    """Ask or warn if restoring this version would replace the object's null version. Raises UnsafeRefusal if the user
-    declines, NotFound if versioning is suspended and the object has no versions."""
-    if (why := _suspension(client, bucket)) and _drops_null(_of_object(client, bucket, key), version):
-        confirm_or_warn(clean(_danger(why, bucket, f"{bucket}/{key}")))
+    if (why := _suspension_warning(client, bucket)) and _drops_null(_of_object(client, bucket, key), version):
+        confirm_or_warn(clean(_null_warning(why, bucket, f"{bucket}/{key}")))
 
 
 def _guard_nulls(client: Client, place: Below) -> None:
-    """Ask or warn if restoring the deleted objects below a place would replace null versions. Raises UnsafeRefusal if
-    the user declines. With versioning suspended, this lists all versions there."""
-    if why := _suspension(client, place.bucket):
-        keys = groupby(client.versions(place.bucket, place.prefix), key=lambda one: one.key)
-        histories = (list(found) for _, found in keys)
-        if count := sum(found[0].marker and _drops_null(found, _last(found)) for found in histories):
-            confirm_or_warn(_danger(why, place.bucket, count_text(count, "object")))
+    if why := _suspension_warning(client, place.bucket):
+        keys = groupby(client.versions(place.bucket, place.prefix), key=lambda info: info.key)
+        histories = (list(history) for _, history in keys)
+        if count := sum(
+            history[0].marker and _drops_null(history, _newest_restorable(history)) for history in histories
+        ):
+            confirm_or_warn(_null_warning(why, place.bucket, count_text(count, "object")))
 
 
-def _danger(why: str, bucket: str, objects: str) -> str:
-    """The warning that the null version of `objects` is replaced, and how to avoid that."""
+def _null_warning(why: str, bucket: str, objects: str) -> str:
     return (
         f'{why} restoring drops the version "{NULL}" of {objects} for good; to keep it, first run'
         f" `atoll bucket versioning {bucket} --enable`"
     )
 
 
-def _last(versions: Iterable[VersionInfo]) -> str | None:
-    """The id of the newest version that is not a delete marker; None if there is none, or the object was renamed
-    since. `versions` must be newest first."""
-    since = takewhile(lambda one: not one.moved_to, versions)
-    return next((one.version for one in since if not one.marker), None)
+def _newest_restorable(versions: Iterable[VersionInfo]) -> str | None:
+    """Skip delete markers, but stop at a rename. `versions` must be newest first."""
+    since = takewhile(lambda info: not info.moved_to, versions)
+    return next((info.version for info in since if not info.marker), None)
 
 
 def _restore_tree(client: Client, target: str, jobs: int) -> int:
-    """Restore each deleted object below the target that still has a version. Returns the exit code. First asks or warns
-    if that would replace null versions (`_guard_nulls`)."""
     place = below(target)
     _guard_nulls(client, place)
-    ended = _ended(client, place.bucket)
+    ended = _ended_shares(client, place.bucket)
 
     def bring_back(job: tuple[str, str]) -> Stored:
-        """Restore one deleted object; `job` is its key and the version to restore."""
         return _bring_back(client, place.bucket, *job, ended)
 
     def deleted() -> Iterator[tuple[str, str]]:
@@ -199,19 +191,20 @@ def _restore_tree(client: Client, target: str, jobs: int) -> int:
         return copy_each(client, deleted(), bring_back, lambda job: job[0], steps, jobs)
 
 
-def _ended(client: Client, bucket: str) -> list[ShareInfo]:
+def _ended_shares(client: Client, bucket: str) -> list[ShareInfo]:
     """The links and shares into a bucket whose files are gone; none if the credentials or the peer cannot list them."""
     try:
-        return [one for one in client.shares(people=True, bucket=bucket) if one.files_gone]
+        return [share for share in client.shares(people=True, bucket=bucket) if share.files_gone]
     except (Conflict, Denied, NotFound, UnknownArgument):
         return []
 
 
-def _uncover(client: Client, bucket: str, key: str, version: str) -> Stored | None:
+def _remove_markers(client: Client, bucket: str, key: str, version: str) -> Stored | None:
     """Remove the delete markers above `version`. None if something else is above it, or that is not allowed."""
-    found = _of_object(client, bucket, key)
-    above = list(takewhile(lambda one: one.marker and one.version != NULL, found))  # a put may replace "null"
-    old = next(iter(found[len(above) :]), None)
+    history = _of_object(client, bucket, key)
+    # The marker "null" is not removed, because a put may have replaced it meanwhile.
+    above = list(takewhile(lambda info: info.marker and info.version != NULL, history))
+    old = next(iter(history[len(above) :]), None)
     if old is None or old.version != version:
         return None
     try:
@@ -227,13 +220,14 @@ def _bring_back(
 ) -> Stored:
     """Restore a deleted object by copying `version` to its key. Raises Conflict if the first try finds the key in use.
 
-    If an answer is lost, return the object that now has the key, even if another client stored it. If there is none,
-    try again; UnknownOutcome is raised after TRIES tries. The copy requires a free key, so at most one try succeeds.
-
-    A file of one of `ended` is uncovered instead, because a link takes a copy for another file (GUEST-5).
+    The copy requires a free key, so at most one try succeeds. After a lost answer this returns the object that now has
+    the key, even if another client stored it. For a file of an `ended` share, the delete markers are removed instead,
+    because a link treats a copy as a different file (GUEST-5).
     """
-    was_shared = any(key == one.key if one.prefix is None else key.startswith(one.prefix) for one in ended)
-    if was_shared and (stored := _uncover(client, bucket, key, version)):
+    was_shared = any(
+        key == share.key if share.prefix is None else key.startswith(share.prefix) for share in ended
+    )
+    if was_shared and (stored := _remove_markers(client, bucket, key, version)):
         return stored
     for tries_left in reversed(range(TRIES)):
         try:
@@ -245,15 +239,14 @@ def _bring_back(
             if tries_left == TRIES - 1:
                 raise
         with suppress(NotFound):
-            found = client.stat(bucket, key)
-            return Stored(bucket, key, found.size, found.etag, found.version)
+            info = client.stat(bucket, key)
+            return Stored(bucket, key, info.size, info.etag, info.version)
     raise UnknownOutcome("it may have been restored, but another client has deleted it again")
 
 
 def _deleted(versions: Iterable[VersionInfo]) -> Iterator[tuple[str, str]]:
-    """The deleted keys, each with its newest version that is not a delete marker. Keys with only markers are left out,
-    and so are renamed ones. `versions` must be ordered by key, then newest first."""
-    for key, found in groupby(versions, key=lambda one: one.key):
-        newest = next(older := iter(found))
-        if newest.marker and (version := _last(chain([newest], older))) is not None:
+    """Yield (key, version to restore) for each deleted key. `versions` must be ordered by key, then newest first."""
+    for key, history in groupby(versions, key=lambda info: info.key):
+        newest = next(older := iter(history))
+        if newest.marker and (version := _newest_restorable(chain([newest], older))) is not None:
             yield key, version
