@@ -255,9 +255,9 @@ def test_a_worker_is_printed_when_it_gets_work_finishes_or_is_paused(listener: L
 def test_former_members_are_forgotten(listener: Listener) -> None:
     """Goal: nothing is kept about peers that have left the ring, so a long watch does not grow."""
     listener.hear("repair", hints(7), 5.0)
-    before = len(listener.changes._said)
+    before = len(listener.changes._reported)
     assert listener.lines("cluster", HEALTHY | {"nodes": [NODES[0]]}) == ["peer-2 is no longer a member"]
-    assert listener.lines("repair", {"workers": []}) == [] and len(listener.changes._said) == before - 1
+    assert listener.lines("repair", {"workers": []}) == [] and len(listener.changes._reported) == before - 1
 
 
 def test_a_move_to_another_peer_is_printed_with_both_names_and_the_reason(listener: Listener) -> None:
