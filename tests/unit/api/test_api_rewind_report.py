@@ -19,7 +19,7 @@ def test_a_file_that_came_back_is_reported_although_a_client_writes_it_before_th
     passes = [SimpleNamespace(changes={name: change}, rewind=None) for change in (restored, left_alone)]
     monkeypatch.setattr(rewind, "Rewinder", Mock(side_effect=passes))
     monkeypatch.setattr(rewind, "_read_timelines", AsyncMock(return_value=([restored], None)))
-    monkeypatch.setattr(rewind, "_shown", lambda _, change: change)
+    monkeypatch.setattr(rewind, "_change_entry", lambda _, change: change)
     past = SimpleNamespace(warnings=[], each=AsyncMock(return_value=1))
     progress = Progress(measuring=False, kinds={"returns", "changes"})
     assert asyncio.run(rewind._advance(None, past, name, True, 1, progress)).changes == [restored]
