@@ -43,7 +43,7 @@ from peer.tls.listener import TlsListener
 log = logging.getLogger(__name__)
 
 REQUEST_ID = istr("x-request-id")
-SWEEP_S = 0.25
+SWEEP_S = 0.25  # how often to look for stalled clients
 READ_BUFFER_BYTES = 64 * 1024
 """aiohttp stops reading a body when twice this many bytes wait. The socket is read 256 KiB at a time in any case: with four
 times this size a hundred uploads took 130 MiB more memory and were no faster."""
@@ -56,7 +56,7 @@ GRACE_S = 1.0
 """The grace period for a TLS handshake or request that has just begun when a stopping server closes its socket."""
 BACKLOG = 1024
 MAX_SKIPPED_BYTES = 256 * 1024
-SKIP_S = 1.0
+SKIP_S = 1.0  # how long to wait for the rest of a body that is discarded
 
 ContextT = TypeVar("ContextT", bound=Context)
 
@@ -169,7 +169,8 @@ class Server(ABC, Generic[ContextT]):
             await server.wait_for_close(min(pause_s, deadline_s - monotonic()))
 
     async def _sweep(self, server: HttpServer, shared: SharedPort | None) -> None:
-        """Abort stalled clients, and close connections after each response while leaving or if a sibling is fitter."""
+        """Abort stalled clients. Also decide whether responses close their connections: they do while this peer leaves
+        the ring, or while it is not ready and a sibling is in a better state."""
         requests, begun = self.context.requests, 0
         while True:
             await server.in_use.wait()
@@ -206,7 +207,7 @@ class Server(ABC, Generic[ContextT]):
             call.forwarded = call.request is not request
             ADDRESS.set(call.request.remote or "")
         clocks = self.context.replica.env.clocks
-        if clocks.corrects:  # browsers and SDKs set their time by it
+        if clocks.corrects:  # this machine's clock is wrong, and browsers and SDKs set their time by Date
             call.extra_headers[hdrs.DATE] = formatdate(self.context.replica.env.wall_us() / 1e6, usegmt=True)
         code, result = GONE, OK
         response: web.StreamResponse | None = None
@@ -218,7 +219,7 @@ class Server(ABC, Generic[ContextT]):
                     await clocks.confirm()
             try:
                 response = await self.answer(call)
-            except SlowBody:
+            except SlowBody:  # rights may have been revoked while the body arrived, so authorize again
                 call.received.clear()
                 with separate_permits():
                     response = await self.answer(call)

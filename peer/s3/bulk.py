@@ -31,7 +31,7 @@ async def delete_objects(call: S3Call) -> web.StreamResponse:
     keys. Other keys may have been deleted by then.
     """
     root = await call.read_xml("Delete")
-    call.to_delete = [
+    call.to_delete = [  # for the access log, also if the request is refused below
         (call.bucket, (entry.get("Key") or "").encode(), entry.get("VersionId"))
         for entry in root.all("Object")[:MAX_KEYS]
     ]

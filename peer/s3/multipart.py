@@ -62,7 +62,7 @@ from peer.s3.xml import Node, Xml, element
 MIN_PART_BYTES = 5 << 20
 """Applies to every part except the last."""
 SIZE = "x-amz-mp-object-size"
-ABORT_PAUSES_S = (0.05, 0.1, 0.2, 0.5, 1, 2, 4, 0)
+ABORT_PAUSES_S = (0.05, 0.1, 0.2, 0.5, 1, 2, 4, 0)  # the pause after each try; none after the last
 RANGE = "x-amz-copy-source-range"
 CHECKSUM = fields.CHECKSUM.name  # released name
 
@@ -136,7 +136,8 @@ async def _check_conditions(call: S3Call) -> None:
 
 
 async def _encryption_headers(call: S3Call) -> dict[str, str]:
-    """Call this before storing a part: if the bucket is encrypted meanwhile, the part stays plain until completion."""
+    """Return the answer's encryption headers. Call this before storing a part: if the bucket is encrypted in between,
+    the part stays plain until completion, and the answer must not call it encrypted."""
     bucket, _ = await call.context.gate.look(call.bucket, fresh=False)
     return customer.response_headers(call, bucket)
 
@@ -146,12 +147,12 @@ async def _upload_of(call: S3Call, key: CustomerKey | None) -> UploadRecord:
     upload = await call.objects.multipart.find(call.bucket, call.key, call.query["uploadId"])
     await encryption.check_requested(call)
     check(envelope_in(upload.more), key)
-    _check_repeated(call, upload)
+    _check_resent_headers(call, upload)
     return upload
 
 
-def _check_repeated(call: S3Call, upload: UploadRecord) -> None:
-    """Raise S3Error if tags, ACL, class or lock differ from the upload's. MinIO's clients repeat these headers."""
+def _check_resent_headers(call: S3Call, upload: UploadRecord) -> None:
+    """Raise S3Error if the tags, ACL, class or lock in the headers differ from the upload's. MinIO's clients resend them."""
     headers, lock, requested = call.headers, Lock.of(upload.more), locks.lock_in(call)
     same = {
         tagging.HEADER: tagging.tags_of(headers) == upload.tags,
@@ -175,7 +176,7 @@ async def put_part(call: S3Call) -> web.StreamResponse:
     """UploadPart: store the body as a part, replacing an earlier one of that number."""
     number, key = part_number(call), customer.key_of(call)
     upload = await _upload_of(call, key)
-    checksum, encrypted = Checksum.of(upload), await _encryption_headers(call)
+    checksum, encryption_headers = Checksum.of(upload), await _encryption_headers(call)
     body = body_of(call, None if checksum is None else checksum.algorithm)
     try:
         part = await call.objects.multipart.put_part(
@@ -192,7 +193,7 @@ async def put_part(call: S3Call) -> web.StreamResponse:
         )
     finally:
         body.done()
-    return web.Response(headers={"ETag": f'"{part.etag}"'} | sum_headers(part.sums) | encrypted)
+    return web.Response(headers={"ETag": f'"{part.etag}"'} | sum_headers(part.sums) | encryption_headers)
 
 
 async def copy_part(call: S3Call) -> web.StreamResponse:
@@ -202,7 +203,7 @@ async def copy_part(call: S3Call) -> web.StreamResponse:
     source = source_of(call)
     found = await find_source(call, source)
     span = _copy_range(call, found.head.size)
-    checksum, encrypted = Checksum.of(await _upload_of(call, key)), await _encryption_headers(call)
+    checksum, encryption_headers = Checksum.of(await _upload_of(call, key)), await _encryption_headers(call)
     multipart, target = call.objects.multipart, (call.bucket, call.key, call.query["uploadId"], number)
     if key is None and found.customer is None:
         digests = await _copied_part_digests(call, found, span, checksum)
@@ -218,7 +219,7 @@ async def copy_part(call: S3Call) -> web.StreamResponse:
         element("ETag", f'"{part.etag}"'),
         *part_sums(part),
     )
-    answer.headers.update(await source_version(call, source, found) | encrypted)
+    answer.headers.update(await source_version(call, source, found) | encryption_headers)
     return answer
 
 
@@ -241,7 +242,6 @@ async def _copied_part_digests(call: S3Call, found: Found, span: Span, checksum:
 
 
 def part_number(call: S3Call) -> int:
-    """Return the request's `partNumber`. Raises S3Error unless it is from 1 to MAX_PARTS."""
     return call.number("partNumber", None, 1, MAX_PARTS)
 
 
@@ -369,7 +369,7 @@ async def complete(call: S3Call) -> web.StreamResponse:
         parts,
         conditions=await call.permit.guarded(write_conditions(call.headers)),
         least_bytes=MIN_PART_BYTES,
-        seal=_seal(call, key),
+        seal=_completion_check(call, key),
         customer=key,
     )
     answer = xml_answer(
@@ -394,7 +394,7 @@ def _parse_part(part: Node) -> RequestedPart:
     return RequestedPart(int(number), part.need("ETag").strip().strip('"'), sums or None)
 
 
-def _seal(call: S3Call, key: CustomerKey | None) -> UploadSeal:
+def _completion_check(call: S3Call, key: CustomerKey | None) -> UploadSeal:
     """Return the callback that checks the parts against the request's headers, and computes the object's checksum."""
     size = call.number(SIZE, -1, 0, 2**63 - 1)
     kind = call.headers.get(f"{HEADER_PREFIX}type")
@@ -403,7 +403,7 @@ def _seal(call: S3Call, key: CustomerKey | None) -> UploadSeal:
         algorithm(name).check_form(value)
 
     def seal(upload: UploadRecord, parts: Sequence[Part]) -> Sealed:
-        _check_repeated(call, upload)
+        _check_resent_headers(call, upload)
         if given or Checksum.of(upload):  # as in S3, only a checksum needs the client's key
             check(envelope_in(upload.more), key)
         total = sum(part.size for part in parts)

@@ -111,7 +111,7 @@ def requested_fields(call: S3Call) -> More | None:
 async def need_locks(call: S3Call) -> None:
     """Raise Invalid unless the bucket has object lock. This spares the client from sending the body in vain."""
     buckets = call.objects.buckets
-    for fresh in (False, True):
+    for fresh in (False, True):  # the cached record may predate object lock
         if Default.of(await buckets.find(call.bucket, fresh=fresh)) is not None:
             return
     raise no_locks()

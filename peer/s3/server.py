@@ -51,9 +51,8 @@ class S3Server(Server[S3Context]):
         if hdrs.EXPECT in request.headers and not request.body_exists:
             _send_continue(call)
         host = request.headers.get(hdrs.HOST, "")
-        if (
-            site_bucket := context.sites.bucket_at(host)
-        ) is not None:  # such a host reaches only its website (SITE-1)
+        # A website's host name reaches only that website (SITE-1).
+        if (site_bucket := context.sites.bucket_at(host)) is not None:
             call.bucket = site_bucket
             return await site.answer(call)
         host_bucket = context.bucket_at(host)

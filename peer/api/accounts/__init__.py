@@ -7,8 +7,8 @@ users      /v1/users
 tenants    /v1/tenants
 policies   /v1/policies, /v1/groups
 keys       /v1/keys
-checks     /v1/keys/{key}/check
-applied    /v1/applied
+checks     /v1/keys/{key}/check: whether an access key may take an action
+applied    /v1/applied: which entries of `atoll apply` files were applied
 usage      /v1/usage
-console    the console's page, who is signed in, addresses for downloads
+console    the web UI: its static files, its session, and signed download URLs
 """

@@ -107,7 +107,7 @@ async def give_key(call: Call, access_key: AccessKeyId, body: KeyToGive) -> Give
 
     Repeating the request changes nothing. A revoked key cannot be given again. Every peer applies a change within 5 s.
     """
-    accounts, sender = call.context.accounts, call.principal.access_key
+    accounts, sender_key = call.context.accounts, call.principal.access_key
     if not body.plan:
         call.audit("key.create", f"{access_key} of {body.user}")
     rights = None
@@ -120,7 +120,7 @@ async def give_key(call: Call, access_key: AccessKeyId, body: KeyToGive) -> Give
     )
     if body.policy:
         existing = await accounts.keys.cached(access_key)
-        # An unchanged policy may be older than the checks, and must stay valid (NAMES-3).
+        # Check only a changed policy: earlier versions stored some that the checks refuse (NAMES-3).
         if existing is None or existing.narrowing.policy != body.policy:
             check_policy(body.policy)
             need_level(call.context.replica.epoch, body.policy)
@@ -128,17 +128,17 @@ async def give_key(call: Call, access_key: AccessKeyId, body: KeyToGive) -> Give
         try:
             await accounts.keys.give(given, plan=True)  # errors that a new user would not fix come first
         except Conflict:
-            if await accounts.users.of_login(body.user) is None:  # else both were created just now
+            if await accounts.users.of_login(body.user) is None:  # else user and key were created just now
                 raise
     owner = await accounts.users.find(body.user)
-    latest_us = (await accounts.keys.get(sender)).until_us if sender else 0
+    sender_until_us = (await accounts.keys.get(sender_key)).until_us if sender_key else 0
     if body.policies is not None:
         given = given._replace(policies=await accounts.policies.checked(owner.tenant, body.policies))
     key, is_new, changed, lost_last_policy = await accounts.keys.give(
         given._replace(user=owner.id, tenant=owner.tenant),
         replace=body.replace,
         plan=body.plan,
-        latest_us=latest_us,
+        latest_us=sender_until_us,
     )
     if not body.plan and not is_new:
         call.audit("key.change", f"{access_key} of {owner.name}")
@@ -169,7 +169,7 @@ async def revoke_key(call: Call, access_key: AccessKeyId) -> None:
 
 
 async def _owner(call: Call, name: str) -> records.User:
-    """Return the named user, or the sender for "". Only operators may name others. Access keys with grants are denied."""
+    """Return the named user, or the sender for "". Only operators may name others. Denies a sender whose key has grants."""
     users, principal = call.context.accounts.users, call.principal
     if name and (name != principal.name or not principal.caller.user):
         call.context.gate.check(principal, Action.Operate)
@@ -181,7 +181,8 @@ async def _owner(call: Call, name: str) -> records.User:
 
 
 async def find_key(call: Call, access_key: str) -> tuple[records.AccessKey, str]:
-    """Return a key and its user's name. Raises Denied if the sender has grants, or limits that this key lacks."""
+    """Return a key and its user's name. Only operators find the keys of other users. Raises Denied if the sender's key
+    has grants, or has policies and is neither this key nor one that created it."""
     accounts, principal = call.context.accounts, call.principal
     if not principal.operator:
         principal.need_user()

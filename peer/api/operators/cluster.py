@@ -29,7 +29,7 @@ async def overview(call: Call) -> records.Cluster:
     """Show the cluster as this peer sees it: its health, its epoch and its peers."""
     if call.context.backups.known:
         await call.context.backups.look_at_targets()
-        await call.context.cluster.poll_reports(force=True)  # an earlier poll would lack the result
+        await call.context.cluster.poll_reports(force=True)  # a cached poll would predate that check
     state = await call.context.cluster.overview(named=call.principal.operator)
     if call.principal.operator and (notes := call.context.cluster.notes() + await omission_notes(call)):
         state["notes"] = notes + state.get("notes", [])

@@ -71,7 +71,7 @@ class Get:
         """Return a lease on the chunk, after calling `repair` if a member has failed. Raises Corrupt if the chunk is
         lost (CHUNK-4), else Unavailable."""
         watch = Watchdog(self._shared.heard, lambda: self._pending, self._progress_needed, self._give_up)
-        if not self._places and not self._asked_all:  # a repair by the only owner
+        if not self._places and not self._asked_all:  # the only owner repairs its own copy
             self._ask_others()
         try:
             try:

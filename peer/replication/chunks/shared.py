@@ -58,7 +58,7 @@ class ChunkRing(Cluster, Protocol):
     def spin_ups(self) -> SpinUps: ...
 
     def can_confirm(self, member: str) -> bool:
-        """Whether a member may be asked to answer *written* (CONFIRM-1)."""
+        """Whether a member may be asked to answer a put before it syncs, and to confirm later (CONFIRM-1)."""
 
     def can_read_range(self, member: str) -> bool:
         """Whether a member may be sent READ_RANGE."""

@@ -11,8 +11,8 @@ from peer.replication.chunks.store import SMALL_BYTES
 
 
 class Spread:
-    """A peer prefers its own disk, which costs the least CPU. But when reads miss the page cache, it is faster to ask the
-    sibling to which it has the fewest reads in flight."""
+    """Chooses the disk for a large read. A peer prefers its own, which costs the least CPU. But when reads miss the page
+    cache, it is faster to ask the sibling to which it has the fewest reads in flight."""
 
     def __init__(self, is_candidate: Callable[[str], bool]) -> None:
         """`is_candidate` tells whether a member is on this machine and is expected to answer promptly."""
@@ -27,10 +27,10 @@ class Spread:
         if length <= SMALL_BYTES or not self.is_cold():
             yield members
             return
-        near = sorted(takewhile(self._is_candidate, members), key=self._reads.__getitem__)
-        chosen = Counter(near[:needed])
+        siblings = sorted(takewhile(self._is_candidate, members), key=self._reads.__getitem__)
+        chosen = Counter(siblings[:needed])
         self._reads += chosen
         try:
-            yield near + members[len(near) :]
+            yield siblings + members[len(siblings) :]
         finally:
             self._reads -= chosen

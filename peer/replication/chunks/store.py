@@ -67,7 +67,7 @@ SMALL_BYTES = 256 * 1024
 more."""
 FULL_MESSAGE = "its disk is full, except for space reserved for deletions"
 _ATTEMPTS_END = b"\xff" * 32
-"""Greater than every attempt, so that chunk key + _LAST ends a scan of the chunk's references."""
+"""Greater than every attempt, so that chunk key + _ATTEMPTS_END ends a scan of the chunk's references."""
 LEEWAY, LEEWAY_TO_SHRINK = 0.5, 0.75
 """The share of the free-space floor that the coder may use (SEG-11). It is larger for a record that will replace a larger
 one here: with a single limit, a peer could fill up with fragments that free space only elsewhere, and then never shrink.

@@ -341,7 +341,7 @@ class FragmentOrphans(Orphans):
         return True
 
     async def _held_by_owners(self, chunks: Sequence[bytes]) -> dict[bytes, list[bytes]]:
-        assert not chunks, "FRAG-10"
+        assert not chunks, "FRAG-10"  # `owns` is true for every fragment, so none gets here
         return {}
 
     async def step(self) -> tuple[int, int]:

@@ -106,7 +106,7 @@ class Purge(Worker):
 
     def summary(self) -> tuple[Any, Any]:
         """Which rows may be tombstones, and which floors all owners have."""
-        return {at: list(one.keys) for at, one in self._noted.items() if one.whole}, self._reported
+        return {at: list(noted.keys) for at, noted in self._noted.items() if noted.whole}, self._reported
 
     def resume(self, summary: tuple[Any, Any]) -> None:
         """Restore the state from the previous process's `summary`."""

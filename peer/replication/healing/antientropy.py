@@ -7,15 +7,15 @@ A pass compares all partitions that this peer shares with the other owners. One 
 every PASS_EVERY_S. A member whose last pass has not ended is left out. A member that comes back, or with which this
 peer had lost contact, is compared first. When a member dies or returns, the others are compared at once (`recheck`).
 
-A regular pass first asks each member for one digest of each dataset, over all partitions that the two share. Only
-datasets in which these *marks* differ are compared partition by partition.
+A regular pass first asks each member for a *mark* of each dataset (registers, chunks, fragments): one digest over all
+partitions that the two share. Only datasets whose marks differ are compared partition by partition.
 
 After a change of the ring, the chunks of partitions that this peer gained come first. They are fetched from the other
 owners and from former ones. Registers of such partitions are left out while their owners change. `merging` takes them
 over, and explains why a copy would not be safe.
 
-With a code, the holders of a partition's seats compare their fragments in the same way (`fragmentsync`). A gained seat is
-compared only with the current holders: the coder of a former one sends what it has.
+With an erasure code, the holders of a partition's seats compare their fragments in the same way (`fragmentsync`). For a
+gained seat only the current holders are asked, because a former holder sends its fragments by itself (`coder`).
 """
 
 from __future__ import annotations
@@ -45,9 +45,9 @@ GAINED_BATCH = 16
 short (WORK-1)."""
 STEP_S = 3.0
 """A step that has written chunks takes on further tasks for this long, so that small partitions share a flush."""
-MAX_SOON = 1000
+MAX_SOON = 1000  # waiting requests of `compare_soon`
 PASS_EVERY_S = 60.0
-BEAT_S = 1.0  # how often to check whether this process was suspended
+SUSPENSION_CHECK_S = 1.0  # how often to check whether this process was suspended
 SUSPENDED_S = 4.0
 """If this process was suspended for longer than this, it has missed writes: coordinators stop waiting for an owner
 after this time."""
@@ -106,15 +106,15 @@ class AntiEntropy(Worker):
         self._epoch = epoch
         self._alive = alive
         self._former = former
-        self._seen: Epoch | None = None
+        self._seen: Epoch | None = None  # the epoch for which `_plan_fetches` last ran
         self._shared: tuple[Epoch | None, _Shared] = None, {}
-        self._gains: tuple[Epoch | None, bool] = None, False
+        self._gains: tuple[Epoch | None, bool] = None, False  # the cached result of `_may_gain`
         self._incoming: dict[tuple[int, int], Sequence[str]] = {}
         """Gained (dataset, partition) -> the members that had it before, until one was compared. Only for reports."""
         self._tasks: deque[_Task] = deque()
-        self._running: list[_Task] = []  # begun, and not confirmed yet
+        self._running: list[_Task] = []  # begun, but what they fetched is not durable yet
         self._repeat_with: set[str] = set()  # members that need another pass after the current one (WORK-6)
-        self._to_confirm: list[str] = []  # members of this pass whose marks are not compared yet
+        self._marks_due: list[str] = []  # members of this pass whose marks are not compared yet
         self._to_recheck: dict[str, float] = {}
         """Members that were last compared before `_recheck_s` -> since when they are due."""
         self._recheck_s = float("-inf")
@@ -122,9 +122,9 @@ class AntiEntropy(Worker):
         self.has_marks: Callable[[str], bool] = lambda member: False
         """Whether a member answers COPY_MARKS."""
         self._soon: dict[tuple[str, int, int], float] = {}  # (member, dataset, partition) -> since when
-        self._began_s = self._beat_s = float("-inf")
+        self._began_s = self._awake_s = float("-inf")
         self._valid_from_s = float("inf")
-        """When the epoch last changed, or a chunk could not be fetched."""
+        """When the epoch last changed, or a chunk could not be fetched. `has_all_of` ignores earlier comparisons."""
         self._retry_at_s: dict[str, float] = {}
         self._failures: dict[str, int] = {}  # in a row
         self._compared: dict[str, float] = {}  # member -> when the last complete comparison with it began
@@ -142,8 +142,8 @@ class AntiEntropy(Worker):
     # --- events
 
     def returned(self, member: str) -> None:
-        """A member is reachable again or has restarted: end its back-off, and queue a full comparison with it. Only gained
-        partitions and those of `compare_soon` come first."""
+        """Handle a member that is reachable again or has restarted: end its back-off, and queue a full comparison with it,
+        ahead of everything except gained partitions and requests of `compare_soon`."""
         if member == self._me:
             return
         self._retry_at_s.pop(member, None)
@@ -169,16 +169,16 @@ class AntiEntropy(Worker):
         is_late = any(self.env.now() > since_s + RECHECK_S for since_s in self._to_recheck.values())
         return self._recheck_s if is_late else None
 
-    def _beat(self) -> None:
-        """Check every BEAT_S whether this process was suspended. If so, compare with all members: it has missed writes,
+    def _check_suspension(self) -> None:
+        """Check regularly whether this process was suspended. If so, compare with all members: it has missed writes,
         although it saw no member go away."""
-        self.env.call_later(self.env.until_tick_s(BEAT_S), self._beat)
+        self.env.call_later(self.env.until_tick_s(SUSPENSION_CHECK_S), self._check_suspension)
         now, epoch = self.env.now(), self._epoch()
-        if now - self._beat_s > BEAT_S + SUSPENDED_S and epoch is not None:
+        if now - self._awake_s > SUSPENSION_CHECK_S + SUSPENDED_S and epoch is not None:
             self.is_new = False
             for member in epoch.members:
                 self.returned(member.id)
-        self._beat_s = now
+        self._awake_s = now
 
     def compare_soon(self, member: str, dataset: int, partition: int) -> None:
         """Compare this partition with `member` before all queued tasks, because a read found something missing in it. If
@@ -188,7 +188,7 @@ class AntiEntropy(Worker):
             self.wake()
 
     def pulled(self, dataset: int, member: str, partition: int) -> None:
-        """The callback for `Copies.on_pulled`."""
+        """Record that a partition was compared with a member (`Copies.on_pulled`)."""
         self._countdown.pulled(dataset, partition)
         # Only a previous owner counts: two new owners agree while both are empty.
         if member in self._incoming.get((dataset, partition), ()):
@@ -218,7 +218,7 @@ class AntiEntropy(Worker):
         return bool(epoch.table.partitions_of(self._me) or (epoch.seats and epoch.seats.seats_of(self._me)))
 
     def _may_lack_fragments(self, epoch: Epoch, unsure: set[str]) -> bool:
-        """Whether k other holders of one of this peer's partitions are `unsure`. Only they may know of some chunk."""
+        """Whether k other holders of a partition are `unsure`: they may be the only ones that know of a chunk."""
         seats = epoch.seats
         if seats is None or len(unsure) < seats.code.k:
             return False
@@ -272,8 +272,8 @@ class AntiEntropy(Worker):
         self._countdown.forget_pace()
 
     def _update_countdown(self, epoch: Epoch) -> None:
-        """Reset the countdown in a new epoch, or when this peer has fallen behind. It counts the first kind of task that
-        exists, and prefers fragments to copies, as they have most of the bytes."""
+        """Reset the countdown in a new epoch, or when this peer has fallen behind. It follows one group of tasks only:
+        fragments if there are any, as they have most of the bytes; and of gained, missed and former, the first with any."""
         behind = self.behind
         self.is_new = self._me in epoch.joining or (self.is_new and behind)
         if epoch is not self._counted_in or (behind and not self._was_behind):
@@ -293,7 +293,7 @@ class AntiEntropy(Worker):
 
     def due_s(self) -> float:
         """Now if tasks are queued, else the time of the next pass. Requests of `compare_soon` do not count."""
-        return self.env.now() if self._tasks or self._to_confirm else self._began_s + PASS_EVERY_S
+        return self.env.now() if self._tasks or self._marks_due else self._began_s + PASS_EVERY_S
 
     async def step(self) -> bool:
         """Compare some partitions with one member, and fetch what this peer lacks. False if no member can be asked now."""
@@ -301,9 +301,9 @@ class AntiEntropy(Worker):
         if epoch is None:
             return False
         now = self.env.now()
-        if self._beat_s == float("-inf"):
-            self._beat_s = now
-            self._beat()
+        if self._awake_s == float("-inf"):
+            self._awake_s = now
+            self._check_suspension()
         if epoch is not self._seen:
             self._plan_fetches(epoch)
         if self._soon:
@@ -311,13 +311,13 @@ class AntiEntropy(Worker):
             return True
         if self._requested or now - self._began_s >= PASS_EVERY_S:
             self._begin_pass(epoch)
-        if self._to_recheck and not self._to_confirm:
+        if self._to_recheck and not self._marks_due:
             self._to_recheck = {m: since_s for m, since_s in self._to_recheck.items() if epoch.member(m)}
             # `_compare_marks` cannot count a member as compared while it has tasks as a current owner.
             unfinished = {task.member for task in self._tasks if not task.former}
-            self._to_confirm = sorted(self._to_recheck.keys() - unfinished)
-        if self._to_confirm:
-            await self._compare_marks(self._to_confirm.pop(), epoch)
+            self._marks_due = sorted(self._to_recheck.keys() - unfinished)
+        if self._marks_due:
+            await self._compare_marks(self._marks_due.pop(), epoch)
             return True
         self._update_countdown(epoch)
         task = self._next(now)
@@ -336,7 +336,7 @@ class AntiEntropy(Worker):
         with suppress(AtollError):  # the tasks will report the error
             theirs = await self._copies.marks(member, self._me) if self.has_marks(member) else []
         if self._epoch() is not epoch or member in self._still_in_pass():
-            return  # a whole comparison is due anyway
+            return  # a full comparison is due anyway
         marks = zip(self._copies.numbers, self.marks(member), theirs, strict=False)
         agreed = {dataset for dataset, mine, other in marks if mine is not None and mine == other}
         self._count(Pulled(sum(len(self._shared_with(member, dataset)) for dataset in agreed)))
@@ -397,7 +397,7 @@ class AntiEntropy(Worker):
         return "absence" if task.member in self._unsure else "regular"
 
     def _next_like(self, first: _Task) -> _Task | None:
-        """Pop the next task with the same member and purpose. Another member's would fetch unconfirmed chunks again."""
+        """Pop the next task with the same `purpose`. One with another member would fetch the unflushed chunks again."""
         for index, task in enumerate(self._tasks):
             if task.purpose == first.purpose and self.env.now() >= task.not_before_s:
                 del self._tasks[index]
@@ -479,12 +479,13 @@ class AntiEntropy(Worker):
                 self._incoming[dataset, p] = sources
 
     def _unfetched(self) -> set[int]:
-        """The incoming partitions. If only comparisons are left, one compared partition keeps the count above 0."""
+        """The gained partitions that are still to be fetched. If there are none, but comparisons for the change of the
+        ring remain, return one of those partitions, so that status does not report the change as done."""
         left = {p for task in self._left() if task.former or task.gained for p in task.partitions}
         return left & {p for _, p in self._incoming} or ({max(left)} if left else set())
 
     def _chunk_tasks(self, wanted: dict[str, list[int]], template: _Task) -> list[_Task]:
-        """Copies of `template` for these partitions by member. They alternate between the members, to spread the load."""
+        """Split each member's partitions into tasks like `template`. They alternate between members, to spread the load."""
         tasks: list[tuple[int, _Task]] = []
         for member in sorted(wanted) if template.dataset in self._copies.numbers else ():
             todo = wanted[member]
@@ -493,7 +494,7 @@ class AntiEntropy(Worker):
         return [task for _, task in sorted(tasks, key=lambda pair: pair[0])]
 
     def _gained_seats(self, epoch: Epoch, before: Epoch | None) -> list[int]:
-        """The partitions in which this peer has a new seat since `before`. Under a first code there is nothing to fetch."""
+        """The partitions in which this peer has a new seat since `before`. Empty if no fragments can exist yet."""
         if epoch.seats is None or before is None or not (before.has_fragments or epoch.unsettled):
             return []
         seats = ((p, seat_in(epoch, self._me, p)) for p in range(1 << epoch.partition_power))
@@ -534,7 +535,7 @@ class AntiEntropy(Worker):
         epoch = self._epoch()
         if estimate or epoch is None or epoch is self._seen:
             return estimate
-        if self._gains[0] is not epoch:  # every report asks, until the first step
+        if self._gains[0] is not epoch:  # cached, because every status report asks until the next step
             self._gains = epoch, self._may_gain(epoch)
         return int(self._gains[1])
 
@@ -582,14 +583,14 @@ class AntiEntropy(Worker):
         is_requested = self._take_request()
         self._repeat_with = waiting if is_requested else self._repeat_with & waiting
         is_regular = is_regular and not is_requested
-        self._to_confirm = []
+        self._marks_due = []
         for member in epoch.members:
             if member.id == self._me or member.id in waiting:
                 continue
             if not any(self._shared_with(member.id, dataset) for dataset in self._copies.numbers):
                 self._note_compared(member.id, self._began_s)
             elif is_regular and self._alive(member.id) and self.has_marks(member.id):
-                self._to_confirm.append(member.id)
+                self._marks_due.append(member.id)
             else:
                 self._tasks.extend(self._tasks_with(member.id))
                 if first:

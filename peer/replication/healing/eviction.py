@@ -85,8 +85,8 @@ class Eviction(Worker):
         self.detail = {"dead": 0, "held_back": 0, "removed": 0, "answered": 0, "restarts": 0}
 
     def outlook(self) -> dict[str, str]:
-        """By dead member, whether and when it will be removed, as text that follows "NAME is dead". If this worker has not
-        run for PAUSE_S, it counts as paused. Empty without a majority, because no time is counted then (EVICT-1)."""
+        """Say for each dead member whether and when it will be removed, as text that follows "NAME is dead". A worker that
+        has not run for PAUSE_S counts as paused. Empty without a majority, because no time is counted then (EVICT-1)."""
         if self._last_step_s is None or self.env.now() - self._last_step_s <= PAUSE_S:
             return {} if self._sightings.cut_off else {p.member: self._describe(p) for p in self._pending}
         epoch = self._replica.epochs.current

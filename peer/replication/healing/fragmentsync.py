@@ -33,7 +33,7 @@ def seat_in(epoch: Epoch | None, member: str, partition: int) -> bytes | None:
 
 
 def fellow_holders(epoch: Epoch, member: str, partitions: Iterable[int]) -> dict[str, list[int]]:
-    """By other member, those of these partitions in which both it and `member` have a seat."""
+    """Map each other holder to those of the `partitions` in which both it and `member` have a seat."""
     shared: dict[str, list[int]] = {}
     for partition in partitions if epoch.seats is not None else ():
         holders = epoch.holders(partition)

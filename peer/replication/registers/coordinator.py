@@ -187,7 +187,7 @@ class Registers:
             await self.wake(key)
         async with self.turn(key) as turn:
             change = _Change(self._shared, key, judge, gate, want_side, turn, budget_s, operation)
-            change.highest, change.since = above, follows
+            change.highest, change.follows = above, follows
             return await change.run()
 
     async def wake(self, key: bytes) -> None:
@@ -222,7 +222,7 @@ class Registers:
         return await self._spin_ups.read(read, self._ring.owners_of_row(key).everyone)
 
     async def peek(self, key: bytes, *, gate: int) -> ReadOk:
-        """Return the value that a change would find now, without a repair. It may not be chosen. Raises like `read`."""
+        """Return the value that a change would find now, without a repair. It need not be chosen. Raises like `read`."""
         await self.wake(key)
         shared, until_s = self._shared, self._env.now() + BUDGET_S
         while True:
@@ -332,11 +332,11 @@ class _Change:
         self.want_side = want_side
         self.op_id = operation or shared.env.rng.getrandbits(64).to_bytes(8, "big")
         self.repeatable = bool(operation)  # another coordinator may do the same change
-        self.sent = NONE  # the first ballot of this change's accepts, while one of them may still be chosen
+        self.in_doubt = NONE  # the ballot of this change's first accept, while any of them may be chosen
         self.last_sent = NONE
         self.bases: tuple[bytes, ...] = ()  # the values that these accepts would replace, until they lose
-        self.since: bytes | None = None  # `follows` of `Registers.change`
-        self.highest = NONE
+        self.follows: bytes | None = None  # see `Registers.change`
+        self.highest = NONE  # the next ballot must exceed it
         self.must_accept = False  # accept the judged value again, even if it is chosen
         self.tries = 0
         self.prepared: Round[PrepareOk]  # the round that prepared the current ballot
@@ -359,7 +359,7 @@ class _Change:
         shared = self.shared
         ring = shared.ring
         if not ring.is_member:  # only members may coordinate (ATTEMPT-2)
-            error = UnknownOutcome if self.sent else Unavailable
+            error = UnknownOutcome if self.in_doubt else Unavailable
             raise error("this peer is not in the ring any more; ask another one")
         self.owners, self.tag = ring.owners_of_row(self.key), ring.tag
         shared.counts["joint"] += self.owners.joint
@@ -378,17 +378,17 @@ class _Change:
         self.prepared = prepare
         member, best = max(prepare.oks, key=lambda ok: ok[1].ballot)
         chosen = all(reply.ballot == best.ballot for _, reply in prepare.oks)
-        if self.turn.ballot not in (None, best.ballot) and self.turn.ticket is None and not self.sent:
+        if self.turn.ballot not in (None, best.ballot) and self.turn.ticket is None and not self.in_doubt:
             # Another coordinator changed the key between two steps of this turn, and could keep doing so.
-            await self._wait_for_turn()
+            await self._wait_for_ticket()
             return None
-        if self.sent and max(reply.purge_floor for _, reply in prepare.oks) >= self.sent:
+        if self.in_doubt and max(reply.purge_floor for _, reply in prepare.oks) >= self.in_doubt:
             raise UnknownOutcome(  # the history that shows the outcome may be purged (FLOOR-4)
                 "the key was deleted before the outcome of this write was known; read the key"
             )
         if not self.bases:
-            self.sent = NONE
-        if self.sent:
+            self.in_doubt = NONE
+        if self.in_doubt:
             is_applied = self._includes_change(best)
             if is_applied is None:
                 raise UnknownOutcome(
@@ -398,14 +398,14 @@ class _Change:
                 return _as_done(await self._identity(ballot, member, best, chosen))
             if chosen and best.ballot > self.last_sent:
                 # A value without this change is chosen above all accepts sent, so none of them can be chosen now.
-                self.sent, self.bases = NONE, ()
+                self.in_doubt, self.bases = NONE, ()
             else:
                 chosen = False  # a minority may hold this change until a higher accept replaces it (REG-3)
         elif self.repeatable:
-            done = names_operation(best.value, self.op_id, self.since or b"")
+            done = names_operation(best.value, self.op_id, self.follows or b"")
             if done:  # an earlier coordinator made this change (REG-4)
                 return _as_done(await self._identity(ballot, member, best, chosen))
-            if done is None and self.since is not None:
+            if done is None and self.follows is not None:
                 raise Forgotten(
                     "another peer may have made this change already, before many others; read the key"
                 )
@@ -423,14 +423,14 @@ class _Change:
         )
         action = self.judge(current)
         if isinstance(action, Assign):
-            if not self.sent and (refusal := await self._full_disk_error(action.payload, ballot)):
+            if not self.in_doubt and (refusal := await self._full_disk_error(action.payload, ballot)):
                 raise refusal  # nothing changed: no accept of this change is in doubt (REG-3)
             value = wrap(action.payload, best.value, self.op_id)
             if await self._accept(ballot, value, action.side, base=best.value):
                 return Current(ballot, action.payload, action.side, current.payload, done=True, value=value)
             return None
         result = await self._identity(ballot, member, best, chosen and not self.must_accept)
-        if result is not None and self.sent and result.ballot <= self.last_sent:
+        if result is not None and self.in_doubt and result.ballot <= self.last_sent:
             # `_identity` skipped its accept, so a minority may still hold this change under a higher ballot (REG-3).
             self.shared.counts["unknown"] += 1
             raise UnknownOutcome(
@@ -498,9 +498,9 @@ class _Change:
         it (ACC-5). One owner that took it, was silent or may forget its refusal leaves doubt, even if most disks are full.
         """
         shared = self.shared
-        before = self.sent, self.last_sent, self.bases
+        before = self.in_doubt, self.last_sent, self.bases
         if base is not None:
-            self.sent, self.last_sent, self.bases = self.sent or ballot, ballot, (*self.bases, base)
+            self.in_doubt, self.last_sent, self.bases = self.in_doubt or ballot, ballot, (*self.bases, base)
         message = messages.Accept(self.tag, self.key, ballot, value, side, self.gate)
         accept = accept_round(
             shared.env, shared.send, message, self.owners, self._round_s(), shared.late, self._missed
@@ -508,7 +508,7 @@ class _Change:
         if await accept.start(self.owners.everyone):
             return True
         if accept.shut_out():
-            self.sent, self.last_sent, self.bases = before
+            self.in_doubt, self.last_sent, self.bases = before
         for member, reply in accept.refusals:
             if reply.status == IS_FULL:
                 shared.full_disks.note(member, True)
@@ -533,9 +533,9 @@ class _Change:
     async def _handle_failure(self, round_: Round[Any]) -> None:
         """Handle a round without a majority. Return when another attempt may succeed. Otherwise raise UnknownOutcome if
         an accept is in doubt, SlowDown if conflicts used up the time, or `error_of` the round."""
-        if self.shared.env.now() < self.until_s and await self._prepare_retry(round_):
+        if self.shared.env.now() < self.until_s and await self._recover_from(round_):
             return
-        if self.sent:
+        if self.in_doubt:
             self.shared.counts["unknown"] += 1
             raise UnknownOutcome(
                 f"the write may or may not have happened ({round_.summary()}); read before you repeat it"
@@ -543,11 +543,11 @@ class _Change:
         has_majority = self.owners.majority({member for member, _ in (*round_.oks, *round_.refusals)})
         raise busy_key() if has_majority and round_.conflict() else error_of([round_])
 
-    async def _prepare_retry(self, answers: Answers) -> bool:
+    async def _recover_from(self, answers: Answers) -> bool:
         """Remove or wait out the cause of a failed round. Return False if a retry would not help."""
         shared = self.shared
         newer = [gate.generation for gate in answers.refused(messages.GateRefusal) if gate.state == "newer"]
-        if newer and self.sent:
+        if newer and self.in_doubt:
             self._adopt_generation(max(newer))
             return True
         if (ballot := answers.conflict()) is not None:
@@ -560,17 +560,17 @@ class _Change:
             if self.turn.ticket is not None:  # another coordinator ignores tickets, or has a grant, too
                 await self._back_off()
             # A single conflict of a prepare usually comes from a restart or from another clock.
-            if self.conflicts > 1 or self.sent or answers.refused_with(QUEUED):
-                await self._wait_for_turn()
+            if self.conflicts > 1 or self.in_doubt or answers.refused_with(QUEUED):
+                await self._wait_for_ticket()
             return True
         if await wait_to_retry(shared.env, shared.ring, self.tag, [answers]):
             return True
-        if self.sent and shared.env.now() + HEDGE_S < self.until_s and self.tries - self.conflicts < 3:
+        if self.in_doubt and shared.env.now() + HEDGE_S < self.until_s and self.tries - self.conflicts < 3:
             await self._back_off()
             return True  # the next prepare may show the outcome
         return False
 
-    async def _wait_for_turn(self) -> None:
+    async def _wait_for_ticket(self) -> None:
         """Wait until the owners grant this peer's ticket. The deadline is put off while a majority answers (WAITING-1)."""
         shared, turn, env = self.shared, self.turn, self.shared.env
         if turn.ticket is None:
@@ -604,11 +604,11 @@ class _Change:
         elif is_applied:
             self.outcome = _as_done(_current(chosen))
         else:
-            self.bases = ()  # `sent` stays until a prepare has shown the purge floor (FLOOR-4)
+            self.bases = ()  # `in_doubt` stays until a prepare has shown the purge floor (FLOOR-4)
 
     def _includes_change(self, reply: ReadOk | PrepareOk) -> bool | None:
         """Whether a value includes this change's accept in doubt; None if its history is too short to tell."""
-        is_named = reply.ballot >= self.sent and names_operation(reply.value, self.op_id)
+        is_named = reply.ballot >= self.in_doubt and names_operation(reply.value, self.op_id)
         if is_named is None and all(reaches_back_to(reply.value, base) for base in self.bases):
             return False
         return is_named

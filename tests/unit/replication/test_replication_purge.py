@@ -358,7 +358,7 @@ def test_a_coordinator_paused_during_a_purge_reports_an_unknown_outcome() -> Non
         ballot, _ = await deleted_and_purged(world, a, b, c)
         turn = a.replica.registers.turn(KEY)
         slept = _Change(a.replica.registers._shared, KEY, lambda _: Keep, NO_GATE, False, turn, 4.0)
-        slept.sent = slept.last_sent = ballot
+        slept.in_doubt = slept.last_sent = ballot
         assert isinstance(await error_of(slept.run()), UnknownOutcome)
 
     simulate(scenario)

@@ -11,7 +11,7 @@ import click
 from peer.client.model import parse_time
 from peer.client.sync import Client
 from peer.errors import Invalid
-from peer.runtime.option import parse_time as seconds_in
+from peer.runtime.option import parse_time as parse_duration_s
 from tools.clikit.common_options import connects, lists
 from tools.clikit.output import Column, emit, time_text
 from tools.clikit.rules import Case, needs
@@ -32,7 +32,7 @@ class Moment(click.ParamType):  # type: ignore[type-arg]  # generic only in newe
         except ValueError:
             pass
         try:
-            return datetime.now(UTC) - timedelta(seconds=seconds_in(value))
+            return datetime.now(UTC) - timedelta(seconds=parse_duration_s(value))
         except (Invalid, OverflowError):
             self.fail(f"{value!r} is not a time; write it like 2027-01-31T12:00 or 7d", param, ctx)
 
@@ -70,7 +70,7 @@ def audit(since: datetime, until: datetime | None, user: str | None, kind: str |
 
 
 def _text(row: dict[str, Any]) -> str:
-    """Peers of earlier versions send no sentence."""
+    """The event as a sentence. Peers of earlier versions send none."""
     return str(row.get("text") or f"{row['who']}: {row['about']} ({row['result']})")
 
 

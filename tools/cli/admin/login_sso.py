@@ -107,7 +107,7 @@ def _queue_answer(answers: Answers, address: str) -> Mapping[str, str]:
 
 
 def _read_pasted(answers: Answers) -> None:
-    # Not sys.stdin: a thread that waits in it keeps the interpreter from ending.
+    # A thread that waits in sys.stdin keeps the interpreter from ending, so read the descriptor.
     with suppress(OSError):
         while line := os.read(0, 4096):
             if not _queue_answer(answers, line.decode(errors="replace")):

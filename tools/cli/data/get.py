@@ -47,7 +47,7 @@ class Fetch:
     folder: bool = False
     version: str | None = None
     now: tuple[str, str] | None = None
-    """The bucket and key that have `version`, if it was renamed."""
+    """The bucket and key under which the object is stored now; they differ from the requested ones after a rename."""
 
 
 @click.command()
@@ -85,8 +85,8 @@ def _get_object(source: str, target: str | None, version: str | None, at: dateti
         """The object's current bucket and key, and the version to fetch."""
         if at is None:
             return (bucket, key), version
-        then = Earlier(client, bucket, at).find(key)
-        return then.now or (bucket, key), then.version
+        past = Earlier(client, bucket, at).find(key)
+        return past.now or (bucket, key), past.version
 
     if target == "-":
         with connect() as client, explain_folder(client, bucket, key), explain_broken_pipe(source):
@@ -126,7 +126,6 @@ def _record(records: Records, bucket: str, key: str, path: Path) -> None:
 
 @contextmanager
 def explain_broken_pipe(source: str) -> Iterator[None]:
-    """Turn a BrokenPipeError into an error that names the object."""
     try:
         yield
     except BrokenPipeError:
@@ -142,7 +141,7 @@ def path_for(key: str, target: str | None) -> Path:
         what = "give a PATH, or -r for everything below it" if key.endswith("/") else "give a PATH"
         raise click.UsageError(f"the end of {key!r} cannot be a file name; {what}")
     folder = Path(target or ".")
-    # The first condition avoids the listing on most case-sensitive disks.
+    # `clash` lists the folder. The first condition avoids that on most case-sensitive disks.
     if (not name.isascii() or os.path.lexists(folder / name.swapcase())) and (
         why := clash(folder, name, Spellings())
     ):
@@ -153,8 +152,8 @@ def path_for(key: str, target: str | None) -> Path:
 def _get_tree(source: str, target: str | None, jobs: int, at: datetime | None) -> int:
     if target is None or target == "-":
         raise click.UsageError("give the folder to write to: get -r BUCKET/KEY DIR")
-    place, unmapped = below(source), 0
-    bucket, prefix = place.bucket, place.prefix
+    folder, unmappable = below(source), 0
+    bucket, prefix = folder.bucket, folder.prefix
     with connect() as client, LocalTree(Path(target)) as tree, Transfers("fetched") as transfers:
         client.on_trouble(transfers.say)
         earlier = None if at is None else Earlier(client, bucket, at, transfers.say)
@@ -162,7 +161,7 @@ def _get_tree(source: str, target: str | None, jobs: int, at: datetime | None) -
         extent = measure(listing(prefix), COUNT_S if has_terminal() else 0.0)
         if prefix and not extent.objects and not (earlier and earlier.missing):
             raise NotFound(
-                f"there was nothing below {place} then" if at else f"there is nothing below {place}"
+                f"there was nothing below {folder} then" if at else f"there is nothing below {folder}"
             )
         if extent.whole:
             transfers.expect(extent.objects, extent.size)
@@ -170,8 +169,8 @@ def _get_tree(source: str, target: str | None, jobs: int, at: datetime | None) -
         tally = Tally(jobs, transfers.say)
 
         def refuse(key: str, why: Unmappable) -> None:
-            nonlocal unmapped
-            unmapped += 1
+            nonlocal unmappable
+            unmappable += 1
             tally.fail(f"{key}: not written", why)
 
         entries = listing(prefix)
@@ -191,7 +190,7 @@ def _get_tree(source: str, target: str | None, jobs: int, at: datetime | None) -
                     break
     missing = earlier.missing if earlier else 0
     transfers.summary(tally.failed + missing, f" to the local folder {Path(target).absolute()}")
-    return PARTLY if unmapped or missing else tally.exit_code()
+    return PARTLY if unmappable or missing else tally.exit_code()
 
 
 def _plan(
@@ -201,24 +200,23 @@ def _plan(
     refuse: Callable[[str, Unmappable], None],
 ) -> Iterator[Fetch]:
     """Yield a `Fetch` for each entry, with its path relative to `prefix`. A key that cannot be a path goes to `refuse`.
-    Each fetch is added to the totals of `growing`, which is None if they are already known.
-    """
+    Each fetch is added to the expected totals of `growing`; pass None if the totals are already known."""
     shadows = Shadows()
     for entry in entries:
         assert isinstance(entry, ObjectInfo)  # without a delimiter there are no prefixes
         relative = entry.key[len(prefix) :]
-        folder = entry.size == 0 and entry.key.endswith("/")  # how S3 tools mark a folder
-        if folder and not relative:
+        is_folder = entry.size == 0 and entry.key.endswith("/")  # how S3 tools mark a folder
+        if is_folder and not relative:
             continue  # the object that stands for the folder itself
         try:
-            parts = parts_of(relative.removesuffix("/") if folder else relative)
+            parts = parts_of(relative.removesuffix("/") if is_folder else relative)
             shadows.check(entry.key)
         except Unmappable as why:
             refuse(entry.key, why)
             continue
         if growing is not None:
             growing.expect(1, entry.size)
-        yield Fetch(entry.key, parts, entry.size, folder, entry.version, entry.now)
+        yield Fetch(entry.key, parts, entry.size, is_folder, entry.version, entry.now)
 
 
 def fetch(client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: Transfers) -> None:
@@ -232,18 +230,18 @@ def fetch(client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: T
         transfers.begin(job.key, 0).end(worked=True)
         return
     single = job.size is None
-    owner = True if single else None
-    name = job.now or (bucket, job.key)
-    response = client.get(*name, size_hint=job.size, prefer_owner=owner, version=job.version)
+    prefer_owner = True if single else None
+    location = job.now or (bucket, job.key)
+    response = client.get(*location, size_hint=job.size, prefer_owner=prefer_owner, version=job.version)
     with response as download:
-        part = tree.create(job.parts)
+        temporary = tree.create(job.parts)
         try:
             with _progress(download, job.key, transfers, expected=not single):
-                download.write_to(part.file)
+                download.write_to(temporary.file)
                 info = download.info
-                part.commit(modified_ns(info.metadata, int(info.modified.timestamp()) * 10**9))
+                temporary.commit(modified_ns(info.metadata, int(info.modified.timestamp()) * 10**9))
         finally:
-            part.discard()
+            temporary.discard()
 
 
 @contextmanager

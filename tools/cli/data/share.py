@@ -186,7 +186,7 @@ def _usage_text(row: Mapping[str, Any]) -> str:
 
 
 def _people(row: Mapping[str, Any]) -> str:
-    """As in "with bob to edit", or "from ann to view"."""
+    """Describe who shares with whom, as in "with bob to edit" or "from ann to view"."""
     to = None if row.get("user") else row.get("to")
     who = f"with {to.get('user') or GROUP + to['group']}" if to else f"from {row.get('user')}"
     return f"{who} to {'edit' if row.get('edit') else 'view'}"

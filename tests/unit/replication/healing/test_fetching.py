@@ -70,8 +70,8 @@ def test_a_peer_is_new_until_it_has_caught_up_or_may_have_missed_writes(event: s
         await worker.step()
         assert worker.is_new and worker.behind
         if event == "stall":
-            worker._beat_s -= 60
-            worker._beat()
+            worker._awake_s -= 60
+            worker._check_suspension()
         elif event == "cut":
             Healing.heard(Mock(anti_entropy=worker, _reached={"a": 1}), "a", "suspect", 1)
         elif event == "restart":
