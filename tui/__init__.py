@@ -17,7 +17,7 @@ logs/        page 6: the journals of all peers
 browser/     page 7: buckets, objects and downloads
 
 Requests go through the public client. The peers judge the cluster's state; for the answers of an older one, this package
-calls their judges in `peer.status`.
+calls the same functions in `peer.status`.
 """
 
 from contextlib import suppress
@@ -25,7 +25,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from pkgutil import extend_path
 
-with suppress(FileNotFoundError):  # NEIGHBOUR-1
+with suppress(FileNotFoundError):  # a program's own folder `tui` stays importable (NEIGHBOUR-1)
     __path__ = [*extend_path([], __name__), *__path__]
 
 # A program's own `peer` must not be run from here.

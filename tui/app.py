@@ -1,7 +1,7 @@
 """What `atoll top` and `atoll dev` show: a header with the verdict and the age of the data, and the pages behind the
 keys 1 to 7.
 
-The app receives events from its source, folds them into a `State` and redraws the current page once a second, and
+The app receives events from its source, applies them to a `State` and redraws the current page once a second, and
 sooner after an event that is `URGENT`. It sends no requests by itself: what the user does goes through
 `source.client()`.
 """
@@ -36,7 +36,7 @@ from tui.pages import PAGES
 from tui.source import Source
 from tui.state import State
 from tui.top import Top
-from tui.troubles import TellsTroubles
+from tui.troubles import ReportsWorkerErrors
 from tui.widgets.footer import Keys
 from tui.widgets.header import page_line, verdict_line, view_line
 from tui.widgets.help import HelpScreen
@@ -46,12 +46,12 @@ if TYPE_CHECKING:
     from peer.client import Event
 
 REDRAW_S = 1.0
-SOON_S = 0.1
-"""Seconds between an urgent event and the drawing. What arrives in the meantime is drawn with it."""
+URGENT_DELAY_S = 0.1
+"""Delay of the redraw after an urgent event, so that a burst of events is drawn once."""
 URGENT = frozenset({"connected", "unreachable", "cluster", "membership", "epoch", "ring"})
 
 
-class TopApp(Top, TellsTroubles):
+class TopApp(Top, ReportsWorkerErrors):
     """The live view of a cluster.
 
     Args:
@@ -94,7 +94,6 @@ class TopApp(Top, TellsTroubles):
         redraw_s: float = REDRAW_S,
         state: State | None = None,
     ) -> None:
-        """Set up the app on page 1. It receives events only after the first picture (`_begin`)."""
         super().__init__()
         if self.no_color:  # Textual would turn red, and so every alarm, into a grey that is almost black
             self.ansi_theme_dark = TerminalTheme(
@@ -116,21 +115,18 @@ class TopApp(Top, TellsTroubles):
         self._drawn_at: float | None = None
         """When the data on the screen was reported, by `clock`. It keeps getting older while the drawing is paused."""
         self._pages: dict[int, Page] = {}
-        self._at = 1
-        self._soon: asyncio.TimerHandle | None = None
+        self._page_number = 1
+        self._redraw_timer: asyncio.TimerHandle | None = None
 
     def compose(self) -> ComposeResult:
-        """The header, page 1, the filter line, the newest lines of the journal, and the footer."""
         yield Static(id="header")
         with ContentSwitcher(id="pages", initial="page-1"):
-            yield self._made(1)
+            yield self._create_page(1)
         yield Input(id="filter")
         yield Newest(id="newest")
         yield Keys()
 
     def on_mount(self) -> None:
-        """Choose the ASCII style unless `unicode`, hide the filter line, and start periodic redraws if `redraw_s` is
-        set. `_begin` follows after the first picture."""
         self.set_class(not self.unicode, "-ascii")
         self.query_one("#filter", Input).display = False
         if self.redraw_s:
@@ -138,57 +134,50 @@ class TopApp(Top, TellsTroubles):
         self.call_after_refresh(self._begin)
 
     def _begin(self) -> None:
-        """After the first picture: set the event `shown`, draw, focus the page, and start to receive the source's
-        events."""
+        """Runs after the first frame, so that connecting does not delay it."""
         self.shown.set()
         self.redraw()
         self.page.take_focus()
         self.run_worker(self._listen(), name="events", exit_on_error=False)
 
-    # --- events in
+    # --- events
 
     async def _listen(self) -> None:
         """Apply the source's events until it ends. An error becomes the reason why the view is no longer updated."""
         try:
             async with aclosing(self.source.events()) as events:  # type: ignore[type-var]
                 async for event in events:
-                    self.hear(event)
+                    self.apply_event(event)
         except Exception as error:  # noqa: BLE001 (the screen must say why nothing changes any more, and stay open)
             self.state.refused = str(error) or repr(error)
             self.state.say(f"the view is no longer updated: {self.state.refused}", "error")
             self._redraw_soon()
 
-    def hear(self, event: Event) -> None:
-        """Apply one event. If its kind is URGENT, call `_redraw_soon`; any other waits for the next drawing."""
+    def apply_event(self, event: Event) -> None:
         self.state.apply(event, self.clock())
         if event.kind in URGENT:
             self._redraw_soon()
 
     def say(self, message: str, level: str = "info") -> None:
-        """Add a line of this program's own to the journal."""
         self.state.say(message, level)
         self._redraw_soon()
 
-    # --- pictures out
+    # --- drawing
 
     @property
     def page(self) -> Page:
-        """The current page."""
-        return self._pages[self._at]
+        return self._pages[self._page_number]
 
     def _redraw_soon(self) -> None:
-        """Schedule a drawing in `SOON_S`, unless one is scheduled, `redraw_s` is 0 or the app is not running."""
-        if self.redraw_s and self._soon is None and self.is_running:
-            self._soon = asyncio.get_running_loop().call_later(SOON_S, self._redraw_now)
+        if self.redraw_s and self._redraw_timer is None and self.is_running:
+            self._redraw_timer = asyncio.get_running_loop().call_later(URGENT_DELAY_S, self._redraw_now)
 
     def _redraw_now(self) -> None:
-        """Clear the mark that a redraw is scheduled, and redraw."""
-        self._soon = None
+        self._redraw_timer = None
         self.redraw()
 
     def redraw(self) -> None:
-        """Draw the header, the current page and the newest lines of the journal. While paused draw only the header, so
-        that the age of the data keeps growing. Does nothing unless the app is running."""
+        """While paused, only the header is drawn, so that the age of the data keeps growing."""
         if not self.is_running or not self.screen_stack:
             return
         base = self.screen_stack[0]
@@ -200,27 +189,23 @@ class TopApp(Top, TellsTroubles):
         lines = [
             view_line(self.top_title, state, now, reported_at=reported_at, paused=self.paused, width=width),
             verdict_line(state, now, unicode=self.unicode),
-            page_line({number: page.title for number, page in PAGES.items()}, self._at, width=width),
+            page_line({number: page.title for number, page in PAGES.items()}, self._page_number, width=width),
         ]
         header.update(Text("\n", no_wrap=True, overflow="crop").join(lines), layout=False)
         if not self.paused:
             self.redraw_page()
             newest = base.query_one("#newest", Newest)
-            newest.display = not self.page.has_news
+            newest.display = not self.page.shows_journal
             newest.show(self.state.journal)
 
     def get_line_filters(self) -> Sequence[LineFilter]:
-        """Textual's filters, followed by the one that blanks control characters."""
         return [*super().get_line_filters(), self._filter]
 
     def redraw_page(self) -> None:
-        """Draw the current page at once with the newest state, even while paused, and note when its data was
-        reported."""
         self._drawn_at = self.state.reported_at
         self.page.show(self.state)
 
     def show_panel(self, lines: Lines) -> None:
-        """Replace the lines of `atoll dev` on the overview."""
         self.panel = lines
         overview = self._pages.get(1)
         if isinstance(overview, Overview) and overview.is_mounted:
@@ -228,33 +213,29 @@ class TopApp(Top, TellsTroubles):
 
     # --- pages
 
-    def _made(self, number: int) -> Page:
-        """Create the page with this number and keep it in `_pages`. The caller mounts it."""
+    def _create_page(self, number: int) -> Page:
+        """The caller mounts the page."""
         page = self._pages[number] = PAGES[number].load()(id=f"page-{number}")
         return page
 
     async def action_page(self, number: int) -> None:
-        """Switch to page `number` (from 1), creating it on first use, and draw it even while paused. Closes the filter
-        line."""
+        """Pages are created on first use, and drawn even while paused."""
         switcher = self.query_one("#pages", ContentSwitcher)
         if number not in self._pages:
-            await switcher.add_content(self._made(number))
+            await switcher.add_content(self._create_page(number))
         self._close_filter()
-        self._at = number
+        self._page_number = number
         switcher.current = f"page-{number}"
         self.redraw_page()
         self.redraw()
         self.page.take_focus()
 
     async def open_peer(self, peer_id: str, *, back_to: int = 0) -> None:
-        """Show the page of one peer. Escape leads back to page `back_to`, or to the table of peers if it is 0."""
         await self.action_page(2)
         if isinstance(self.page, Peers):
             self.page.open(peer_id, back_to=back_to)
 
     def get_system_commands(self, screen: Screen[object]) -> Iterable[SystemCommand]:
-        """The palette's commands: the current page's, then the app's. Pausing and resuming repair on all peers are left
-        out if the UI is read-only."""
         yield from self.page.commands()
         for number, page in PAGES.items():
             opens = partial(self.call_later, self.action_page, number)
@@ -262,8 +243,8 @@ class TopApp(Top, TellsTroubles):
         if not self.readonly:
             for action in ACTIONS.values():
                 if not action.ring:
-                    does = partial(act, self, action.name, None)
-                    yield SystemCommand(title(action, None), action.says, does)
+                    callback = partial(act, self, action.name, None)
+                    yield SystemCommand(title(action, None), action.description, callback)
         yield SystemCommand("Pause", "stop updating the view, or continue (p)", self.action_pause)
         yield SystemCommand("Copy", "what the page shows, as text (c)", self.action_copy)
         yield SystemCommand("Theme", "light, dark and others", self.action_change_theme)
@@ -271,44 +252,43 @@ class TopApp(Top, TellsTroubles):
         yield SystemCommand("Quit", "leave (q)", self.action_quit)
 
     def action_command_palette(self) -> None:
-        """Open the command palette, unless a palette is open already."""
         if not isinstance(self.screen, CommandPalette):
             self.push_screen(CommandPalette(placeholder="type to find a command"))
 
     def search_themes(self) -> None:
-        """Open the palette in which the user chooses a theme."""
         self.push_screen(CommandPalette(providers=[ThemeProvider], placeholder="type to find a theme"))
 
     # --- keys
 
     def action_pause(self) -> None:
-        """Stop or resume the periodic drawing below the header. Events are still applied to the state meanwhile, so
-        switching pages or filtering shows the newest data."""
+        """Only the drawing pauses. Events are still applied, so switching pages or filtering shows the newest data."""
         self.paused = not self.paused
         self.redraw()
 
     def action_copy(self) -> None:
-        """Ask the terminal to copy the open page's text to the clipboard, and report the number of lines. A terminal
-        may ignore the request unnoticed."""
-        words = self.page.copied()
-        self.copy_to_clipboard(words)
-        self.say(f"copied {len(words.splitlines())} lines of {self.page.TITLE}")
+        """A terminal may silently ignore the request to copy."""
+        text = self.page.copied()
+        self.copy_to_clipboard(text)
+        self.say(f"copied {len(text.splitlines())} lines of {self.page.TITLE}")
 
     def action_help(self) -> None:
-        """Open the help: the keys of the current page and of the app, and what the page's drawings mean. A key is
-        listed only if it is enabled, and is meant for the footer or has a tooltip."""
-        own: dict[str, str] = {}
-        everywhere = {"pages": f"1 to {max(PAGES)}"}
+        """The help lists the enabled keys that are meant for the footer or have a tooltip."""
+        page_keys: dict[str, str] = {}
+        app_keys = {"pages": f"1 to {max(PAGES)}"}
         for active in self.screen.active_bindings.values():
             binding, node = active.binding, active.node
             # bindings of this package that the footer has no room for have a tooltip
-            named = binding.show or (binding.tooltip and node is not self)
-            if active.enabled and named and not isinstance(node, Screen):
-                keys = everywhere if node is self else own
+            is_listed = binding.show or (binding.tooltip and node is not self)
+            if active.enabled and is_listed and not isinstance(node, Screen):
+                keys = app_keys if node is self else page_keys
                 keys.setdefault(binding.description, self.get_key_display(binding))
         self.push_screen(
             HelpScreen(
-                self.page.TITLE, own, everywhere, self.page.MEANING, columns=1 if self.size.width < 78 else 2
+                self.page.TITLE,
+                page_keys,
+                app_keys,
+                self.page.MEANING,
+                columns=1 if self.size.width < 78 else 2,
             )
         )
 
@@ -318,7 +298,6 @@ class TopApp(Top, TellsTroubles):
         return shown if shown.isascii() else binding.key
 
     def action_filter(self) -> None:
-        """Open the line of the filter, unless the page has no filter."""
         if not self.page.PROMPT:
             return
         line = self.query_one("#filter", Input)
@@ -328,24 +307,21 @@ class TopApp(Top, TellsTroubles):
         line.focus()
 
     def action_escape(self) -> None:
-        """Close the line of the filter and clear the filter."""
         if self.query_one("#filter", Input).display or self.page.filter:
             self.page.set_filter("")
             self._close_filter()
             self.page.take_focus()
 
     def on_input_changed(self, event: Input.Changed) -> None:
-        """Pass the text of the filter line to the open page, if that line is visible."""
         if event.input.id == "filter" and event.input.display:
             self.page.set_filter(event.value)
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
-        """Enter in the line of the filter: pass the text to the page, and close the line."""
         if event.input.id == "filter":
             self.page.submit_filter(event.value)
             self._close_filter()
             self.page.take_focus()
 
     def _close_filter(self) -> None:
-        """Hide the line of the filter. The filter stays in effect."""
+        """The filter stays in effect."""
         self.query_one("#filter", Input).display = False

@@ -13,16 +13,15 @@ from textual.color import Color
 from textual.filter import LineFilter
 
 
-def clean(words: str, *, unicode: bool = True) -> str:
-    """The text with unprintable characters as escapes (CLEAN-1). Without `unicode` all characters outside ASCII are
-    escaped, too."""
-    if words.isprintable() and (unicode or words.isascii()):
-        return words
+def clean(text: str, *, unicode: bool = True) -> str:
+    """Escape unprintable characters (CLEAN-1). Without `unicode`, escape all characters outside ASCII, too."""
+    if text.isprintable() and (unicode or text.isascii()):
+        return text
     return "".join(
         char
         if char.isprintable() and (unicode or char.isascii())
         else char.encode("unicode_escape", "replace").decode()
-        for char in words
+        for char in text
     )
 
 
@@ -35,14 +34,13 @@ class NoControls(LineFilter):
     """Replaces unprintable characters by blanks of the same width (CLEAN-3)."""
 
     def apply(self, segments: list[Segment], background: Color) -> list[Segment]:
-        """Blank unprintable characters in text segments. Rich's own control segments pass unchanged."""
+        """Rich's own control segments pass unchanged."""
         if all(segment.control or segment.text.isprintable() for segment in segments):
             return segments
         return [segment if segment.control else _blanked(segment) for segment in segments]
 
 
 def _blanked(segment: Segment) -> Segment:
-    """The segment with its unprintable characters replaced by blanks of the same width."""
     text = "".join(char if char.isprintable() else " " * cell_len(char) for char in segment.text)
     return Segment(text, segment.style)
 
@@ -53,5 +51,4 @@ def one_line(text: str) -> str:
 
 
 def printable(text: str) -> str:
-    """The text as one line, with unprintable characters escaped."""
     return clean(one_line(text))

@@ -1,4 +1,4 @@
-"""What happened, newest last: entries of the peers' journals, and messages of this program itself. Bounded."""
+"""The peers' journal entries and this program's own messages, ordered by time and bounded in number."""
 
 from __future__ import annotations
 
@@ -17,8 +17,7 @@ LOCAL = "top"
 
 @dataclass(frozen=True, slots=True, order=True)
 class Entry:
-    """One line. `at` is in UTC. Entries are ordered by time, then by id. `level`: info, warning, error, or good, which
-    only this program uses."""
+    """Entries are ordered by `at` (UTC), then by id. `level` is info, warning, error, or good, which no peer sends."""
 
     at: datetime
     id: str
@@ -28,31 +27,28 @@ class Entry:
     code: str = field(compare=False)
     message: str = field(compare=False)
     about: str = field(default="", compare=False)
-    """The peer that news of gossip is about."""
+    """The peer that a gossip entry is about."""
     ring_changes: tuple[str, ...] = field(default=(), compare=False)
     """Phrases such as "peer-4 joins"."""
 
     @property
     def clock(self) -> str:
-        """The local time of day."""
         return self.at.astimezone().strftime("%H:%M:%S")
 
     @property
     def colour(self) -> str:
-        """The colour of the entry's level; "" (the terminal's own) for info and unknown levels."""
         return LEVEL_COLOURS.get(self.level, "")
 
     @property
     def text(self) -> str:
-        """The entry as it is copied: time in UTC, level, peer, kind and message in one line."""
+        """The entry as one line for the clipboard."""
         return (
             f"{self.at.strftime('%Y-%m-%dT%H:%M:%SZ')} {self.level} {self.node} {self.kind}: {self.message}"
         )
 
 
 def entry_of(data: Mapping[str, object]) -> Entry:
-    """The data of an event `log` as an entry. Missing fields become empty (the level: "info"), and an invalid time
-    becomes the beginning of 1970."""
+    """Parse the data of a `log` event. Missing fields become empty, and an invalid time becomes 1970-01-01."""
     node, about = data.get("node"), data.get("about")
     subjects = tuple(printable(str(subject)) for subject in about) if isinstance(about, list) else ()
     try:
@@ -78,12 +74,11 @@ class Journal:
     def __init__(self) -> None:
         self._entries: list[Entry] = []
         self._ids: set[str] = set()
-        self._said = 0
+        self._local_count = 0
         self.added = 0  # grows with every entry, so that a page knows whether to draw again
 
     def add(self, entry: Entry) -> bool:
-        """Add the entry unless one with its id is known. Returns whether it was added. Beyond `KEPT` entries the oldest
-        is dropped, which may be this one."""
+        """Return False for a duplicate. Beyond KEPT entries the oldest is dropped, which may be this one."""
         if entry.id in self._ids:
             return False
         insort(self._entries, entry)
@@ -94,15 +89,14 @@ class Journal:
         return True
 
     def say(self, at: datetime, message: str, level: str = "info") -> None:
-        """Add a message from the TUI itself. `at` is in UTC. `level`: as in `Entry`."""
-        self._said += 1
-        self.add(Entry(at, f"{LOCAL}-{self._said}", LOCAL, level, "view", "", printable(message)))
+        """Add a message of this program's own. `at` is in UTC."""
+        self._local_count += 1
+        self.add(Entry(at, f"{LOCAL}-{self._local_count}", LOCAL, level, "view", "", printable(message)))
 
     def __len__(self) -> int:
         return len(self._entries)
 
     def __iter__(self) -> Iterator[Entry]:
-        """The entries, oldest first."""
         return iter(self._entries)
 
     def newest(self, count: int) -> list[Entry]:

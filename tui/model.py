@@ -1,4 +1,4 @@
-"""The cluster and its peers as they are drawn, and words for numbers: pure functions, no I/O, no clock.
+"""The cluster and its peers as they are drawn, and formats for numbers: pure functions, no I/O, no clock.
 
 What was not reported is shown as a dash or as unknown, never as zero or as healthy: the answer of an older or half-started
 peer must not make the cluster look better than it is.
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 DASH = "-"
 LABELS = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 
-# None is close to the green, yellow and red that mean states.
+# These avoid the green, yellow and red that show states.
 PEER_COLOURS = (
     "#4e9fe5", "#c77dff", "#2ec4b6", "#f28ab2", "#a3b18a", "#f4a259",
     "#8d99ae", "#b08968", "#a5dcf5", "#d957b5", "#e3d0b4", "#7f7bf0",
@@ -45,7 +45,7 @@ class Look:
 
 
 COLOURS: Mapping[str, str] = {"fine": "green", "mind": "yellow", "act": "red"}
-"""By how serious the peers judge something to be."""
+"""By the severity that the peers report."""
 LOOKS: Mapping[str, Look] = {
     "alive": Look("alive", "●", "*", "green"),
     "suspect": Look("suspect", "◐", "?", "yellow"),
@@ -64,9 +64,9 @@ VERDICTS: Mapping[str, Look] = {
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """A peer's record, and its place in the table. `behind`: its epoch is older than the cluster's.
+    """A peer's record, with its label and colour. `behind`: its epoch is older than the cluster's.
 
-    `tui.members.machines` makes those of the other kinds: a machine with its `members`, whose id is what the API takes,
+    `tui.members.machines` creates the other kinds: a machine, which has `members` and an id that the API accepts,
     and a disk without a member. `inside`: it is listed below its machine.
     """
 
@@ -80,7 +80,6 @@ class Peer:
 
     @property
     def path(self) -> str:
-        """That of its disk; "" if it is not known."""
         return self.node["disk"]["path"] if "disk" in self.node else ""
 
     @property
@@ -103,58 +102,61 @@ class Peer:
     @property
     def look(self) -> Look:
         """The word and colour of the peer's standing. The glyph is that of its state, unless it is alive and troubled."""
-        word, serious = self.standing["word"], self.standing["look"]
+        word, severity = self.standing["word"], self.standing["look"]
         state = LOOKS.get(self.node["state"], LOOKS["unknown"])
         if self.standing["down"] and self.node["state"] == "alive":  # gossip has not noticed it yet
             state = LOOKS["dead"]
-        glyphs = ("◒", "~") if state.word == "alive" and serious != "fine" else (state.glyph, state.plain)
-        return Look(word, *glyphs, colour_of(serious))
+        glyphs = ("◒", "~") if state.word == "alive" and severity != "fine" else (state.glyph, state.plain)
+        return Look(word, *glyphs, colour_of(severity))
 
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
     """The cluster's record, and its peers sorted by name; first by machine, if it has `machines`."""
 
-    told: records.Cluster
+    record: records.Cluster
     peers: tuple[Peer, ...]
 
     @property
     def look(self) -> Look:
-        """The glyph, word and colour of the cluster's verdict."""
-        if is_only_moving(self.told):
+        if is_only_moving(self.record):
             return Look("MOVING", "◒", "~", "cyan")
-        return VERDICTS.get(self.told["verdict"], VERDICTS["unknown"])
+        return VERDICTS.get(self.record["verdict"], VERDICTS["unknown"])
 
     @property
     def summary(self) -> records.Summary:
-        return self.told["summary"]
+        return self.record["summary"]
 
     @property
     def epoch(self) -> tuple[int, int] | None:
-        return numbers_of(self.told["epoch"])
+        return numbers_of(self.record["epoch"])
 
 
 def colour_of(look: str | None) -> str:
-    """The colour of a judgement. One that is missing or unknown is not taken for fine."""
+    """The colour of a severity. A missing or unknown one must not look fine."""
     return COLOURS.get(look or "", "yellow")
 
 
 def numbers_of(epoch: records.Epoch | list[int] | None) -> tuple[int, int] | None:
-    """An epoch's generation and number; None unless both were reported."""
-    both = [epoch.get("generation"), epoch.get("number")] if isinstance(epoch, dict) else epoch or []
-    return (both[0], both[1]) if len(both) == 2 and both[0] is not None and both[1] is not None else None
+    numbers = [epoch.get("generation"), epoch.get("number")] if isinstance(epoch, dict) else epoch or []
+    return (
+        (numbers[0], numbers[1])
+        if len(numbers) == 2 and numbers[0] is not None and numbers[1] is not None
+        else None
+    )
 
 
 def cluster_of(document: object, *, paused: bool = False) -> Cluster:
     """Read the answer of `GET /v1/cluster`. `paused`: whether a worker is paused."""
-    told = reading.cluster(document, paused=paused)
-    newest = numbers_of(told["epoch"])
+    record = reading.cluster(document, paused=paused)
+    newest = numbers_of(record["epoch"])
     peers = []
     machines = {
-        one["name"]: at for at, one in enumerate(told["machines"]["each"] if "machines" in told else ())
+        machine["name"]: index
+        for index, machine in enumerate(record["machines"]["each"] if "machines" in record else ())
     }
     nodes = sorted(
-        told["nodes"], key=lambda node: (machines.get(node["zone"], 0), natural(node["name"]), node["id"])
+        record["nodes"], key=lambda node: (machines.get(node["zone"], 0), natural(node["name"]), node["id"])
     )
     labels = labels_of([node["name"] for node in nodes])
     # A colour follows its label when another peer leaves, unless two peers would then share it.
@@ -165,11 +167,11 @@ def cluster_of(document: object, *, paused: bool = False) -> Cluster:
         epoch = numbers_of(node["epoch"])
         behind = epoch is not None and newest is not None and epoch < newest
         peers.append(Peer(node, label, colour, behind))
-    return Cluster(told, tuple(peers))
+    return Cluster(record, tuple(peers))
 
 
 def labels_of(names: Sequence[str]) -> list[str]:
-    """One character for each peer: for the number that ends its name, unless two share one. The rest get free ones."""
+    """One character for each peer. It stands for the number that ends the name, unless two names share a number."""
     numbers = [int(match[0]) if (match := re.search("[0-9]{1,9}$", name)) else len(LABELS) for name in names]
     own = [LABELS[number : number + 1] for number in numbers]
     if any(label and own.count(label) > 1 for label in own):
@@ -179,18 +181,17 @@ def labels_of(names: Sequence[str]) -> list[str]:
 
 
 def refreshed(cluster: Cluster, requests: records.RequestsEvent) -> Cluster:
-    """A copy of the cluster, updated from the event `requests`: when each peer was last heard, and how much it stores.
-    That event comes every second."""
-    news = {one["id"]: one for one in requests["nodes"]}
-    if not news:
+    """A copy of the cluster with each peer's last contact and used bytes from `requests`, which comes every second."""
+    updates = {update["id"]: update for update in requests["nodes"]}
+    if not updates:
         return cluster
     peers = []
     for peer in cluster.peers:
         node = peer.node.copy()
-        if (one := news.get(peer.id)) is not None:
-            node["used_bytes"] = one.get("used_bytes", node.get("used_bytes"))
-            if one["last_heard_s"] is not None:
-                node["last_heard_s"] = one["last_heard_s"]
+        if (update := updates.get(peer.id)) is not None:
+            node["used_bytes"] = update.get("used_bytes", node.get("used_bytes"))
+            if update["last_heard_s"] is not None:
+                node["last_heard_s"] = update["last_heard_s"]
         peers.append(replace(peer, node=node))
     return replace(cluster, peers=tuple(peers))
 
@@ -201,7 +202,6 @@ def natural(name: str) -> list[str]:
 
 
 def headline(cluster: Cluster) -> str:
-    """The verdict and how many failures are tolerated, in one line; the title instead if it is an alarm."""
     summary = cluster.summary
     if summary.get("look") == "act" and summary["title"]:
         return f"{cluster.look.word}  {summary['title']}"
@@ -209,17 +209,16 @@ def headline(cluster: Cluster) -> str:
 
 
 def partition_words(cluster: Cluster) -> list[tuple[str, str]]:
-    """(words, colour) for the healthy, degraded and unavailable partitions. The last two are left out if there are none;
-    an unknown count is a dash."""
-    found = []
+    """(text, colour) for the healthy partitions, and for the degraded and unavailable ones if there are any."""
+    parts = []
     for key, colour in (("full", "green"), ("degraded", "yellow"), ("unavailable", "red")):
-        count, word = cluster.told["partitions"].get(key), "healthy" if key == "full" else key
+        count, word = cluster.record["partitions"].get(key), "healthy" if key == "full" else key
         if not isinstance(count, int):
-            found.append((f"{DASH} {word}", "bright_black"))
+            parts.append((f"{DASH} {word}", "bright_black"))
         elif count or key == "full":
-            is_move = key == "degraded" and is_only_moving(cluster.told)
-            found.append((f"{count:,} {'moving' if is_move else word}", colour))
-    return found
+            is_move = key == "degraded" and is_only_moving(cluster.record)
+            parts.append((f"{count:,} {'moving' if is_move else word}", colour))
+    return parts
 
 
 def shares(peers: Iterable[Peer]) -> list[tuple[Peer, float]]:
@@ -229,7 +228,7 @@ def shares(peers: Iterable[Peer]) -> list[tuple[Peer, float]]:
     return [(peer, share / total) for peer, share in owning]
 
 
-# --- words for numbers
+# --- formats for numbers
 
 
 size_words = partial(size_text, unknown=DASH)
@@ -238,8 +237,7 @@ share_words = partial(share_text, unknown=DASH)
 
 
 def epoch_words(epoch: tuple[int, int] | None, kind: str = "final") -> str:
-    """An epoch as "generation.number", followed by its kind unless that is "final" or "unknown": "1.7", "1.7 joint". A
-    dash for None."""
+    """Format an epoch as "1.7" or "1.7 joint"."""
     if epoch is None:
         return DASH
     return f"{epoch[0]}.{epoch[1]}" + ("" if kind in ("final", "unknown") else f" {kind}")

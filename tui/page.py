@@ -11,16 +11,16 @@ from textual.containers import Container
 from peer.base.words import plain
 from tui.state import State
 from tui.top import Top
-from tui.troubles import TellsTroubles
+from tui.troubles import ReportsWorkerErrors
 
 
-class Page(Container, TellsTroubles):
+class Page(Container, ReportsWorkerErrors):
     """One of the pages behind the keys 1 to 7. `show` is called when the page is opened, and at least once a second
     while it is open and the view is not paused."""
 
     TITLE: ClassVar[str] = "?"
     PROMPT: ClassVar[str] = "filter"
-    """The hint in the line that "/" opens; "" if the page has no filter."""
+    """The placeholder of the filter field, which "/" opens; "" if the page has no filter."""
 
     MEANING: ClassVar[str] = ""
     """What the page's drawings mean, shown by "?"."""
@@ -29,33 +29,30 @@ class Page(Container, TellsTroubles):
 
     @property
     def top(self) -> Top:
-        """The application that this page belongs to."""
         return cast("Top", self.app)
 
     @property
     def unicode(self) -> bool:
-        """Whether the page may draw characters outside ASCII."""
         return self.top.unicode
 
     @property
-    def has_news(self) -> bool:
-        """Whether the page itself shows the newest lines of the journal. If not, they stand below it."""
+    def shows_journal(self) -> bool:
+        """Whether the page shows the newest journal entries itself. If not, the app shows them below it."""
         return False
 
     def show(self, state: State) -> None:
-        """Draw the state."""
         raise NotImplementedError
 
     def set_filter(self, words: str) -> None:
-        """Set the filter and draw the page. Called whenever the text in the line of the filter changes."""
+        """Called whenever the text in the filter field changes."""
         self.filter = words
         self.top.redraw_page()
 
     def submit_filter(self, words: str) -> None:
-        """Called when the user presses Enter in the line of the filter. Does nothing by default."""
+        """Called when the user presses Enter in the filter field."""
 
     def take_focus(self) -> None:
-        """The page was opened: focus the widget that its keys apply to, by default the first that can take the focus."""
+        """Called when the page is opened. By default, focus the first widget that can take the focus."""
         for widget in self.query("*"):
             if widget.focusable:
                 widget.focus()
@@ -71,7 +68,6 @@ class Page(Container, TellsTroubles):
 
 
 def matches(words: str, *texts: str) -> bool:
-    """Whether each of the blank-separated `words` is a substring of at least one of the texts, ignoring case and accents.
-    True if there are no words."""
+    """Whether each of the `words` occurs in at least one of the texts, ignoring case and accents."""
     lower = [plain(text) for text in texts]
     return all(any(word in text for text in lower) for word in plain(words).split())

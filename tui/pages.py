@@ -1,4 +1,4 @@
-"""The pages by their keys. All but the first are imported when they are opened, so that the first picture appears sooner."""
+"""The pages by their keys. All but the first are imported when they are opened, so that the first frame appears sooner."""
 
 from __future__ import annotations
 

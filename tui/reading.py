@@ -1,9 +1,9 @@
 """Reads what a peer sends as the records of `peer.reports`, and never raises. Pure.
 
 A missing or invalid field becomes None where the record allows that. Otherwise text, lists and records become empty, and a
-state becomes "unknown". Such a number or truth value is left out, never taken as zero: read it with `get`.
+state becomes "unknown". An invalid number or boolean is left out, never taken as zero: read it with `get`.
 
-Nothing is judged here. What an older peer has not judged is judged by the functions that a peer of this version calls.
+If an older peer sends no verdicts, they are computed with the functions that a peer of this version calls.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ if TYPE_CHECKING:
     from peer.reports.records import Cluster, Lookup, RequestsEvent, Ring, RingChange, Views, Workers
 
 Reader = Callable[[Any], Any]
-"""Returns the value as its type has it, or INVALID."""
+"""Returns the value if it fits its type, or else INVALID."""
 INVALID = object()
 NOT_FILLED = frozenset(
     {"standing", "summary", "remedies", "tolerance", "advice", "opinion", "kinds", "outlook", "used_bytes"}
 )
-"""Fields that stay absent: judgements, which are then made here, and a figure whose last value then stays."""
+"""Fields that stay absent if missing: verdicts, which are then computed, and `used_bytes`, which keeps its last value."""
 
 
 def cluster(data: object, *, paused: bool = False) -> Cluster:
@@ -34,8 +34,10 @@ def cluster(data: object, *, paused: bool = False) -> Cluster:
 
 
 def workers(data: object) -> Workers:
-    found: Workers = _read("Workers", data)
-    return work.with_states({**found, "workers": [one for one in found["workers"] if one["worker"]]})
+    record: Workers = _read("Workers", data)
+    return work.with_states(
+        {**record, "workers": [worker for worker in record["workers"] if worker["worker"]]}
+    )
 
 
 def views(data: object) -> Views:
@@ -43,8 +45,7 @@ def views(data: object) -> Views:
 
 
 def ring(data: object) -> Ring:
-    """The rows of owners are not checked: there may be 65,536, and `peer.status.placement.partitions` marks the invalid
-    ones."""
+    """The owners are not validated here: there may be 65,536 rows, and `placement.partitions` marks invalid ones."""
     return cast("Ring", _read("Ring", data))
 
 
@@ -61,7 +62,7 @@ def change(data: object) -> RingChange:
 
 
 def _read(record: str, data: object) -> Any:
-    import msgspec  # the first picture need not wait for it
+    import msgspec  # the first frame need not wait for it
 
     from peer.reports import records
 
@@ -80,16 +81,18 @@ def _reader(kind: Any) -> Reader:
         return _record(kind)
     if type(None) in parts:
         inner = _reader(parts[0])
-        return lambda value: None if (found := inner(value)) is INVALID else found
+        return lambda value: None if (parsed := inner(value)) is INVALID else parsed
     if origin is list:
         item = _reader(parts[0]) if get_origin(parts[0]) is not list else lambda row: row
         return lambda value: (
-            [one for one in map(item, value) if one is not INVALID] if isinstance(value, list) else INVALID
+            [element for element in map(item, value) if element is not INVALID]
+            if isinstance(value, list)
+            else INVALID
         )
     if origin is dict:
         item = _reader(parts[1])
         return lambda value: (
-            {key: found for key, one in value.items() if (found := item(one)) is not INVALID}
+            {key: parsed for key, element in value.items() if (parsed := item(element)) is not INVALID}
             if isinstance(value, Mapping)
             else INVALID
         )
@@ -111,14 +114,14 @@ def _record(kind: Any) -> Reader:
     def read(value: Any) -> Any:
         if not isinstance(value, Mapping):
             return INVALID
-        found = dict(value)
+        record = dict(value)
         for name, reader, empty in fields:
-            one = reader(found.pop(name)) if name in found else INVALID
-            if one is INVALID and empty is not INVALID:
-                one = reader(empty)
-            if one is not INVALID:
-                found[name] = one
-        return found
+            parsed = reader(record.pop(name)) if name in record else INVALID
+            if parsed is INVALID and empty is not INVALID:
+                parsed = reader(empty)
+            if parsed is not INVALID:
+                record[name] = parsed
+        return record
 
     return read
 

@@ -14,7 +14,7 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
-if TYPE_CHECKING:  # importing it takes as long as drawing the first picture, which need not wait for it
+if TYPE_CHECKING:  # importing it takes as long as drawing the first frame, which need not wait for it
     from peer.client import AsyncClient, Event
 
 Keys = tuple[str, str]
@@ -32,9 +32,7 @@ class Source(Protocol):
         """The client; None while there are no credentials yet, and for recordings."""
         ...
 
-    async def close(self) -> None:
-        """Close the client, if there is one."""
-        ...
+    async def close(self) -> None: ...
 
 
 class Live:
@@ -59,8 +57,7 @@ class Live:
         self._client: AsyncClient | None = None
 
     async def events(self) -> AsyncIterator[Event]:
-        """Wait until the keys exist, then yield the cluster's events. Raises Denied when the credentials are refused,
-        and Invalid when the request is."""
+        """Waits until the keys exist. Raises Denied if the credentials are refused, and Invalid if the request is."""
         while (client := self.client()) is None:  # noqa: ASYNC110 (a file that another process writes)
             await asyncio.sleep(WAIT_S)
         async with aclosing(client.events()) as events:  # type: ignore[type-var]
@@ -68,7 +65,6 @@ class Live:
                 yield event
 
     def client(self) -> AsyncClient | None:
-        """The client, which is created as soon as the keys exist; None before."""
         if self._client is None and (keys := self._keys()) is not None:
             from peer.client import AsyncClient
 
@@ -83,7 +79,6 @@ class Live:
         return self._client
 
     async def close(self) -> None:
-        """Close the client, if it was created."""
         if self._client is not None:
             await self._client.close()
 
@@ -95,8 +90,7 @@ class Recorded:
         self._path = path
 
     async def events(self) -> AsyncIterator[Event]:
-        """The recorded events at their pace. Does not end after the last one. Raises ValueError at an invalid line, and
-        OSError if the file cannot be read."""
+        """Never ends. Raises ValueError at an invalid line, and OSError if the file cannot be read."""
         before_s = 0.0
         for at_s, event in recorded(self._path):
             await asyncio.sleep(max(0.0, at_s - before_s))
@@ -105,11 +99,9 @@ class Recorded:
         await asyncio.Event().wait()  # keep the last state on the screen
 
     def client(self) -> None:
-        """Always None: a recording has no cluster to ask."""
         return None
 
     async def close(self) -> None:
-        """Do nothing: a recording has no client."""
         return None
 
 

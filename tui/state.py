@@ -25,14 +25,13 @@ if TYPE_CHECKING:
     from peer.reports.records import RequestsEvent, Ring, Views, Workers
 
 HISTORY = 600  # values, one a second
-FAILURES_MOST = 50
+MAX_FAILURES = 50
 RATES = ("all", "errors", "bytes_in", "bytes_out", "backlog")
 
 
 @dataclass(frozen=True, slots=True)
 class Outage:
-    """No peer answers. `failures`: each endpoint that was tried, and why it failed. `since`: by the clock that `State.apply`
-    gets."""
+    """No peer answers. `failures` has each endpoint with its error. `since` is monotonic."""
 
     failures: tuple[tuple[str, str], ...]
     since: float
@@ -44,7 +43,7 @@ class State:
 
     wall: Callable[[], datetime] = lambda: datetime.now(UTC)
     endpoint: str = ""
-    answering: str = ""  # name of the peer that reports; "" until it has said it
+    answering: str = ""  # name of the peer that reports; "" until it is known
     cluster: Cluster | None = None
     ring: Ring | None = None
     views: Views | None = None
@@ -59,7 +58,7 @@ class State:
     )
     changed: dict[str, int] = field(default_factory=dict)
     _ranking: Ranking = field(default_factory=Ranking)
-    _overview: object = None  # the last event `cluster`, as it came
+    _overview: object = None  # the data of the last `cluster` event
 
     @property
     def stale(self) -> bool:
@@ -72,21 +71,22 @@ class State:
 
     @property
     def _paused(self) -> bool:
-        return self.repair is not None and any(one["state"] == "paused" for one in self.repair["workers"])
+        return self.repair is not None and any(
+            worker["state"] == "paused" for worker in self.repair["workers"]
+        )
 
     def ranking(self) -> Ranking:
         """The partitions by the newest ring and peers; empty until both are known."""
         if self.ring is not None and self.cluster is not None:
-            self._ranking.update(self.ring, self.cluster.told["nodes"])
+            self._ranking.update(self.ring, self.cluster.record["nodes"])
         return self._ranking
 
     def age_s(self, now: float) -> float | None:
-        """Seconds since a peer last confirmed the data (VIEW-2); None if none has yet."""
+        """Seconds since a peer last confirmed the data, which keep growing in an outage (VIEW-2); None if none has yet."""
         return None if self.reported_at is None else max(0.0, now - self.reported_at)
 
     def recent(self, rate: str, count: int) -> list[float | None]:
-        """At most the last `count` values of `rate`, one of RATES, oldest first. Each event `requests` adds one: one a
-        second, and none during an outage. None stands for a value that was not reported."""
+        """The last `count` values of one of RATES, oldest first: one a second, none during an outage, None if unreported."""
         values = self.history[rate]
         return list(islice(values, max(0, len(values) - count), None))
 
@@ -95,8 +95,7 @@ class State:
         self.journal.say(self.wall(), message, level)
 
     def apply(self, event: Event, now: float) -> None:
-        """Update the state with an event that arrived at `now`, in monotonic seconds. Every event is counted in
-        `changed`. An unknown kind has no other effect, as a newer peer may send more kinds."""
+        """`now` is monotonic. Unknown kinds of events are only counted, as a newer peer may send more kinds."""
         kind, data = event.kind, event.data
         self.changed[kind] = self.changed.get(kind, 0) + 1
         match kind:
@@ -105,11 +104,11 @@ class State:
             case "unreachable":
                 self._unreachable(data, now)
             case "hello":
-                self.answering = _name(data)
+                self.answering = _peer_name(data)
             case "cluster":
                 self._overview, self.reported_at = data, now
                 self.cluster = cluster_of(data, paused=self._paused)
-                self.answering = _name(data)
+                self.answering = _peer_name(data)
             case "requests":
                 self.requests, self.reported_at = reading.requests(data), now
                 if self.cluster is not None:
@@ -131,34 +130,29 @@ class State:
                 self.say(f"{data.get('events')} events were skipped, because they came too fast", "warning")
 
     def _connected(self, data: Mapping[str, Any]) -> None:
-        """The client has connected to a peer: note its endpoint, forget the previous peer's name, and end the outage.
-        Every connection but the first is written to the journal."""
-        url, before, why = str(data.get("url") or ""), data.get("before"), data.get("why")
-        if self.outage is not None and before is not None:
-            self.say(f"{_address(url)} answers again", "good")
-        elif before is not None and before != url:
+        url, previous_url, reason = str(data.get("url") or ""), data.get("before"), data.get("why")
+        if self.outage is not None and previous_url is not None:
+            self.say(f"{_without_scheme(url)} answers again", "good")
+        elif previous_url is not None and previous_url != url:
             self.say(
-                f"moved to {_address(url)}: {_address(str(before))} no longer answers ({why})", "warning"
+                f"moved to {_without_scheme(url)}: {_without_scheme(str(previous_url))} no longer answers ({reason})",
+                "warning",
             )
-        elif before is not None:
-            self.say(f"connected to {_address(url)} again ({why})", "warning")
+        elif previous_url is not None:
+            self.say(f"connected to {_without_scheme(url)} again ({reason})", "warning")
         self.endpoint, self.answering, self.outage = url, "", None
 
     def _unreachable(self, data: Mapping[str, Any], now: float) -> None:
-        """Record in `outage` that no peer answers, with the event's first FAILURES_MOST failures. Only the beginning of
-        an outage is written to the journal."""
-        failures = tuple((str(url), str(why)) for url, why in data.get("failures") or ())
+        failures = tuple((str(url), str(reason)) for url, reason in data.get("failures") or ())
         if self.outage is None:
             self.say("no peer answers; still trying", "error")
         since = self.outage.since if self.outage is not None else now
-        self.outage = Outage(failures[:FAILURES_MOST], since)
+        self.outage = Outage(failures[:MAX_FAILURES], since)
 
 
-def _name(data: Mapping[str, Any]) -> str:
-    """The name of the peer that sent an event; "" if it is missing."""
+def _peer_name(data: Mapping[str, Any]) -> str:
     return str(peer.get("name") or "") if isinstance(peer := data.get("peer"), Mapping) else ""
 
 
-def _address(url: str) -> str:
-    """The URL without its scheme."""
+def _without_scheme(url: str) -> str:
     return url.rpartition("//")[2]

@@ -8,8 +8,7 @@ import sys
 
 
 def can_unicode() -> bool:
-    """Whether the terminal can show braille and the like, judged by the encodings of the output and of the locale.
-    False on the Linux console."""
+    """Whether the terminal can show braille and the like, judged by the encodings of the output and the locale."""
     if os.environ.get("TERM") == "linux":
         return False  # the console's font has no braille
     names = (getattr(sys.stdout, "encoding", None) or "", locale.getpreferredencoding(False))

@@ -15,7 +15,6 @@ class Top(App[None]):
 
     source: Source
     state: State
-    """All that is known of the cluster."""
     unicode: bool
     """False draws everything in ASCII."""
     readonly: bool
@@ -42,9 +41,9 @@ class Top(App[None]):
         raise NotImplementedError
 
     def action_filter(self) -> None:
-        """Open the line of the filter, unless the page has no filter."""
+        """Open the filter field, unless the page has no filter."""
         raise NotImplementedError
 
     def action_escape(self) -> None:
-        """Close the line of the filter and clear the filter."""
+        """Close the filter field and clear the filter."""
         raise NotImplementedError

@@ -14,7 +14,7 @@ from peer.errors import Conflict, Unavailable
 from tests.support.terminal.canned import cluster, degraded, healthy_events, node, play, screen, tell, until
 from tests.support.terminal.obeying import MOVES, Obeying
 from tui.app import TopApp
-from tui.commands.acting import NO_CLUSTER, Acting
+from tui.commands.acting import NO_CLUSTER, ActionDialog
 from tui.commands.actions import ACTIONS, impact, outcome, refusal, title
 from tui.model import Peer, cluster_of
 
@@ -104,7 +104,7 @@ def test_enter_cancels_the_dialog_and_only_the_plan_was_requested() -> None:
         await opened(app, pilot, "2", "down", "D", shows="8,192 copies, about 12 GiB")
         assert "Drain peer-2?" in screen(app)
         await pilot.press("enter")
-        assert not isinstance(app.screen, Acting)
+        assert not isinstance(app.screen, ActionDialog)
         assert client.asked == [("drain", TWO, True)]
 
     play(healthy_events(), story, client=client)
@@ -121,7 +121,7 @@ def test_a_confirmed_action_is_sent_once_and_its_result_is_logged() -> None:
         await until(pilot, lambda: "Requested." in screen(app))
         assert app.screen.query_one("#dialog-yes").disabled
         client.go.set()
-        await until(pilot, lambda: not isinstance(app.screen, Acting))
+        await until(pilot, lambda: not isinstance(app.screen, ActionDialog))
         await tell(app, pilot)
         assert client.asked == [("drain", TWO, True), ("drain", TWO, False)]
         assert "Drain peer-2: accepted: about 12 GiB move now" in screen(app)
@@ -154,10 +154,10 @@ def test_a_peer_is_removed_only_after_its_exact_name_is_typed() -> None:
         await opened(app, pilot, "2", "down", "X", shows="Type peer-2 to confirm")
         await until(pilot, lambda: "8,192 copies" in screen(app))
         await pilot.press("shift+tab", *"peer-", "enter")
-        assert isinstance(app.screen, Acting) and len(client.asked) == 1
+        assert isinstance(app.screen, ActionDialog) and len(client.asked) == 1
         await pilot.press("2", "tab", "tab", "enter")
         await until(pilot, lambda: ("remove", TWO, False) in client.asked)
-        await until(pilot, lambda: not isinstance(app.screen, Acting))
+        await until(pilot, lambda: not isinstance(app.screen, ActionDialog))
 
     play(healthy_events(), story, client=client)
 
@@ -204,7 +204,7 @@ def test_a_refused_plan_or_action_shows_the_message_of_the_server(when: str) -> 
         text = " ".join(screen(app).replace("│", " ").split())
         assert REFUSAL in text and "Close" in text and "Remove" not in text.partition("?")[2]
         await pilot.press("enter")
-        assert not isinstance(app.screen, Acting)
+        assert not isinstance(app.screen, ActionDialog)
         assert f"Remove peer-2: {REFUSAL}" in app.state.journal.newest(1)[0].message
 
     play(healthy_events(), story, client=client, size=(100, 30))
@@ -228,7 +228,7 @@ def test_repair_is_paused_and_resumed_on_the_selected_peer(key: str, verb: str) 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await opened(app, pilot, "2", "down", key, shows="12 items wait now; 1 of 1 workers are paused.")
         await pilot.press("right", "enter")
-        await until(pilot, lambda: not isinstance(app.screen, Acting))
+        await until(pilot, lambda: not isinstance(app.screen, ActionDialog))
         await tell(app, pilot)
         assert client.asked == [(verb, "all", TWO)]
         assert f"{verb.capitalize()} repair on peer-2: done" in screen(app)
@@ -246,7 +246,7 @@ def test_the_palette_finds_actions_on_all_peers_and_on_one_by_name() -> None:
         await pilot.press("enter")
         await until(pilot, lambda: "13 items wait now; 1 of 2 workers are paused." in screen(app))
         await pilot.press("right", "enter")
-        await until(pilot, lambda: not isinstance(app.screen, Acting))
+        await until(pilot, lambda: not isinstance(app.screen, ActionDialog))
         await tell(app, pilot)
         assert "Pause repair on all peers: done, but not on peer-3: it did not answer" in screen(app)
         await opened(app, pilot, "colon", *"drain peer-3", shows="Drain peer-3")
@@ -286,7 +286,7 @@ def test_readonly_hides_keys_and_commands_that_change_the_cluster() -> None:
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("2", "down", *"DUXPR")
         await tell(app, pilot)
-        assert not isinstance(app.screen, Acting) and "drain" not in screen(app)
+        assert not isinstance(app.screen, ActionDialog) and "drain" not in screen(app)
         await pilot.press("question_mark")
         await pilot.pause()
         assert "remove" not in screen(app)

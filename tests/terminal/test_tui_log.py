@@ -15,7 +15,7 @@ from tests.support.terminal.canned import TERMINALS, Clock, healthy_events, play
 from tui.app import TopApp
 from tui.journal import KEPT, entry_of
 from tui.logs.log import LogRows
-from tui.logs.logrows import detail_words, found, log_rows, moment_words
+from tui.logs.logrows import detail_words, log_rows, matching, moment_words
 
 NOON = datetime(2026, 11, 21, 12, 0, tzinfo=UTC)
 
@@ -57,13 +57,13 @@ def test_an_event_must_match_every_field_and_word_of_a_filter(
 ) -> None:
     """Goal: a filter can name fields and contain other words. All of them must match."""
     entries = [entry_of(entry(number)) for number in range(6)]
-    assert [each.id for each in found(entries, words, levels)] == [f"a-1-{number}" for number in numbers]
+    assert [each.id for each in matching(entries, words, levels)] == [f"a-1-{number}" for number in numbers]
 
 
 @given(st.text(max_size=20))
 def test_no_filter_text_raises_an_error(words: str) -> None:
     """Goal: no text as a filter raises an error."""
-    assert len(found([entry_of(entry(1)), entry_of({})], words, ())) <= 2
+    assert len(matching([entry_of(entry(1)), entry_of({})], words, ())) <= 2
 
 
 def test_times_are_local_and_have_a_date_unless_they_are_of_today(monkeypatch: pytest.MonkeyPatch) -> None:

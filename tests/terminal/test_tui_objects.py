@@ -33,7 +33,7 @@ from tests.support.terminal.canned import (
 )
 from tui.app import TopApp
 from tui.browser.listing import ITSELF, Listing
-from tui.browser.objects import Endless
+from tui.browser.objects import PagedRows
 from tui.browser.objectwords import object_lines, owner_lines
 from tui.browser.saving import Transfer, file_name, target_of, target_problem
 from tui.widgets.dialog import Ask, Confirm
@@ -194,7 +194,7 @@ def test_bucket_prefix_and_object_open_and_close_step_by_step_at_every_size(
         await press(app, pilot, "escape", "backspace", "backspace")
         assert "readme" in screen(app) and "partition 5" not in screen(app)
         await press(app, pilot, "escape", "escape")
-        assert "all buckets" in screen(app) and app.query_one(Endless).current.name == "photos"
+        assert "all buckets" in screen(app) and app.query_one(PagedRows).current.name == "photos"
 
     browse(store, story, size=size, unicode=unicode)
 
@@ -211,8 +211,8 @@ def test_strange_keys_are_shown_safely(store: FakeCluster) -> None:
         for words in (r"evil\x1b[2J\x07", r"\u202etxt.exe", r"new\nline", "../", "xxx…", r"\\", "grün"):
             assert words in text, (words, text)
         for name in (r"evil\x1b[2J\x07", "x" * 60):
-            app.query_one(Endless).choose(
-                next(i.name for i in app.query_one(Endless).rows if name in i.shown)
+            app.query_one(PagedRows).choose(
+                next(i.name for i in app.query_one(PagedRows).rows if name in i.shown)
             )
             await press(app, pilot, "enter")
             assert name in screen(app) and "photos/" in screen(app) and "5 B" in screen(app)
@@ -396,7 +396,7 @@ def test_a_cancelled_download_leaves_no_partial_file(store: FakeCluster, tmp_pat
         assert "a download is already running" in screen(app)
         await pilot.press("x")
         await until(pilot, lambda: not os.listdir(tmp_path))
-        await until(pilot, lambda: not app.page._fetching.under_way)  # type: ignore[attr-defined]
+        await until(pilot, lambda: not app.page._downloader.under_way)  # type: ignore[attr-defined]
         await tell(app, pilot)
         assert "cancelled; nothing was written" in screen(app) and "x cancels" not in screen(app)
         for peer in store.peers:

@@ -74,7 +74,7 @@ def test_a_played_recording_always_shows_the_verdict_and_every_state_of_its_peer
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         for number, event in enumerate(events):
-            app.hear(event)
+            app.apply_event(event)
             if event.kind in ("cluster", "membership", "epoch") or number == len(events) - 1:
                 await pilot.press("12"[number % 2])
                 await tell(app, pilot)

@@ -299,7 +299,7 @@ def test_a_command_is_sent_only_after_its_confirmation(
         if asked is not None:
             await finished(app)
             await tell(app, pilot)
-            assert f"hints {VERBS[asked[0]].did} on 2 peers" in screen(app)
+            assert f"hints {VERBS[asked[0]].past_tense} on 2 peers" in screen(app)
 
     play(told(), story, client=client)
     assert client.asked == ([asked] if asked else [])

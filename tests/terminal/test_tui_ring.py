@@ -37,7 +37,7 @@ from tests.support.terminal.canned import (
 from tests.support.terminal.recordings import DATA
 from tui.app import TopApp
 from tui.model import cluster_of
-from tui.partitions.found import FOUND_COLUMNS, FoundRow, rows_of, summary
+from tui.partitions.found import LOOKUP_COLUMNS, LookupRow, rows_of, summary
 from tui.partitions.heatmap import WORDS
 from tui.partitions.mapview import AXIS, MapView
 from tui.partitions.ringwords import _append_owners
@@ -257,11 +257,11 @@ def test_a_map_that_changes_while_it_is_hidden_keeps_its_width() -> None:
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await shown(app, pilot, "3")
         view = app.query_one(MapView)
-        before = view.under
+        before = view.cell_partitions
         await pilot.press("4")
         assert not view.size
-        view.relay()
-        assert view.under == before
+        view.lay_out()
+        assert view.cell_partitions == before
 
     play(events(), story, size=(160, 48))
 
@@ -341,11 +341,13 @@ def test_keys_and_mouse_move_the_cursor_and_n_jumps_to_the_next_problem() -> Non
         view = app.query_one(MapView)
         view.go(4094)
         text = await shown(app, pilot, "full_stop", "full_stop")
-        assert "partition 4,095" in text and "hash fff00000 to ffffffff" in text and 4095 in view.under
+        assert (
+            "partition 4,095" in text and "hash fff00000 to ffffffff" in text and 4095 in view.cell_partitions
+        )
         await shown(app, pilot, "home", "down")
         assert view.cursor == 0
         await shown(app, pilot, "right")
-        assert 0 not in view.under
+        assert 0 not in view.cell_partitions
         await shown(app, pilot, "n")
         assert "every partition has all its live replicas" in screen(app)
         bad = wide_ring()
@@ -638,7 +640,7 @@ def test_an_unchanged_map_is_neither_computed_nor_drawn_again() -> None:
         told, ring = nodes(300), wide_ring(65_536, 300)
         with (
             mock.patch("peer.status.placement.partitions.ranks_of", side_effect=AssertionError),
-            mock.patch.object(MapView, "relay") as drawn,
+            mock.patch.object(MapView, "lay_out") as drawn,
         ):
             await tell(app, pilot, Event("cluster", told), Event("ring", ring), Event("requests", {}))
             assert not drawn.called
@@ -659,7 +661,7 @@ def test_the_legend_is_never_healthier_than_a_recorded_cluster_reported(name: st
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("3")
         for event in told:
-            app.hear(event)
+            app.apply_event(event)
             if (
                 event.kind in ("cluster", "ring")
                 and app.state.cluster is not None
@@ -668,7 +670,7 @@ def test_the_legend_is_never_healthier_than_a_recorded_cluster_reported(name: st
                 app.redraw()
                 words = str(app.query_one("#ring-legend", Static).content).split()
                 count = {name: int(words[words.index(name) + 1]) for name in WORDS if name in words}
-                whole = app.state.cluster.told["partitions"]
+                whole = app.state.cluster.record["partitions"]
                 assert (
                     count["healthy"] <= (whole["full"] or 0) and count["unavailable"] == whole["unavailable"]
                 )
@@ -691,7 +693,7 @@ def test_a_leaving_owner_is_shown_like_any_living_one(state: str) -> None:
     peers = {"1": cluster_of({"nodes": [node(1, ring=state, whole=False)]}).peers[0]}
     holder = {"id": "1", "name": "peer-1", "state": "alive", "holds": True}
     assert (
-        FOUND_COLUMNS[-1].cell(FoundRow("owner 1", "owner 1", 0, None, [holder], peers, True, True))[1]
+        LOOKUP_COLUMNS[-1].cell(LookupRow("owner 1", "owner 1", 0, None, [holder], peers, True, True))[1]
         == "green"
     )
     text = Text()

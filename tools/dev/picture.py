@@ -45,7 +45,7 @@ async def screenshot(layout: Layout) -> str:
                 table, cluster = app.state.ranking().table, app.state.cluster
                 if table is None or cluster is None or moves_of(table):
                     return False
-                return len(table.members) == layout.peers and cluster.told["verdict"] == "healthy"
+                return len(table.members) == layout.peers and cluster.record["verdict"] == "healthy"
 
             await observe(is_settled, bool, "the view did not show a healthy ring")
             await pilot.press("3")

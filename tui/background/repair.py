@@ -32,8 +32,7 @@ MEANING = (
 
 
 class Repair(Page):
-    """The workers, grouped. Above the table stands the sum over all, below it what the row under the cursor has no room
-    for."""
+    """The table of workers, with a summary above it and the details of the selected row below it."""
 
     TITLE: ClassVar[str] = "Repair"
     MEANING: ClassVar[str] = MEANING
@@ -43,21 +42,18 @@ class Repair(Page):
     ]
 
     def __init__(self, id: str | None = None) -> None:
-        """Begin with no worker known and all rows folded."""
         super().__init__(id=id)
         self._repair: Workers = {"workers": [], "failed": [], "kinds": []}
         self._unfolded: set[str] = set()
         self._drawn: object = None
 
     def compose(self) -> ComposeResult:
-        """Yield the summary, the table of workers and the details of the selected row."""
         yield Static(id="repair-sum")
         yield Rows(WORKER_COLUMNS, key=lambda line: line.key, empty="no worker is known", id="workers")
         yield Static(id="worker")
 
     def show(self, state: State) -> None:
-        """Draw the summary, the filtered table of workers and the selected row's details, unless nothing has changed."""
-        redundancy = state.cluster.told["redundancy"] if state.cluster is not None else None
+        redundancy = state.cluster.record["redundancy"] if state.cluster is not None else None
         drawn = (state.changed.get("repair"), redundancy, self.filter, frozenset(self._unfolded), state.stale)
         if drawn == self._drawn:
             return
@@ -77,25 +73,20 @@ class Repair(Page):
 
     @property
     def line(self) -> Line | None:
-        """The row under the cursor; None if the table is empty."""
         current = self.query_one(Rows).current
         return current if isinstance(current, Line) else None
 
     def _show_detail(self) -> None:
-        """Show `detail_lines` of the row under the cursor, below the table."""
         self.query_one("#worker", Static).update(lines_text(detail_lines(self.line)), layout=False)
 
     def on_rows_moved(self) -> None:
-        """Show the details of the line that is now under the cursor."""
         self._show_detail()
 
     def on_rows_chosen(self) -> None:
-        """Fold or unfold the chosen worker."""
         self.action_unfold()
 
     def action_unfold(self) -> None:
-        """Fold or unfold the worker under the cursor; an unfolded worker has a row for each peer. If the cursor is on a
-        peer's row, it moves to the worker's. A filter keeps all workers unfolded until it is cleared."""
+        """An unfolded worker has a row for each peer. A filter keeps all workers unfolded until it is cleared."""
         line = self.line
         if line is None or not (line.worker or line.idle):
             return
@@ -104,23 +95,19 @@ class Repair(Page):
             self.query_one(Rows).choose(f"{line.worker}/")
         self.top.redraw_page()
 
-    # --- what changes the cluster
+    # --- commands
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
-        """Disable and hide the commands to workers if the UI is read-only."""
         return not (action == "command" and self.top.readonly)
 
     def commands(self) -> Iterable[SystemCommand]:
-        """The palette's commands for the worker under the cursor; none if the UI is read-only."""
         if self.top.readonly:
             return
         for verb in VERBS.values():
-            does = f"the worker under the cursor ({verb.key})"
-            yield SystemCommand(verb.label.capitalize(), does, partial(self.action_command, verb.verb))
+            help_text = f"the worker under the cursor ({verb.key})"
+            yield SystemCommand(verb.label.capitalize(), help_text, partial(self.action_command, verb.verb))
 
     def action_command(self, verb: str) -> None:
-        """Begin the dialog of `verb`, a key of VERBS, for the row under the cursor. Without a selected worker or a
-        client, only write a warning."""
         line = self.line
         if line is None or not line.worker:
             self.top.say("no worker is selected", "warning")
@@ -132,11 +119,9 @@ class Repair(Page):
             )
 
     async def _command(self, verb: Verb, line: Line) -> None:
-        """Ask the user to confirm `verb` for the row `line`, and send it after a yes. For "throttle", ask for the rate
-        first. The result or the AtollError is written to the journal."""
         per_second = None
         if verb.verb == "throttle":
-            per_second = await self._rate(line)
+            per_second = await self._ask_rate(line)
             if per_second is None:
                 return
         title, lines = question(verb, line, self._repair, per_second)
@@ -154,13 +139,13 @@ class Repair(Page):
         else:
             self.top.say(*outcome(verb, line, reading.workers(answer)))
 
-    async def _rate(self, line: Line) -> float | None:
+    async def _ask_rate(self, line: Line) -> float | None:
         """Ask the user for the limit in items a second (0: no limit); None if the user cancels."""
-        before = {one["per_second"] or 0.0 for one in line.reports}
+        limits = {report["per_second"] or 0.0 for report in line.reports}
         ask = Ask(
             f"Throttle {line.worker} {where(line, self._repair)}",
             ["Most items a second; 0: no limit."],
-            f"{before.pop():g}" if len(before) == 1 else "",
+            f"{limits.pop():g}" if len(limits) == 1 else "",
             check=rate_problem,
             yes="Next",
         )
@@ -168,5 +153,4 @@ class Repair(Page):
         return None if answer is None else float(answer)
 
     def copied(self) -> str:
-        """The table of workers as text for the clipboard."""
         return self.query_one(Rows).plain()

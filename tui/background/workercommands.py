@@ -12,20 +12,19 @@ from tui.background.workers import Line, peers_in
 if TYPE_CHECKING:
     from peer.reports.records import Workers
 
-RATE_MOST = 1e9
-NAMED_MOST = 10
+MAX_RATE = 1e9
+MAX_NAMED = 10
 
 
 @dataclass(frozen=True, slots=True)
 class Verb:
-    """`verb`: as in the API. `key`: on the keyboard. `does`: the effect, for the dialog. `did`: the past tense, for the
-    journal."""
+    """`verb` is the API's name. `effect` is shown in the dialog, and `past_tense` in the journal."""
 
     verb: str
     key: str
     label: str
-    does: str
-    did: str
+    effect: str
+    past_tense: str
 
 
 VERBS: Mapping[str, Verb] = {
@@ -47,58 +46,56 @@ VERBS: Mapping[str, Verb] = {
 
 
 def where(line: Line, repair: Workers) -> str:
-    """The peers that a command on this row applies to, in words such as "on peer-2" or "on all 5 peers". "All" includes
-    peers that a filter hides or that did not answer."""
+    """The peers that a command on this row applies to. "All" includes peers that a filter hides or that did not answer."""
     if line.peer is not None:
         return f"on {line.peer}"
-    count = sum(one["worker"] == line.worker for one in repair["workers"]) + len(repair["failed"])
+    count = sum(report["worker"] == line.worker for report in repair["workers"]) + len(repair["failed"])
     return "on the only peer" if count == 1 else f"on all {count:,} peers"
 
 
 def question(verb: Verb, line: Line, repair: Workers, per_second: float | None) -> tuple[str, list[str]]:
-    """The title and the lines of the dialog that asks to confirm a command. `per_second` is the new limit for
-    "throttle" (0: no limit), and None for other verbs."""
+    """The title and lines of the confirmation. `per_second` is the new limit for "throttle" (0: none), else None."""
     title = f"{verb.verb.capitalize()} {line.worker} {where(line, repair)}?"
-    lines = [verb.does if per_second is None else throttled(per_second) + ", also after a restart."]
+    lines = [verb.effect if per_second is None else _limit_text(per_second) + ", also after a restart."]
     if line.peer is None and (silent := repair["failed"]):
-        names = ", ".join(one["node"] for one in silent[:NAMED_MOST])
-        lines.append(f"Did not answer and may continue as before: {names}{_more(len(silent))}.")
+        names = ", ".join(failure["node"] for failure in silent[:MAX_NAMED])
+        lines.append(f"Did not answer and may continue as before: {names}{_and_more(len(silent))}.")
     return title, lines
 
 
-def throttled(per_second: float) -> str:
-    """What a limit of the rate means, as the beginning of a sentence. 0: no limit."""
+def _limit_text(per_second: float) -> str:
     if not per_second:
         return "It works without a limit"
     return f"It handles at most {per_second:,g} item{'' if per_second == 1 else 's'} a second"
 
 
-def rate_problem(words: str) -> str:
+def rate_problem(typed: str) -> str:
     """What is wrong with the rate that was typed; "" if nothing."""
     try:
-        rate = float(words)
+        rate = float(typed)
     except ValueError:
         return "Enter a number of items a second."
-    good = isfinite(rate) and 0 <= rate <= RATE_MOST
-    return "" if good else f"It must be a number from 0 to {RATE_MOST:,.0f}."
+    is_valid = isfinite(rate) and 0 <= rate <= MAX_RATE
+    return "" if is_valid else f"It must be a number from 0 to {MAX_RATE:,.0f}."
 
 
-def outcome(verb: Verb, line: Line, done: Workers) -> tuple[str, str]:
-    """The journal's sentence about the peers' answer to a command, and its level: "error" if it failed on any peer,
-    else "good", or "warning" if nothing was done. At most NAMED_MOST failed peers are named."""
-    reports, silent = done["workers"], done["failed"]
-    did = f"{line.worker} {verb.did} on {_peers(done)}" if reports else f"{line.worker}: nothing was done"
+def outcome(verb: Verb, line: Line, answer: Workers) -> tuple[str, str]:
+    """The journal's message about the peers' answer to a command, and its level."""
+    reports, silent = answer["workers"], answer["failed"]
+    message = (
+        f"{line.worker} {verb.past_tense} on {_peers(answer)}"
+        if reports
+        else f"{line.worker}: nothing was done"
+    )
     if not silent:
-        return did, "good" if reports else "warning"
-    failed = "; ".join(f"{one['node']}: {one['message']}" for one in silent[:NAMED_MOST])
-    return f"{did}; NOT on {len(silent):,}: {failed}{_more(len(silent))}", "error"
+        return message, "good" if reports else "warning"
+    failed = "; ".join(f"{failure['node']}: {failure['message']}" for failure in silent[:MAX_NAMED])
+    return f"{message}; NOT on {len(silent):,}: {failed}{_and_more(len(silent))}", "error"
 
 
 def _peers(answer: Workers) -> str:
-    """The name of the peer if only one reported, else the number of peers."""
     return answer["workers"][0]["node"]["name"] if peers_in(answer) == 1 else f"{peers_in(answer):,} peers"
 
 
-def _more(count: int) -> str:
-    """The ending " and N more" for a list of `count` peers that names only NAMED_MOST; "" if it names all."""
-    return f" and {count - NAMED_MOST:,} more" if count > NAMED_MOST else ""
+def _and_more(count: int) -> str:
+    return f" and {count - MAX_NAMED:,} more" if count > MAX_NAMED else ""

@@ -1,7 +1,6 @@
-"""Background workers as rows of a table: each worker over all peers, and unfolded peer by peer. Pure: from GET
-/v1/cluster/workers.
+"""The answer of GET /v1/cluster/workers as rows: each worker summed over all peers, or peer by peer. Pure.
 
-A sum is unknown if one peer did not report its part (VIEW-1).
+A sum is unknown if a peer did not report its part, since a missing value is not zero (VIEW-1).
 """
 
 from __future__ import annotations
@@ -26,15 +25,15 @@ if TYPE_CHECKING:
 
 GLYPHS = {"failing": "✗x", "paused": "◒=", "busy": "●*", "waiting": "◐~", "idle": "○-"}
 SILENT = Look("no answer", "◌", "?", "yellow")
-SILENT_MOST = 8
-"""Most peers without an answer that are named above the table."""
+MAX_SILENT_NAMED = 8
+"""How many of the peers that did not answer are named above the table."""
 IDLE = "/"
 """The key of the row that stands for all idle workers."""
 
 
 @cache
 def descriptions() -> dict[str, dict[str, str]]:
-    """By the name of a worker, its `title` and a sentence (`says`). The table is the web UI's."""
+    """Each worker's `title` and description (`says`), by its name. The table is the web UI's."""
     module = files("peer").joinpath("console/web/control/repair/work.js").read_text("utf-8")
     return dict(json.loads(module.partition("export const WORK =")[2].rstrip(";\n")))
 
@@ -47,18 +46,18 @@ def look_of(standing: WorkStanding) -> Look:
 
 def of_peer(repair: Workers | None, peer_id: str | None) -> list[Worker]:
     """The workers of one peer, or of all if `peer_id` is None."""
-    return [one for one in repair["workers"] if peer_id in (None, one["node"]["id"])] if repair else []
+    return (
+        [report for report in repair["workers"] if peer_id in (None, report["node"]["id"])] if repair else []
+    )
 
 
 def peers_in(repair: Workers) -> int:
-    """The number of peers that reported a worker."""
-    return len({one["node"]["id"] for one in repair["workers"]})
+    return len({report["node"]["id"] for report in repair["workers"]})
 
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """A row: a worker over all peers (`peer` is None), a worker on one peer, or (`worker` is "") a peer that did not
-    answer, or the `idle` workers."""
+    """A worker on all peers (`peer` is None) or on one. Without `worker`: an unreachable peer, or the idle workers."""
 
     worker: str
     reports: Sequence[Worker]
@@ -67,40 +66,50 @@ class Line:
     unfolded: bool | None = None
     """None: the row cannot be unfolded."""
     unicode: bool = True
-    why: str = ""
-    judged: Work | None = None
-    """How the peers judge the reports; None if these are only some of a worker's."""
+    reason: str = ""
+    assessment: Work | None = None
+    """The peers' assessment of the worker; None if `reports` has only some of its reports."""
     idle: Sequence[str] = ()
 
     @property
     def key(self) -> str:
-        """The line's identity in the table: "worker/peer", where either part may be empty."""
         return f"{self.worker}/{self.peer_id or self.peer or ''}"
 
     @property
     def work(self) -> Work | None:
-        return self.judged or (kind_of(self.reports) if self.reports else None)
+        return self.assessment or (kind_of(self.reports) if self.reports else None)
 
 
-def lines_of(repair: Workers, unfolded: Collection[str], words: str, *, unicode: bool) -> list[Line]:
+def lines_of(repair: Workers, unfolded: Collection[str], filter_text: str, *, unicode: bool) -> list[Line]:
     """The table's rows: the workers that have work, one row for the idle ones, and the peers that did not answer.
     A worker in `unfolded` is followed by its peers, and the row IDLE by its workers.
 
-    With a filter (`words`), only matching reports and peers are shown and summed, and all workers are unfolded."""
+    With a filter (`filter_text`), only matching reports and peers are shown and summed, and all workers are unfolded."""
     groups: dict[str, list[Worker]] = {}
-    for one in repair["workers"]:
-        if matches(words, one["worker"], one["node"]["name"], one["standing"]["word"], one["last_error"]):
-            groups.setdefault(one["worker"], []).append(one)
-    kinds = {} if words else {kind["worker"]: kind for kind in repair["kinds"]}
+    for report in repair["workers"]:
+        if matches(
+            filter_text,
+            report["worker"],
+            report["node"]["name"],
+            report["standing"]["word"],
+            report["last_error"],
+        ):
+            groups.setdefault(report["worker"], []).append(report)
+    kinds = {} if filter_text else {kind["worker"]: kind for kind in repair["kinds"]}
     states = {worker: (kinds.get(worker) or kind_of(reports))["word"] for worker, reports in groups.items()}
-    idle = [worker for worker in groups if states[worker] == "idle" and not words]
+    idle = [worker for worker in groups if states[worker] == "idle" and not filter_text]
 
     def rows(worker: str) -> list[Line]:
-        reports, is_open = groups[worker], bool(words) or worker in unfolded
+        reports, is_open = groups[worker], bool(filter_text) or worker in unfolded
         peers = [
-            Line(worker, [one], _peer(one), one["node"]["id"], unicode=unicode) for one in reports if is_open
+            Line(worker, [report], _peer(report), report["node"]["id"], unicode=unicode)
+            for report in reports
+            if is_open
         ]
-        return [Line(worker, reports, unfolded=is_open, unicode=unicode, judged=kinds.get(worker)), *peers]
+        return [
+            Line(worker, reports, unfolded=is_open, unicode=unicode, assessment=kinds.get(worker)),
+            *peers,
+        ]
 
     busy_first = sorted(groups, key=lambda worker: (states[worker] == "idle", states[worker] == "waiting"))
     lines = [line for worker in busy_first if worker not in idle for line in rows(worker)]
@@ -108,9 +117,12 @@ def lines_of(repair: Workers, unfolded: Collection[str], words: str, *, unicode:
         lines.append(Line("", (), unfolded=IDLE in unfolded, unicode=unicode, idle=idle))
         # An unfolded worker stays when it falls idle, since somebody is watching it.
         lines += [line for worker in idle if IDLE in unfolded or worker in unfolded for line in rows(worker)]
-    silent = [one for one in repair["failed"] if matches(words, one["node"], one["message"], SILENT.word)]
+    silent = [
+        peer for peer in repair["failed"] if matches(filter_text, peer["node"], peer["message"], SILENT.word)
+    ]
     return lines + [
-        Line("", (), printable(one["node"]), unicode=unicode, why=printable(one["message"])) for one in silent
+        Line("", (), printable(peer["node"]), unicode=unicode, reason=printable(peer["message"]))
+        for peer in silent
     ]
 
 
@@ -119,39 +131,41 @@ def lines_of(repair: Workers, unfolded: Collection[str], words: str, *, unicode:
 
 def total(values: Iterable[float | None]) -> float | None:
     """The sum; None if there are no values or one of them is unknown."""
-    known = list(values)
-    return sum(value or 0 for value in known) if known and None not in known else None
+    parts = list(values)
+    return sum(value or 0 for value in parts) if parts and None not in parts else None
 
 
 def _rate(reports: Iterable[Worker]) -> float | None:
-    """Items a second. The rate that an idle worker reports is that of work which has ended."""
+    """Items a second. An idle worker counts as 0, because the rate that it reports is that of finished work."""
     return total(
-        0 if one["standing"]["word"] == "idle" and "rate" in one else one.get("rate") for one in reports
+        0 if report["standing"]["word"] == "idle" and "rate" in report else report.get("rate")
+        for report in reports
     )
 
 
 def oldest(reports: Iterable[Worker]) -> float | None:
-    """Seconds that the oldest item now in these queues has waited; None if none was reported."""
-    return max((age_s for one in reports if (age_s := one["oldest_s"]) is not None), default=None)
+    return max((age_s for report in reports if (age_s := report["oldest_s"]) is not None), default=None)
 
 
 def summary(repair: Workers) -> list[tuple[str, str]]:
-    """The line above the table, as parts (words, style): how many workers are not idle, their total queue and
-    rate, and the time left."""
+    """The line above the table, as (text, style) parts: the active workers, their queue and rate, and the time left."""
     reports, kinds = repair["workers"], repair["kinds"]
     if not reports and not repair["failed"]:
         return [("the background workers are not known yet", "bright_black")]
     parts = [(f"Background work on {counted(peers_in(repair), 'peer')}:", "bold")]
-    active = [(look, ones) for look, ones in _by_look(reports) if look.word != "idle"]
-    for look, ones in active:
-        count = len({one["worker"] for one in ones})  # as in the table, a worker on many peers is one
+    active = [(look, group) for look, group in _by_state(reports) if look.word != "idle"]
+    for look, group in active:
+        count = len({report["worker"] for report in group})  # as in the table, a worker on many peers is one
         parts.append((f" {counted(count, 'worker')} {look.word},", look.colour))
     queue, rate = total(kind["queue"] for kind in kinds), _rate(reports)
     if queue == 0:
         return [*parts, (" nothing queued" if active else " nothing to do", "")]
     pace = f" at {rate_words(rate)}" if rate else ""
     parts.append(
-        (f" {_many(queue)} item{'' if queue == 1 else 's'} to do{pace}, {_left_words(left_s(reports))}", "")
+        (
+            f" {_count_text(queue)} item{'' if queue == 1 else 's'} to do{pace}, {_left_words(left_s(reports))}",
+            "",
+        )
     )
     return parts
 
@@ -160,68 +174,69 @@ def in_short(repair: Workers | None) -> tuple[str, str]:
     """What repair is doing, as one line and its style; a dash if that was not reported."""
     if repair is None or not repair["workers"]:
         return DASH, "bright_black"
-    active = [pair for pair in _by_look(repair["workers"]) if pair[0].word not in ("idle", "waiting")]
+    active = [pair for pair in _by_state(repair["workers"]) if pair[0].word not in ("idle", "waiting")]
     words = [
-        f"{printable(', '.join(sorted({one['worker'] for one in ones})))} {look.word}"
-        for look, ones in active
+        f"{printable(', '.join(sorted({report['worker'] for report in group})))} {look.word}"
+        for look, group in active
     ]
-    if (left := left_s(one for _, ones in active for one in ones)) is not None:
+    if (left := left_s(report for _, group in active for report in group)) is not None:
         words.insert(0, _left_words(left))
     return "; ".join(words) or "idle", active[0][0].colour if active else ""
 
 
-def _by_look(reports: Iterable[Worker]) -> list[tuple[Look, list[Worker]]]:
-    """The workers by how they are doing, the worst first."""
-    found: dict[str, list[Worker]] = {word: [] for word in LOOKS}
-    for one in reports:
-        found.setdefault(one["standing"]["word"], []).append(one)
-    return [(look_of(ones[0]["standing"]), ones) for ones in found.values() if ones]
+def _by_state(reports: Iterable[Worker]) -> list[tuple[Look, list[Worker]]]:
+    groups: dict[str, list[Worker]] = {word: [] for word in LOOKS}
+    for report in reports:
+        groups.setdefault(report["standing"]["word"], []).append(report)
+    return [(look_of(group[0]["standing"]), group) for group in groups.values() if group]
 
 
 def silent_words(repair: Workers) -> str:
-    """How many peers did not answer, with the names of the first SILENT_MOST; "" if all did."""
     if not (silent := repair["failed"]):
         return ""
-    names = printable(", ".join(one["node"] for one in silent[:SILENT_MOST]))
-    more = len(silent) - SILENT_MOST
+    names = printable(", ".join(peer["node"] for peer in silent[:MAX_SILENT_NAMED]))
+    more = len(silent) - MAX_SILENT_NAMED
     also = f" and {more:,} more (below)" if more > 0 else ""
     return f"Not known of {counted(len(silent), 'peer')} that did not answer: {names}{also}"
 
 
 def detail_lines(line: Line | None) -> list[tuple[str, str]]:
-    """What the row has no room for, in (words, style): the worker's counters, each peer's last error in full, and what
-    holds it back. For a peer that did not answer: the reason."""
+    """The details of a row, as (text, style): its description, counters, errors in full, and what holds it back."""
     if line is None:
         return []
     if line.idle:
         return [(f"These have nothing to do. Enter {'hides' if line.unfolded else 'lists'} them.", "")]
     if (work := line.work) is None:
-        return [(f"{line.peer}: {line.why}", "yellow")]
-    done = total(one.get("done") for one in line.reports)
+        return [(f"{line.peer}: {line.reason}", "yellow")]
+    done = total(report.get("done") for report in line.reports)
     where = line.peer or counted(len(line.reports), "peer")
     pace = f", now {rate_words(rate)}" if (rate := _rate(line.reports)) else ""
     pace += f", limit {limit}/s" if (limit := limits(line.reports)) else ""
     lines = [
-        (f"{line.worker} on {where}: {_many(done)} done since the start{pace}{_counters(line.reports)}", "")
+        (
+            f"{line.worker} on {where}: {_count_text(done)} done since the start{pace}{_counters(line.reports)}",
+            "",
+        )
     ]
-    for one in line.reports:
-        if one["last_error"]:
-            whose = "" if line.peer else f"{_peer(one)}: "
-            style = "red" if one["state"] == "failing" else "bright_black"
-            lines.append((f"{whose}last error: {printable(one['last_error'])}", style))
+    for report in line.reports:
+        if report["last_error"]:
+            prefix = "" if line.peer else f"{_peer(report)}: "
+            style = "red" if report["state"] == "failing" else "bright_black"
+            lines.append((f"{prefix}last error: {printable(report['last_error'])}", style))
     if work["held_by"] and work["word"] != "failing":  # else it repeats an error
         lines.append((printable(work["held_by"]), "yellow"))
-    if about := descriptions().get(line.worker):
+    if description := descriptions().get(line.worker):
         # In a low terminal the description must not push an error out of view.
-        lines.insert(len(lines) if len(lines) > 1 else 0, (f"{about['title']}. {about['says']}", "bold"))
+        lines.insert(
+            len(lines) if len(lines) > 1 else 0, (f"{description['title']}. {description['says']}", "bold")
+        )
     return lines
 
 
 def _counters(reports: Sequence[Worker]) -> str:
-    """The workers' own counters, summed by name, as the end of a sentence: ", passes 3, removed 12"."""
     sums: Counter[str] = Counter()
-    for one in reports:
-        sums.update(one["detail"])
+    for report in reports:
+        sums.update(report["detail"])
     return "".join(f", {name.replace('_', ' ')} {count:,}" for name, count in sums.items())
 
 
@@ -229,27 +244,24 @@ def _counters(reports: Sequence[Worker]) -> str:
 
 
 def rate_words(rate: float | None) -> str:
-    """A rate as text, such as "1,200/s" or "0.25/s"; a dash for None."""
     return DASH if rate is None else f"{rate_text(rate)}/s"
 
 
 def limits(reports: Iterable[Worker]) -> str:
-    """The configured limit of the rate, "" for none. If the peers' limits differ: a range such as "5-20", or "none-20"
-    if some have no limit."""
-    found = {one["per_second"] or 0.0 for one in reports}
-    if found <= {0.0}:
+    """The configured rate limit; "" for none. If the peers' limits differ, a range such as "5-20" or "none-20"."""
+    rates = {report["per_second"] or 0.0 for report in reports}
+    if rates <= {0.0}:
         return ""
-    low, high = (f"{value:g}" if value else "none" for value in (min(found), max(found)))
+    low, high = (f"{value:g}" if value else "none" for value in (min(rates), max(rates)))
     return high if low == high else f"{low}-{high}"
 
 
 def _moved(reports: Iterable[Worker]) -> str:
-    moved = total(one.get("bytes") for one in reports)
+    moved = total(report.get("bytes") for report in reports)
     return size_words(None if moved is None else int(moved))
 
 
 def _name(line: Line) -> Cell:
-    """The name cell: the peer's name on a peer's line, else the worker's name after a fold marker."""
     if line.peer is not None:
         return f"{'  ' if line.worker else ''}{line.peer}", ""
     marks = ("▾", "▸") if line.unicode else ("-", "+")
@@ -264,38 +276,35 @@ def _purpose(line: Line) -> Cell:
 
 
 def _state(line: Line) -> Cell:
-    """The state cell: the row's worst state. If only some of its peers are in that state, their number comes first: "2
-    failing"."""
+    """The row's worst state. If only some of its peers are in that state, their number comes first: "2 failing"."""
     look = look_of(work) if (work := line.work) else SILENT
     if line.idle:
         look = look_of({"word": "idle", "look": "fine"})
-    same = sum(one["standing"]["word"] == look.word for one in line.reports)
+    same = sum(report["standing"]["word"] == look.word for report in line.reports)
     count = f"{same} " if 1 <= same < len(line.reports) else ""
     return f"{look.sign(line.unicode)} {count}{look.word}", look.colour
 
 
 def _error(line: Line) -> Cell:
-    """The cell with the row's last error; that of a failing peer is preferred. For a peer that did not answer, it has
-    the reason."""
-    failing = next((one for one in line.reports if one["last_error"] and one["state"] == "failing"), None)
-    shown = failing or next((one for one in line.reports if one["last_error"]), None)
+    failing = next(
+        (report for report in line.reports if report["last_error"] and report["state"] == "failing"), None
+    )
+    shown = failing or next((report for report in line.reports if report["last_error"]), None)
     if shown is None:
-        return line.why, ""
-    whose = "" if line.peer else f"{_peer(shown)}: "
-    return whose + printable(shown["last_error"]), "red" if failing else "bright_black"
+        return line.reason, ""
+    prefix = "" if line.peer else f"{_peer(shown)}: "
+    return prefix + printable(shown["last_error"]), "red" if failing else "bright_black"
 
 
-def _of_ones(words: Callable[[Sequence[Worker]], str]) -> Callable[[Line], Cell]:
-    """A column's cell from a function that turns a row's reports into words. A row without reports gets a dash."""
-    return lambda line: (words(line.reports) if line.reports else "" if line.idle else DASH, "")
+def _reports_cell(text_of: Callable[[Sequence[Worker]], str]) -> Callable[[Line], Cell]:
+    return lambda line: (text_of(line.reports) if line.reports else "" if line.idle else DASH, "")
 
 
-def _of_work(words: Callable[[Work], str]) -> Callable[[Line], Cell]:
-    return lambda line: (words(work) if (work := line.work) else "" if line.idle else DASH, "")
+def _work_cell(text_of: Callable[[Work], str]) -> Callable[[Line], Cell]:
+    return lambda line: (text_of(work) if (work := line.work) else "" if line.idle else DASH, "")
 
 
 def _left_words(seconds: float | None) -> str:
-    """The time left in words, such as "3 min left"; "time left not known" for None."""
     return f"{age_words(seconds)} left" if seconds is not None else "time left not known"
 
 
@@ -303,22 +312,21 @@ WORKER_COLUMNS: Sequence[Column[Line]] = (
     Column("worker", 15, 0, _name),
     Column("what it does", 29, 1, _purpose),
     Column("state", 12, 0, _state),
-    Column("queue", 7, 0, _of_work(lambda work: _many(work["queue"])), right=True),
-    Column("oldest", 6, 4, _of_ones(lambda reports: age_words(oldest(reports))), right=True),
-    Column("rate", 7, 2, _of_ones(lambda reports: rate_words(_rate(reports) or None)), right=True),
-    Column("limit/s", 7, 3, _of_ones(limits), right=True),
-    Column("moved", 8, 5, _of_ones(_moved), right=True),
-    Column("done", 4, 2, _of_work(lambda work: progress_text(work["part"], DASH)), right=True),
-    Column("left", 6, 1, _of_work(lambda work: age_words(work["left_s"])), right=True),
+    Column("queue", 7, 0, _work_cell(lambda work: _count_text(work["queue"])), right=True),
+    Column("oldest", 6, 4, _reports_cell(lambda reports: age_words(oldest(reports))), right=True),
+    Column("rate", 7, 2, _reports_cell(lambda reports: rate_words(_rate(reports) or None)), right=True),
+    Column("limit/s", 7, 3, _reports_cell(limits), right=True),
+    Column("moved", 8, 5, _reports_cell(_moved), right=True),
+    Column("done", 4, 2, _work_cell(lambda work: progress_text(work["part"], DASH)), right=True),
+    Column("left", 6, 1, _work_cell(lambda work: age_words(work["left_s"])), right=True),
     Column("last error", 20, 6, _error, grows=True),
 )  # fmt: skip
 
 
-# --- words
+# --- formats
 
 
-def _many(number: float | None) -> str:
-    """The number rounded, with thousands separators; a dash for None."""
+def _count_text(number: float | None) -> str:
     return DASH if number is None else f"{number:,.0f}"
 
 

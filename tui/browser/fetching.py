@@ -1,5 +1,4 @@
-"""Downloads of the object browser: one at a time, to a file that the user names. An existing file is overwritten only
-after a yes."""
+"""The object browser's downloads, one at a time. An existing file is overwritten only after a confirmation."""
 
 from __future__ import annotations
 
@@ -23,11 +22,10 @@ if TYPE_CHECKING:
     from peer.client import AsyncClient, ObjectInfo
 
 
-class Fetching:
+class Downloader:
     """The current download, if there is one. `changed` is called when a download begins or ends."""
 
     def __init__(self, page: Page, changed: Callable[[], None]) -> None:
-        """`page` runs the download's worker and opens its dialogs."""
         self._page = page
         self._changed = changed
         self._transfer: Transfer | None = None
@@ -39,12 +37,9 @@ class Fetching:
         return self._transfer is not None
 
     def words(self, now_s: float) -> str:
-        """The status line of the download: the key that cancels it, and its progress. "" if there is no download."""
         return "" if self._transfer is None else f"x cancels {self._transfer.words(now_s)}"
 
     def begin(self, client: AsyncClient, info: ObjectInfo) -> None:
-        """Start a worker that asks the user for a file and downloads the object to it. If another download is running,
-        only write a warning."""
         if self.under_way:
             self._page.top.say("a download is already running; x cancels it", "warning")
             return
@@ -53,14 +48,12 @@ class Fetching:
         )
 
     def cancel(self) -> None:
-        """Cancel the download if one is `under_way`, without waiting for its end."""
         if self.under_way and self._worker is not None:
             self._worker.cancel()
 
     async def _fetch(self, client: AsyncClient, info: ObjectInfo) -> None:
-        """Ask for the file, download to it and report the result. A download that fails or is cancelled leaves the
-        target unchanged, unless that is a device or a pipe."""
-        chosen = await self._where(info)
+        """A download that fails or is cancelled leaves the target unchanged, unless that is a device or a pipe."""
+        chosen = await self._ask_target(info)
         if chosen is None:
             return
         target, overwrite = chosen
@@ -88,9 +81,8 @@ class Fetching:
             if page.is_attached:
                 self._changed()
 
-    async def _where(self, info: ObjectInfo) -> tuple[Path, bool] | None:
-        """Ask the user for the file, and for a yes if it exists. Return it and whether to overwrite it; None if the
-        user cancels or declines."""
+    async def _ask_target(self, info: ObjectInfo) -> tuple[Path, bool] | None:
+        """Ask the user for the file. Return it and whether to overwrite it, or None if the user cancels."""
         page = self._page
         ask = Ask(
             "Download",
@@ -112,10 +104,12 @@ class Fetching:
             _bold(clean(str(target), unicode=page.unicode)),
             "It exists already. Its contents would be lost.",
         ]
-        sure = await page.app.push_screen_wait(Confirm("Overwrite this file?", lines, yes="Overwrite it"))
-        return (target, True) if sure else None
+        confirmed = await page.app.push_screen_wait(
+            Confirm("Overwrite this file?", lines, yes="Overwrite it")
+        )
+        return (target, True) if confirmed else None
 
 
 def _bold(words: str) -> Text:
-    """The words in bold. A word that is longer than the line is wrapped, not cut."""
+    """A word that is longer than the line is wrapped, not cut."""
     return Text(words, style="bold", overflow="fold")

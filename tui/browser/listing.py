@@ -41,8 +41,8 @@ class Item:
 class Listing:
     """One place: all buckets if `bucket` is None, else what lies below `prefix`.
 
-    `next` is where the following page begins, None at the end. `at` and `at_s` are when the first page was requested, by the
-    wall clock and by the monotonic one. `cursor` is the name of the row to return to.
+    `next` is where the following page begins, None at the end. `at` (wall clock) and `at_s` (monotonic) are when the
+    first page was requested. `cursor` is the name of the row to return to.
     """
 
     bucket: str | None = None
@@ -59,7 +59,6 @@ class Listing:
 
     @property
     def has_more(self) -> bool:
-        """Whether there is another page and fewer than KEPT items are loaded."""
         return self.next is not None and len(self.items) < KEPT
 
     def forget(self) -> None:
@@ -67,35 +66,34 @@ class Listing:
         self.items, self.next, self.asked, self.error, self.at = [], None, False, "", None
 
     def add_buckets(self, buckets: Iterable[BucketInfo], *, unicode: bool) -> None:
-        """Append an item for each bucket."""
         for bucket in buckets:
             shown = clean_name(bucket.name, unicode=unicode)
             self.items.append(Item("bucket", bucket.name, shown, unicode, bucket=bucket))
 
     def add_page(self, page: Page, *, unicode: bool) -> None:
-        """Append the objects and prefixes of a page, and set `next` to where the following page begins."""
         from peer.client import ObjectInfo
 
         for entry in page.entries():
             if isinstance(entry, ObjectInfo):
-                self.items.append(Item("object", entry.key, self._shown(entry.key, unicode), unicode, entry))
+                self.items.append(
+                    Item("object", entry.key, self._relative_name(entry.key, unicode), unicode, entry)
+                )
             else:
-                self.items.append(Item("prefix", entry.prefix, self._shown(entry.prefix, unicode), unicode))
+                self.items.append(
+                    Item("prefix", entry.prefix, self._relative_name(entry.prefix, unicode), unicode)
+                )
         self.next = page.next
 
-    def _shown(self, name: str, unicode: bool) -> str:
-        """The name without the current prefix, escaped; ITSELF if nothing is left."""
+    def _relative_name(self, name: str, unicode: bool) -> str:
         return clean_name(name[len(self.prefix) :], unicode=unicode) or ITSELF
 
     def visible(self) -> Sequence[Item]:
-        """The items to show: those whose name, after `prefix`, begins with `filter`. Buckets are all loaded, so they
-        are filtered here. Keys and prefixes are returned as loaded, because the server has filtered them."""
+        """The items that match `filter`. Buckets are filtered here; the server has already filtered keys and prefixes."""
         if self.bucket is None and self.filter:
             return [item for item in self.items if item.name.startswith(self.filter)]
         return self.items
 
     def path(self, *, unicode: bool) -> str:
-        """The place as it is displayed: "all buckets", or bucket/prefix with the prefix escaped."""
         if self.bucket is None:
             return "all buckets"
         return f"{self.bucket}/{clean_name(self.prefix, unicode=unicode)}"
@@ -119,35 +117,31 @@ def count_words(listing: Listing) -> str:
 
 
 def _name(item: Item) -> Cell:
-    """The name cell: indented for an object, otherwise bold after an arrow."""
     if item.kind == "object":
         return f"  {item.shown}", ""
     return f"{'▸' if item.unicode else '>'} {item.shown}", "bold"
 
 
-def _of_object(words: Callable[[ObjectInfo], str]) -> Callable[[Item], Cell]:
-    """Turn `words` into a column's cell function. The cell is empty if the item is no object."""
-    return lambda item: ("" if item.object is None else words(item.object), "")
+def _object_cell(text_of: Callable[[ObjectInfo], str]) -> Callable[[Item], Cell]:
+    return lambda item: ("" if item.object is None else text_of(item.object), "")
 
 
-def _of_bucket(words: Callable[[BucketInfo], str]) -> Callable[[Item], Cell]:
-    """Turn `words` into a column's cell function. The cell is empty if the item is no bucket."""
-    return lambda item: ("" if item.bucket is None else words(item.bucket), "")
+def _bucket_cell(text_of: Callable[[BucketInfo], str]) -> Callable[[Item], Cell]:
+    return lambda item: ("" if item.bucket is None else text_of(item.bucket), "")
 
 
 def local_words(moment: datetime) -> str:
-    """Date and time of day in the local time zone."""
     return moment.astimezone().strftime("%Y-%m-%d %H:%M:%S")
 
 
 BUCKET_COLUMNS: Sequence[Column[Item]] = (
     Column("bucket", 20, 0, _name, grows=True),
-    Column("created", 19, 1, _of_bucket(lambda bucket: local_words(bucket.created))),
-    Column("shards", 6, 2, _of_bucket(lambda bucket: str(bucket.shards)), right=True),
+    Column("created", 19, 1, _bucket_cell(lambda bucket: local_words(bucket.created))),
+    Column("shards", 6, 2, _bucket_cell(lambda bucket: str(bucket.shards)), right=True),
 )
 OBJECT_COLUMNS: Sequence[Column[Item]] = (
     Column("name", 24, 0, _name, grows=True),
-    Column("size", 8, 1, _of_object(lambda entry: size_words(entry.size)), right=True),
-    Column("modified", 19, 2, _of_object(lambda entry: local_words(entry.modified))),
-    Column("etag", 34, 3, _of_object(lambda entry: entry.etag)),
+    Column("size", 8, 1, _object_cell(lambda entry: size_words(entry.size)), right=True),
+    Column("modified", 19, 2, _object_cell(lambda entry: local_words(entry.modified))),
+    Column("etag", 34, 3, _object_cell(lambda entry: entry.etag)),
 )

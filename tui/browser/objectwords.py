@@ -25,8 +25,7 @@ _AFTER_DELETION = {
 
 
 def object_lines(info: ObjectInfo, *, unicode: bool) -> list[Line]:
-    """The object's name, size, time, ETag, type and metadata, as lines of (words, style). The key is never
-    shortened."""
+    """The object's name, size, time, ETag, type and metadata, as (text, style). The key is never shortened."""
     exact = f" ({info.size:,} bytes)" if info.size >= 1000 else ""
     facts = [
         ("size", f"{size_words(info.size)}{exact}"),
@@ -38,22 +37,20 @@ def object_lines(info: ObjectInfo, *, unicode: bool) -> list[Line]:
         *((f"meta {name}", value) for name, value in sorted(info.metadata.items())),
     ]
     lines = [(f"{info.bucket}/{clean_name(info.key, unicode=unicode)}", "bold")]
-    return lines + [(f"{label:<{LABEL}} {clean(words, unicode=unicode)}", "") for label, words in facts]
+    return lines + [(f"{label:<{LABEL}} {clean(text, unicode=unicode)}", "") for label, text in facts]
 
 
 def deletion_words(size: int, versioning: str) -> str:
-    """An object's size, and what deleting it does in a bucket with this `BucketInfo.versioning`. Pass "" if that
-    is unknown."""
+    """An object's size, and what deleting it does in a bucket with this `versioning` ("" if unknown)."""
     unknown = ". This may be impossible to undo: it is not known whether the bucket keeps versions."
     return size_words(size) + _AFTER_DELETION.get(versioning, unknown)
 
 
 def owner_lines(lookup: object, *, unicode: bool) -> list[Line]:
-    """The partition and the owners of an object's head, with their states, from the answer of a lookup. If reported,
-    each line says whether the owner holds the newest head. Chunks are not considered."""
-    found = reading.lookup(lookup)
-    lines = [(f"{'partition':<{LABEL}} {found.get('partition', DASH)}", "")]
-    for owner in found["owners"]:
+    """The partition of an object's head and its owners, and whether each holds the newest head. Chunks are ignored."""
+    record = reading.lookup(lookup)
+    lines = [(f"{'partition':<{LABEL}} {record.get('partition', DASH)}", "")]
+    for owner in record["owners"]:
         look = LOOKS.get(owner["state"], LOOKS["unknown"])
         name = clean(owner["name"] or owner["id"] or DASH, unicode=unicode)
         held = owner.get("holds")

@@ -1,5 +1,4 @@
-"""The file that a download is saved to, and its progress. A key is any string and no path, so only its last part names the
-file."""
+"""The file that a download is saved to, and its progress. A key is not a safe path, so only its last part is used."""
 
 from __future__ import annotations
 
@@ -17,21 +16,19 @@ NAMELESS = "object"
 
 
 def file_name(key: str) -> str:
-    """A file name for this key: its last part, with "_" for what is unprintable or reserved, cut to NAME_BYTES.
-    NAMELESS if that is empty, "." or ".."."""
+    """The key's last part as a safe file name, with "_" for unprintable and reserved characters."""
     last = key.rstrip("/").rpartition("/")[2]
     name = "".join(char if char.isprintable() else "_" for char in last)
     name = name.encode("utf-8", "replace")[:NAME_BYTES].decode("utf-8", "ignore")
-    return NAMELESS if name in ("", ".", "..") else _allowed(name)
+    return NAMELESS if name in ("", ".", "..") else _without_reserved(name)
 
 
-def _allowed(name: str) -> str:
+def _without_reserved(name: str) -> str:
     return RESERVED.sub("_", name) if is_reserved(name) else name
 
 
 def target_of(typed: str, key: str) -> Path:
-    """The absolute path of the file to download to, with "~" expanded. If `typed` is a directory or ends with "/", that
-    is a file in it, named after the key. Raises ValueError if `typed` is no valid path."""
+    """The absolute path to download to. In a directory, the file is named after the key. Raises ValueError."""
     try:
         path = Path(typed).expanduser().absolute()
         return path / file_name(key) if typed.endswith(("/", os.sep)) or is_dir(path) else path
@@ -40,8 +37,7 @@ def target_of(typed: str, key: str) -> Path:
 
 
 def target_problem(typed: str, key: str) -> str:
-    """What is wrong with the typed target: it is empty or invalid, its directory is missing, or the file is a
-    directory. "" otherwise, also for an existing file. The permission to write is not checked."""
+    """What is wrong with the typed target, or "". An existing file is accepted, and permissions are not checked."""
     if not typed.strip():
         return "Enter a file or a directory."
     try:
@@ -55,19 +51,18 @@ def target_problem(typed: str, key: str) -> str:
 
 @dataclass(slots=True)
 class Transfer:
-    """A running download, in bytes and seconds. `moved` decreases when the download starts again."""
+    """A running download, in bytes and seconds."""
 
-    what: str
+    name: str
     began_s: float
     size: int | None = None
     moved: int = 0
 
     def count(self, moved: int) -> None:
-        """Add `moved` bytes to the progress; the number is negative when the download starts again."""
+        """`moved` is negative when the download starts again."""
         self.moved += moved
 
     def words(self, now_s: float) -> str:
-        """Bytes so far, rate and, if it can be estimated, time left, followed by `what`, the object's name."""
         took_s = max(now_s - self.began_s, 0.0)
         rate = self.moved / took_s if took_s else 0.0
         so_far = size_words(self.moved)
@@ -77,4 +72,4 @@ class Transfer:
         left = ""
         if rate and self.size is not None:
             left = f", {age_words((self.size - self.moved) / rate)} left"
-        return f"{so_far}, {size_words(int(rate))}/s{left}: {self.what}"
+        return f"{so_far}, {size_words(int(rate))}/s{left}: {self.name}"

@@ -19,15 +19,14 @@ if TYPE_CHECKING:
     from peer.client import AsyncClient, AtollError
     from peer.reports.records import Gain, RingChange, Workers
 
-LISTED_MOST = 8
-"""Most peers that are listed with what they would receive, or with why the action failed there."""
-PAUSE_SAYS = "Lost and damaged copies are not replaced until you resume it, even after a restart."
+MAX_LISTED = 8
+"""How many peers are listed with what they would receive, or with why the action failed there."""
+PAUSE_EFFECT = "Lost and damaged copies are not replaced until you resume it, even after a restart."
 
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """`name`: as in the API. `key`: on the keyboard. `says`: what the action does; `dead`: the same for a dead peer, if
-    that differs, with a place for how its data is restored.
+    """`name` is the API's. `dead` replaces `description` for a dead peer, and has a placeholder for how data is restored.
 
     `ring`: the action changes the ring and can be planned; otherwise it is a command to the workers of repair. `typed`:
     the user must type the peer's name to confirm.
@@ -36,7 +35,7 @@ class Action:
     name: str
     key: str
     label: str
-    says: str
+    description: str
     dead: str = ""
     ring: bool = True
     typed: bool = False
@@ -59,7 +58,7 @@ ACTIONS: Mapping[str, Action] = {
             dead="It is removed at once. Its data is {restored} other peers.",
             typed=True,
         ),
-        Action("pause", "P", "pause repair", PAUSE_SAYS, ring=False, in_footer=False),
+        Action("pause", "P", "pause repair", PAUSE_EFFECT, ring=False, in_footer=False),
         Action("resume", "R", "resume repair", "Repair continues with what is waiting.", ring=False, in_footer=False),
     )
 }  # fmt: skip
@@ -76,19 +75,19 @@ async def ask(client: AsyncClient, action: Action, peer: Peer | None, *, plan: b
         return await client.change_node(peer.id, action.name, plan=plan)
     assert not plan
     if peer is not None and peer.members:
-        answers = [await client.command_workers(action.name, node=one.id) for one in peer.members]
-        return {"workers": [], "failed": [one for answer in answers for one in answer.get("failed", ())]}
+        answers = [await client.command_workers(action.name, node=member.id) for member in peer.members]
+        return {"workers": [], "failed": [row for answer in answers for row in answer.get("failed", ())]}
     return await client.command_workers(action.name, node=None if peer is None else peer.id)
 
 
 def title(action: Action, peer: Peer | None) -> str:
     """The action and its target, without a question mark: "Drain peer-2"."""
-    words = action.label.capitalize()
+    label = action.label.capitalize()
     if peer is not None and peer.members:
-        return f"{words} {'' if action.ring else 'on '}the machine {peer.name}"
+        return f"{label} {'' if action.ring else 'on '}the machine {peer.name}"
     if action.ring:
-        return f"{words} {peer.name if peer is not None else DASH}"
-    return f"{words} on {'all peers' if peer is None else peer.name}"
+        return f"{label} {peer.name if peer is not None else DASH}"
+    return f"{label} on {'all peers' if peer is None else peer.name}"
 
 
 def impact(
@@ -96,18 +95,18 @@ def impact(
 ) -> list[str]:
     """What the action would do, line by line. `answer` is the server's plan of a change of the ring."""
     if not action.ring:
-        return [action.says, *_waiting(repair, peer)]
-    nodes = [one.node for one in cluster.peers] if cluster is not None else []
-    replicas = cluster.told.get("replicas") if cluster is not None else None
+        return [action.description, *_waiting(repair, peer)]
+    nodes = [member.node for member in cluster.peers] if cluster is not None else []
+    replicas = cluster.record.get("replicas") if cluster is not None else None
     leaves = peer is not None and action.name in ("drain", "remove")
-    leaving = [one.id for one in peer.members or (peer,)] if peer is not None and leaves else []
+    leaving = [member.id for member in peer.members or (peer,)] if peer is not None and leaves else []
     plan = plans.with_assessment(reading.change(answer), nodes, replicas, leaving)
     dead = peer is not None and peer.standing["down"]
     restored = (
-        "rebuilt from" if cluster is not None and "coding" in cluster.told else "copied from replicas on"
+        "rebuilt from" if cluster is not None and "coding" in cluster.record else "copied from replicas on"
     )
-    says = action.dead.format(restored=restored) if dead and action.dead else action.says
-    lines = [says, "", *_moves(plan)]
+    effect = action.dead.format(restored=restored) if dead and action.dead else action.description
+    lines = [effect, "", *_moves(plan)]
     if overfull := plan["outlook"]["overfull"]:
         lines.append(clean(overfull))
     if cluster is not None:
@@ -131,12 +130,12 @@ def _moves(plan: RingChange) -> list[str]:
         f" {size_words(plan.get('bytes'))}, are made."
     ]
     gains = sorted(plan["nodes"], key=lambda gain: -gain.get("bytes", 0))
-    for gain in gains[:LISTED_MOST]:
+    for gain in gains[:MAX_LISTED]:
         part = plan["outlook"]["fills"].get(gain["id"])
         then = "" if part is None else f" (then {part * 100:.0f} % full)"
         lines.append(f"  {clean(gain['name'])}: {_gained(gain)}, {size_words(gain.get('bytes'))}{then}")
-    if len(gains) > LISTED_MOST:
-        lines.append(f"  and {len(gains) - LISTED_MOST} more peers")
+    if len(gains) > MAX_LISTED:
+        lines.append(f"  and {len(gains) - MAX_LISTED} more peers")
     return lines
 
 
@@ -146,15 +145,14 @@ def _gained(gain: Gain | RingChange) -> str:
 
 
 def _waiting(repair: Workers | None, peer: Peer | None) -> list[str]:
-    """One line: how many items wait for repair on `peer` (None: on all), and how many workers are paused. Empty if no
-    worker is known."""
-    ids = [None] if peer is None else [one.id for one in peer.members or (peer,)]
-    mine = [worker for one in ids for worker in of_peer(repair, one)]
-    if not mine:
+    """A line on the repair queue and the paused workers of `peer` (None: of all peers); empty if no worker is known."""
+    ids = [None] if peer is None else [member.id for member in peer.members or (peer,)]
+    reports = [worker for peer_id in ids for worker in of_peer(repair, peer_id)]
+    if not reports:
         return []
-    queued = sum(one.get("queue", 0) for one in mine)
-    paused = sum(one["state"] == "paused" for one in mine)
-    return [f"{queued:,} items wait now; {paused} of {len(mine)} workers are paused."]
+    queued = sum(report.get("queue", 0) for report in reports)
+    paused = sum(report["state"] == "paused" for report in reports)
+    return [f"{queued:,} items wait now; {paused} of {len(reports)} workers are paused."]
 
 
 def refusal(action: Action, peer: Peer | None, error: AtollError) -> str:
@@ -165,9 +163,8 @@ def refusal(action: Action, peer: Peer | None, error: AtollError) -> str:
 
 
 def outcome(action: Action, peer: Peer | None, answer: object) -> tuple[str, str]:
-    """The result as a sentence, and its level in the journal. It names at most LISTED_MOST peers on which the action
-    failed."""
-    words = title(action, peer)
+    """The journal's message about the result, and its level."""
+    subject = title(action, peer)
     if action.ring:
         change = reading.change(answer)
         moving = (
@@ -175,7 +172,7 @@ def outcome(action: Action, peer: Peer | None, answer: object) -> tuple[str, str
             if change.get("copies") or change.get("fragments")
             else ""
         )
-        return f"{words}: accepted{moving}", "good"
-    if failed := [f"{one['node']}: {one['message']}" for one in reading.workers(answer)["failed"]]:
-        return f"{words}: done, but not on {clean('; '.join(failed[:LISTED_MOST]))}", "error"
-    return f"{words}: done", "good"
+        return f"{subject}: accepted{moving}", "good"
+    if failed := [f"{row['node']}: {row['message']}" for row in reading.workers(answer)["failed"]]:
+        return f"{subject}: done, but not on {clean('; '.join(failed[:MAX_LISTED]))}", "error"
+    return f"{subject}: done", "good"

@@ -15,14 +15,14 @@ if TYPE_CHECKING:
 
     from peer.client import AsyncClient
 
-WAYS: Final = {
+FAULTS: Final = {
     "kill": ("Kill", "its process ends at once, as in a power cut"),
     "freeze": ("Freeze", "it keeps its connections but does not answer"),
     "cut": ("Cut off", "it runs, but nothing reaches it or leaves it"),
     "fill": ("Fill the disk of", "it cannot store anything more"),
     "corrupt": ("Flip bits on", "some of its stored data is damaged"),
 }
-BACK: Final = ("Bring back", "undo the deliberate failure")
+UNDO: Final = ("Bring back", "undo the deliberate failure")
 FOR_ALL: Final = {
     "add": ("Add a peer", "start one more; it joins the ring"),
     "reset": ("Bring all back", "undo all deliberate failures"),
@@ -42,29 +42,26 @@ async def states(top: Top) -> dict[str, str]:
         answer = await client.faults()
     except AtollError:
         return {}
-    return {str(one["name"]): str(one["state"]) for one in answer.get("peers", ())}
+    return {str(peer["name"]): str(peer["state"]) for peer in answer.get("peers", ())}
 
 
 def commands(top: Top, known: Mapping[str, str]) -> Iterator[tuple[str, str, Callable[[], object]]]:
-    """(name, explanation, callback) of each command: the failures for a peer that runs, "Bring back" for any other,
-    then those of FOR_ALL. `known` is the result of `states`; if it is empty, there are no commands."""
+    """(name, help, callback) of each command. `known` is the result of `states`; if it is empty, there are none."""
     for name, state in known.items():
-        ways = WAYS if state == "runs" else {"start": BACK}
-        for verb, (words, says) in ways.items():
-            yield f"{words} {clean(name)}", says, partial(_begin, top, verb, name)
-    for verb, (words, says) in FOR_ALL.items() if known else ():
-        yield words, says, partial(_begin, top, verb, None)
+        faults = FAULTS if state == "runs" else {"start": UNDO}
+        for verb, (label, help_text) in faults.items():
+            yield f"{label} {clean(name)}", help_text, partial(_start, top, verb, name)
+    for verb, (label, help_text) in FOR_ALL.items() if known else ():
+        yield label, help_text, partial(_start, top, verb, None)
 
 
-def _begin(top: Top, verb: str, name: str | None) -> None:
-    """Send the command `verb` in a worker (`_do`), without asking the user. Does nothing without a client."""
+def _start(top: Top, verb: str, name: str | None) -> None:
     if (client := top.source.client()) is not None:
-        top.run_worker(_do(top, client, verb, name), name=verb, exit_on_error=False)
+        top.run_worker(_send(top, client, verb, name), name=verb, exit_on_error=False)
 
 
-async def _do(top: Top, client: AsyncClient, verb: str, name: str | None) -> None:
-    """Send `verb` (a key of WAYS or FOR_ALL, or "start") for the peer `name` (None: for the cluster), and write the
-    answer or the error to the journal."""
+async def _send(top: Top, client: AsyncClient, verb: str, name: str | None) -> None:
+    """Send `verb` for the peer `name` (None: for the cluster), and write the answer or the error to the journal."""
     try:
         top.say(clean(await client.break_peer(verb, name)), "warning")
     except AtollError as error:

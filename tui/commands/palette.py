@@ -15,29 +15,29 @@ from tui.commands.actions import ACTIONS, title
 from tui.top import Top
 
 Command = tuple[str, str, Callable[[], object]]
-"""(name, explanation, callback) of a command."""
+"""(name, help, callback)."""
 
 
 class PeerCommands(Provider):
     """Everything that can be done to a peer, found by its name: "drain peer-7"."""
 
-    _broken: Mapping[str, str] = MappingProxyType({})
+    _fault_states: Mapping[str, str] = MappingProxyType({})
 
     async def startup(self) -> None:
-        """Fetch the peers' injected failures when the palette opens. None are known if the UI is read-only or `atoll
-        dev` does not run the cluster."""
-        self._broken = await breaking.states(cast("Top", self.app))
+        self._fault_states = await breaking.states(cast("Top", self.app))
 
     async def search(self, query: str) -> Hits:
-        """Yield the commands that match `query`: open a peer, act on one, and those of `breaking.commands`. A read-only
-        UI can only open a peer."""
         top = cast("Top", self.app)
         matcher = self.matcher(query)
-        found: list[Command] = []
+        commands: list[Command] = []
         for peer in top.state.peers:
-            found.append((f"Open {peer.name}", "its page", partial(top.call_later, top.open_peer, peer.id)))
+            commands.append(
+                (f"Open {peer.name}", "its page", partial(top.call_later, top.open_peer, peer.id))
+            )
             for action in () if top.readonly else ACTIONS.values():
-                found.append((title(action, peer), action.says, partial(act, top, action.name, peer)))
-        for words, says, does in (*found, *breaking.commands(top, self._broken)):
-            if (score := matcher.match(words)) > 0:
-                yield Hit(score, matcher.highlight(words), does, help=says)
+                commands.append(
+                    (title(action, peer), action.description, partial(act, top, action.name, peer))
+                )
+        for name, help_text, callback in (*commands, *breaking.commands(top, self._fault_states)):
+            if (score := matcher.match(name)) > 0:
+                yield Hit(score, matcher.highlight(name), callback, help=help_text)

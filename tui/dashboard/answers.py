@@ -14,14 +14,13 @@ from tui.model import colour_of
 if TYPE_CHECKING:
     from peer.reports.records import Answer
 
-APART = 3
+GAP = 3
 
 
 class Answers(Static):
     """Shows the questions and their answers. Hidden if the peer reports none."""
 
     def show(self, answers: Sequence[Answer]) -> None:
-        """Draw the answers; hide the widget if there are none."""
         rows = answer_rows(answers, max(20, self.app.size.width - 2))
         self.display = bool(rows)
         self.update(Text("\n").join(rows), layout=True)
@@ -31,15 +30,16 @@ def answer_rows(answers: Sequence[Answer], width: int) -> list[Text]:
     """Questions and answers in one row if all fit. Otherwise in two columns, or one a row where two do not fit."""
     cells = [
         Text.assemble(
-            f"{one_line(one['question'])} ", (one_line(one["answer"]), f"bold {colour_of(one['look'])}")
+            f"{one_line(answer['question'])} ",
+            (one_line(answer["answer"]), f"bold {colour_of(answer['look'])}"),
         )
-        for one in answers
+        for answer in answers
     ]
     if not cells:
         return []
-    if sum(cell.cell_len for cell in cells) + APART * (len(cells) - 1) <= width:
-        return [Text(" " * APART).join(cells)]
-    column = max(cell.cell_len for cell in cells[::2]) + APART
+    if sum(cell.cell_len for cell in cells) + GAP * (len(cells) - 1) <= width:
+        return [Text(" " * GAP).join(cells)]
+    column = max(cell.cell_len for cell in cells[::2]) + GAP
     rows = []
     for left, right in zip(cells[::2], [*cells[1::2], Text()], strict=False):
         if column + right.cell_len > width:

@@ -1,4 +1,4 @@
-"""The ring as dots: a band of arcs, one a peer, around a thin circle of partitions. Pure.
+"""The ring as dots: a band with an arc for each peer, around a thin circle of partitions. Pure.
 
 A braille cell is 2 dots wide and 4 high, and a terminal's cell is about twice as high as wide, so dots are square. The
 band shows how much each peer owns: solid for a peer that answers, chequered for a suspect, hollow for a dead one. The
@@ -19,7 +19,7 @@ BRAILLE = 0x2800
 # Bit of the dot at (column, row) of a cell, by Unicode's numbering of braille dots.
 DOT_BITS = ((0x01, 0x02, 0x04, 0x40), (0x08, 0x10, 0x20, 0x80))
 BAND_INNER = 0.76  # of the radius
-CIRCLE_AT = 0.62  # of the radius
+CIRCLE_RADIUS = 0.62  # of the radius
 HEALTH_COLOURS = {
     "full": "green",
     "moved": "cyan",
@@ -29,9 +29,8 @@ HEALTH_COLOURS = {
     "unknown": "bright_black",
 }
 TURN = 2 * pi
-BROAD = 5.0
-"""Length in dots that an arc needs for a gap beside it and a label on it. With hundreds of peers the arcs are shorter
-and have neither."""
+MIN_ARC_DOTS = 5.0
+"""An arc shorter than this many dots, as with hundreds of peers, gets neither a gap nor a label."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,8 +55,6 @@ Drawing = list[list[Cell]]
 
 
 def texture_of(state: str) -> str:
-    """How the arc of a peer in this state is filled: "solid" if it lives, "hollow" if it is dead or has left, and
-    "chequered" if it is suspect or its state is unknown."""
     if state == "alive":
         return "solid"
     return "hollow" if state in ("dead", "left") else "chequered"
@@ -90,7 +87,7 @@ def draw(
 
 
 def _draw_dots(cells: Drawing, arcs: Sequence[Arc], health: Sequence[str]) -> None:
-    """Draw the band and the thin circle with braille dots, and label each arc that is at least BROAD long."""
+    """Draw the band and the thin circle in braille, and label the arcs."""
     height, width = len(cells), len(cells[0])
     radius, middle_x, middle_y = _geometry(width * 2, height * 4)
     bounds = _bounds(arcs)
@@ -100,18 +97,21 @@ def _draw_dots(cells: Drawing, arcs: Sequence[Arc], health: Sequence[str]) -> No
             for dx in range(2):
                 for dy in range(4):
                     x, y = column * 2 + dx, row * 4 + dy
-                    found = _dot(x, y, x - middle_x, y - middle_y, radius, arcs, bounds, health)
-                    if found is not None:
+                    dot_colour = _dot(x, y, x - middle_x, y - middle_y, radius, arcs, bounds, health)
+                    if dot_colour is not None:
                         bits |= DOT_BITS[dx][dy]
-                        colour = found
+                        colour = dot_colour
             if bits:
                 cells[row][column] = Cell(chr(BRAILLE + bits), colour)
-    at = (1 + BAND_INNER) / 2 * radius
+    label_radius = (1 + BAND_INNER) / 2 * radius
     for arc, (start, end) in zip(arcs, bounds, strict=True):
-        if (end - start) * TURN * at < BROAD:
+        if (end - start) * TURN * label_radius < MIN_ARC_DOTS:
             continue
         angle = (start + end) / 2 * TURN
-        column, row = int((middle_x + at * sin(angle)) / 2), int((middle_y - at * cos(angle)) / 4)
+        column, row = (
+            int((middle_x + label_radius * sin(angle)) / 2),
+            int((middle_y - label_radius * cos(angle)) / 4),
+        )
         if 0 <= row < height and 0 <= column < width:
             cells[row][column] = Cell(arc.label, arc.colour)
 
@@ -126,14 +126,13 @@ def _dot(
     bounds: Sequence[tuple[float, float]],
     health: Sequence[str],
 ) -> str | None:
-    """The colour of the dot at (x, y), whose offset from the centre is (dx, dy); None where nothing is drawn. All
-    lengths are in dots."""
+    """The colour of the dot at (x, y), which lies (dx, dy) dots from the centre; None where nothing is drawn."""
     distance = hypot(dx, dy)
     turn = (atan2(dx, -dy) % TURN) / TURN
     if BAND_INNER * radius <= distance <= radius and arcs:
         index = _arc_at(turn, bounds)
         start, end = bounds[index]
-        broad = (end - start) * TURN * distance >= BROAD
+        broad = (end - start) * TURN * distance >= MIN_ARC_DOTS
         if len(arcs) > 1 and broad and min(turn - start, end - turn) * TURN * distance < 0.9:
             return None  # the gap between two arcs
         arc = arcs[index]
@@ -143,7 +142,7 @@ def _dot(
         if arc.texture == "chequered" and (x + y) % 2:
             return None
         return arc.colour
-    if abs(distance - CIRCLE_AT * radius) <= 0.55 and health:
+    if abs(distance - CIRCLE_RADIUS * radius) <= 0.55 and health:
         mark = health[min(int(turn * len(health)), len(health) - 1)]
         if mark == "unavailable" or (mark not in ("full", "moved") and (x + y) % 2):
             return None
@@ -152,8 +151,6 @@ def _dot(
 
 
 def _draw_labels(cells: Drawing, arcs: Sequence[Arc]) -> None:
-    """Without braille: fill each arc of the band with its peer's label, or with '?' if it is chequered and 'x' if it is
-    hollow."""
     height, width = len(cells), len(cells[0])
     radius, middle_x, middle_y = _geometry(width, height * 2)
     bounds = _bounds(arcs)
@@ -169,9 +166,8 @@ def _draw_labels(cells: Drawing, arcs: Sequence[Arc]) -> None:
 
 
 def _write_middle(cells: Drawing, lines: Sequence[str]) -> None:
-    """Write the lines into the centre, unless one is too long for the room inside the circle."""
     height, width = len(cells), len(cells[0])
-    room = int(min(width, height * 2) * (CIRCLE_AT - 0.12))
+    room = int(min(width, height * 2) * (CIRCLE_RADIUS - 0.12))
     first = (height - len(lines)) // 2
     if any(len(text) > room for text in lines):
         return
@@ -183,7 +179,6 @@ def _write_middle(cells: Drawing, lines: Sequence[str]) -> None:
 
 
 def _geometry(width: int, height: int) -> tuple[float, float, float]:
-    """(radius, centre x, centre y) of the largest circle in `width` × `height` dots."""
     return min(width, height) / 2 - 0.5, (width - 1) / 2, (height - 1) / 2
 
 

@@ -21,7 +21,6 @@ class RingView(Widget):
     unicode = True
 
     def __init__(self, *, id: str | None = None) -> None:
-        """Begin with an empty drawing."""
         super().__init__(id=id)
         self._arcs: list[Arc] = []
         self._health: list[str] = []
@@ -30,8 +29,6 @@ class RingView(Widget):
         self._drawn: tuple[object, ...] = ()
 
     def show(self, state: State) -> None:
-        """Compute the arcs and the partitions' health, and draw. Does nothing unless a `cluster` or `ring` event has
-        come, or `state.stale` has changed."""
         drawn = (state.changed.get("cluster"), state.changed.get("ring"), state.stale)
         if drawn == self._drawn:
             return
@@ -54,7 +51,6 @@ class RingView(Widget):
         self.refresh()
 
     def render(self) -> Text:
-        """The ring at the widget's current size, dimmed if the data is stale."""
         width, height = self.size
         return drawing_text(
             draw(width, height, self._arcs, self._health, self._middle, braille=self.unicode), dim=self._stale
@@ -62,8 +58,7 @@ class RingView(Widget):
 
 
 def health_around(ranks: bytes, slots: int) -> list[str]:
-    """The class of the partitions in each of `slots` equal parts of the ring, clockwise. A part is as bad as its worst
-    partition. Without ranks all are "unknown"."""
+    """The class of the worst partition in each of `slots` equal parts of the ring, clockwise."""
     if not ranks:
         return ["unknown"] * slots
     starts = [slot * len(ranks) // slots for slot in range(slots + 1)]
@@ -71,7 +66,6 @@ def health_around(ranks: bytes, slots: int) -> list[str]:
 
 
 def drawing_text(drawing: Drawing, *, dim: bool) -> Text:
-    """The drawing as Rich text, with one style for each run of cells of the same colour."""
     text = Text(no_wrap=True, end="")
     for number, row in enumerate(drawing):
         if number:

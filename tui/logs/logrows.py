@@ -21,7 +21,7 @@ FIELDS: dict[str, Callable[[Entry], str]] = {
     "code": lambda entry: entry.code,
 }
 EVERYTHING: Collection[str] = ()
-FLOORS: Sequence[tuple[str, Collection[str]]] = (
+LEVEL_CHOICES: Sequence[tuple[str, Collection[str]]] = (
     ("all levels", EVERYTHING),
     ("warnings and errors", ("warning", "error")),
     ("errors only", ("error",)),
@@ -32,16 +32,15 @@ MARKS = {"info": ("·", "."), "good": ("●", "+"), "warning": ("▲", "!"), "er
 
 @dataclass(frozen=True, slots=True)
 class LogRow:
-    """An entry and how it is written. `dated`: it is not of today, so the date is shown."""
+    """`dated`: the entry is not from today, so its date is shown."""
 
     entry: Entry
     unicode: bool
     dated: bool
 
 
-def found(entries: Iterable[Entry], words: str, levels: Collection[str]) -> list[Entry]:
-    """The entries of these levels that match every word of the filter, in their order. Empty `levels` means any
-    level."""
+def matching(entries: Iterable[Entry], words: str, levels: Collection[str]) -> list[Entry]:
+    """The entries of these `levels` (empty: of any level) that match every word of the filter."""
     if not words.strip() and not levels:
         return list(entries)
     named: list[tuple[Callable[[Entry], str], list[str]]] = []
@@ -65,19 +64,17 @@ def found(entries: Iterable[Entry], words: str, levels: Collection[str]) -> list
 
 
 def log_rows(entries: Iterable[Entry], now: datetime, *, unicode: bool) -> list[LogRow]:
-    """The entries as rows. Those that are not of today, by `now`, show their date."""
     today = now.astimezone().date()
     begins, ends = (datetime.combine(day, time()).astimezone() for day in (today, today + timedelta(days=1)))
     return [LogRow(entry, unicode, not begins <= entry.at < ends) for entry in entries]
 
 
 def moment_words(at: datetime, *, dated: bool) -> str:
-    """The local time, with the date if `dated`."""
     return at.astimezone().strftime("%b %d %H:%M:%S" if dated else "%H:%M:%S")
 
 
 def log_columns(*, dated: bool) -> Sequence[Column[LogRow]]:
-    """The columns of the log's table. With `dated` the column of times is wide enough for a date."""
+    """With `dated`, the time column is wide enough for a date."""
     return (
         Column("time", 15 if dated else 8, 0, lambda row: (moment_words(row.entry.at, dated=row.dated), "")),
         Column("", 1, 0, _mark),
@@ -89,7 +86,7 @@ def log_columns(*, dated: bool) -> Sequence[Column[LogRow]]:
 
 
 def detail_words(entry: Entry | None) -> list[tuple[str, str]]:
-    """The time, peer, kind, level, code and message of an entry, as (words, style); empty for None."""
+    """An entry in full, as (text, style) parts."""
     if entry is None:
         return []
     when = entry.at.astimezone().strftime("%Y-%m-%d %H:%M:%S.%f %Z")
@@ -101,6 +98,5 @@ def detail_words(entry: Entry | None) -> list[tuple[str, str]]:
 
 
 def _mark(row: LogRow) -> Cell:
-    """The glyph and colour of the entry's level."""
     marks = MARKS.get(row.entry.level, ("?", "?"))
     return marks[0] if row.unicode else marks[1], row.entry.colour

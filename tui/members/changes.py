@@ -21,7 +21,7 @@ STATE_AFTER = {
     "peer_alive": "alive",
     "peer_restarted": "alive",
 }
-"""By the code of an entry."""
+"""A peer's state after a journal entry, by the entry's code."""
 EXPLAINED = {
     "peer_suspect": "is suspect: it did not answer a ping",
     "peer_dead": "is dead: it stayed silent for too long",
@@ -47,7 +47,7 @@ def changes_in(journal: Iterable[Entry]) -> Iterator[Entry]:
 
 
 def histories(journal: Sequence[Entry], observer: str) -> dict[str, list[Entry]]:
-    """By the name of a peer, the changes of its state that `observer` saw, oldest first; if there are none, its start."""
+    """By peer name, the state changes that `observer` saw, oldest first. A peer without any gets its start instead."""
     seen: dict[str, list[Entry]] = {}
     for entry in changes_in(entry for entry in journal if entry.node == observer):
         if entry.code in STATE_AFTER:

@@ -17,44 +17,44 @@ if TYPE_CHECKING:
 
 
 def grouped(cluster: Cluster, *, brief: bool = False) -> list[Peer]:
-    """Each machine, then its disks; a machine with one disk is its peer alone. `brief` puts machines in trouble first,
-    and leaves out the disks that their machine's entry speaks for."""
-    each = cluster.told["machines"]["each"]
+    """Each machine, followed by its disks; a machine with one disk is shown as its peer. `brief` puts machines in trouble
+    first, and leaves out disks that are fine or in the same state as their machine."""
+    machines = cluster.record["machines"]["each"]
     if brief:
-        each = sorted(each, key=lambda machine: machine["look"] == "fine")
-    return [entry for machine in each for entry in _entries(cluster, machine, brief)]
+        machines = sorted(machines, key=lambda machine: machine["look"] == "fine")
+    return [entry for machine in machines for entry in _entries(cluster, machine, brief)]
 
 
 def _entries(cluster: Cluster, machine: Machine, brief: bool) -> Iterator[Peer]:
-    own = [peer for peer in cluster.peers if peer.node["zone"] == machine["name"]]
-    if len(own) + len(machine["other_disks"]) == 1 or not own:
-        yield from own
+    peers = [peer for peer in cluster.peers if peer.node["zone"] == machine["name"]]
+    if len(peers) + len(machine["other_disks"]) == 1 or not peers:
+        yield from peers
         return
-    yield _whole(machine, own)
+    yield _machine_entry(machine, peers)
     disks = [
-        *(replace(peer, inside=True) for peer in own),
-        *(_bare(disk, own[0]) for disk in machine["other_disks"]),
+        *(replace(peer, inside=True) for peer in peers),
+        *(_disk_entry(disk, peers[0]) for disk in machine["other_disks"]),
     ]
-    for peer in sorted(disks, key=lambda one: natural(one.path)):
+    for peer in sorted(disks, key=lambda entry: natural(entry.path)):
         if not brief or (peer.standing["look"] != "fine" and peer.standing["word"] != machine["word"]):
             yield peer
 
 
-def _whole(machine: Machine, own: Sequence[Peer]) -> Peer:
-    used = [one for peer in own if (one := peer.node.get("used_bytes")) is not None]
-    state = own[0].node["state"] if machine.get("down", True) else "alive"
+def _machine_entry(machine: Machine, peers: Sequence[Peer]) -> Peer:
+    used = [size for peer in peers if (size := peer.node.get("used_bytes")) is not None]
+    state = peers[0].node["state"] if machine.get("down", True) else "alive"
     node = _node(
         machine["name"], machine["name"], state, machine["word"], machine["look"], machine.get("down", True)
     )
     node["used_bytes"] = sum(used) if used else None
-    node["capacity_bytes"] = sum(peer.node.get("capacity_bytes", 0) for peer in own)
-    node["free_bytes"] = sum(free_bytes(peer.node) or 0 for peer in own)
-    node["share"] = sum(peer.node.get("share", 0.0) for peer in own)
+    node["capacity_bytes"] = sum(peer.node.get("capacity_bytes", 0) for peer in peers)
+    node["free_bytes"] = sum(free_bytes(peer.node) or 0 for peer in peers)
+    node["share"] = sum(peer.node.get("share", 0.0) for peer in peers)
     node["id"] = f"machine:{machine['name']}"
-    return Peer(node, "", own[0].colour, behind=False, kind="machine", members=tuple(own))
+    return Peer(node, "", peers[0].colour, behind=False, kind="machine", members=tuple(peers))
 
 
-def _bare(disk: Disk, sibling: Peer) -> Peer:
+def _disk_entry(disk: Disk, sibling: Peer) -> Peer:
     zone = sibling.node["zone"]
     node = _node(f"{zone}:{disk['path']}", zone, "left", disk["word"], disk["look"], down=True)
     node["disk"] = disk

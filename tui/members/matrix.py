@@ -30,7 +30,7 @@ from tui.widgets.rows import Cell, Column, fitting
 if TYPE_CHECKING:
     from peer.reports.records import View, Views
 
-NAME_MOST = 16
+MAX_NAME_WIDTH = 16
 MIN_GRID_WIDTH = 18
 CAPTION = "what it thinks of peer  "
 ITSELF = "\\"
@@ -39,33 +39,35 @@ NO_VIEW = {False: "does not answer", True: "reports no view"}
 
 @dataclass(frozen=True, slots=True)
 class Differing:
-    """`odd`: (observer, observed) where the opinion is not the usual one. `disputed`: the observed of these."""
+    """`odd` has (observer, observed) where an opinion differs from the usual one. `disputed` has those observed peers."""
 
     odd: frozenset[tuple[str, str]] = frozenset()
     disputed: frozenset[str] = frozenset()
 
 
-def differing(told: Views) -> Differing:
-    views, usual = told["views"], told["opinion"]["usual"]
+def differing(record: Views) -> Differing:
+    views, usual = record["views"], record["opinion"]["usual"]
     doubted = usual.keys() & {member for view in views for member in view["believes"] or ()}
     odd = frozenset(
-        (view["id"], one) for one in doubted for view in views if belief(view, one) not in (None, usual[one])
+        (view["id"], peer_id)
+        for peer_id in doubted
+        for view in views
+        if belief(view, peer_id) not in (None, usual[peer_id])
     )
     return Differing(odd, frozenset(member for _, member in odd))
 
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """What is in the matrix. `rows` and `columns` are indices of `views`, in the order of the table."""
+    """The matrix's contents. `rows` and `columns` are indices of `views`; `observed` and `labels` are by peer id."""
 
     views: Sequence[View]
-    found: Differing
+    differences: Differing
     rows: Sequence[int]
     columns: Sequence[int]
     observed: Mapping[str, Observed]
-    """By id."""
     labels: Mapping[str, str]
-    """By id, the numbers that the peers have on the other pages."""
+    """The numbers that the peers have on the other pages."""
 
 
 def _labels(views: Sequence[View], known: Mapping[str, str]) -> list[str]:
@@ -76,12 +78,11 @@ def _labels(views: Sequence[View], known: Mapping[str, str]) -> list[str]:
     return [str(number).rjust(len(str(count))) for number in range(1, count + 1)]
 
 
-def only_differences(views: Sequence[View], found: Differing) -> tuple[list[int], list[int]]:
-    """The indices (rows, columns) to show. Rows: observers that deviate, or whose view is unknown. Columns: members
-    about which opinions differ."""
-    odd = {observer for observer, _ in found.odd}
-    rows = [n for n, one in enumerate(views) if one["id"] in odd or one["believes"] is None]
-    return rows, [n for n, one in enumerate(views) if one["id"] in found.disputed]
+def only_differences(views: Sequence[View], differences: Differing) -> tuple[list[int], list[int]]:
+    """The rows of observers that deviate or whose view is unknown, and the columns of disputed members."""
+    odd = {observer for observer, _ in differences.odd}
+    rows = [n for n, view in enumerate(views) if view["id"] in odd or view["believes"] is None]
+    return rows, [n for n, view in enumerate(views) if view["id"] in differences.disputed]
 
 
 class Matrix(ScrollView, can_focus=True):
@@ -104,36 +105,33 @@ class Matrix(ScrollView, can_focus=True):
         """The cursor has moved to another cell."""
 
     def __init__(self, *, id: str | None = None) -> None:
-        """Begin with an empty matrix, for a terminal with Unicode."""
         super().__init__(id=id)
         self.unicode = True
         self._shown: Shown | None = None
         self._labels: list[str] = []
-        self._at = (0, 0)  # row and column of the cursor, among those shown
+        self._cursor = (0, 0)  # row and column of the cursor, among those shown
         self._dim = False
 
-    # --- what is in it
+    # --- contents
 
     def show(self, shown: Shown, *, dim: bool) -> None:
-        """Replace the contents, dimmed if `dim`. The cursor stays on its pair of peers if both are still shown. Does
-        not post `Moved`."""
+        """Replace the contents. The cursor stays on its pair of peers if both are still shown. Does not post `Moved`."""
         pair = self.pair
         self._shown, self._dim = shown, dim
         self._labels = _labels(shown.views, shown.labels)
-        row, column = self._at
+        row, column = self._cursor
         if pair is not None:
             ids = [view["id"] for view in shown.views]
-            row = next((n for n, one in enumerate(shown.rows) if ids[one] == pair[0]["id"]), row)
-            column = next((n for n, one in enumerate(shown.columns) if ids[one] == pair[1]), column)
-        self._at = max(0, min(row, len(shown.rows) - 1)), max(0, min(column, len(shown.columns) - 1))
-        self._resize()
+            row = next((n for n, index in enumerate(shown.rows) if ids[index] == pair[0]["id"]), row)
+            column = next((n for n, index in enumerate(shown.columns) if ids[index] == pair[1]), column)
+        self._cursor = max(0, min(row, len(shown.rows) - 1)), max(0, min(column, len(shown.columns) - 1))
+        self._update_virtual_size()
         self.refresh()
 
     @property
     def pair(self) -> tuple[View, str] | None:
-        """The observer under the cursor, and the id of the peer that it observes. None if there is nothing under the
-        cursor."""
-        shown, (row, column) = self._shown, self._at
+        """The observer under the cursor and the id of the observed peer; None if the matrix is empty."""
+        shown, (row, column) = self._shown, self._cursor
         if shown is None or row >= len(shown.rows) or column >= len(shown.columns):
             return None
         return shown.views[shown.rows[row]], shown.views[shown.columns[column]]["id"]
@@ -146,12 +144,12 @@ class Matrix(ScrollView, can_focus=True):
         return self.scrollable_content_region.size
 
     @property
-    def _head(self) -> int:
+    def _heading_lines(self) -> int:
         """Lines above the first row: the labels, written downwards, and the marks."""
         return (len(self._labels[0]) if self._labels else 1) + 1
 
     @property
-    def _side(self) -> int:
+    def _grid_left(self) -> int:
         """The width left of the first cell."""
         return self._name_width + sum(width + 1 for _, width in self._facts) + 1
 
@@ -162,37 +160,35 @@ class Matrix(ScrollView, can_focus=True):
 
     @property
     def _name_width(self) -> int:
-        """The width of mark, label and name."""
         longest = max((len(view["name"]) for view in self._shown.views), default=0) if self._shown else 0
-        return 2 + (len(self._labels[0]) if self._labels else 1) + 1 + min(longest, NAME_MOST) + 1
+        return 2 + (len(self._labels[0]) if self._labels else 1) + 1 + min(longest, MAX_NAME_WIDTH) + 1
 
     @property
     def _step(self) -> int:
         """Columns from one cell to the next: 2, with a blank between them, if all cells fit like that, else 1."""
         columns = len(self._shown.columns) if self._shown else 0
-        return 2 if self._side + 2 * columns - 1 <= self._room.width else 1
+        return 2 if self._grid_left + 2 * columns - 1 <= self._room.width else 1
 
-    def _resize(self) -> None:
-        """Tell the scroll view how large the whole matrix is."""
+    def _update_virtual_size(self) -> None:
         if self._shown is not None:
-            width = self._side + self._step * (len(self._shown.columns) - 1) + 1
-            size = Size(width, self._head + len(self._shown.rows))
+            width = self._grid_left + self._step * (len(self._shown.columns) - 1) + 1
+            size = Size(width, self._heading_lines + len(self._shown.rows))
             if size != self.virtual_size:
                 self.virtual_size = size
 
     def on_resize(self) -> None:
-        """Compute the size of the whole matrix again, as the spacing of its cells depends on the width."""
-        self._resize()
+        """The spacing of the cells depends on the width."""
+        self._update_virtual_size()
 
     # --- drawing
 
     def render_line(self, y: int) -> Strip:
-        """Draw line `y` of the visible area. The headings stay at the top while the rows scroll."""
+        """The headings stay at the top while the rows scroll."""
         width, shown = self.size.width, self._shown
         if shown is None:
             return Strip.blank(width, self.rich_style)
-        number = y - self._head + self.scroll_offset.y
-        if y < self._head:
+        number = y - self._heading_lines + self.scroll_offset.y
+        if y < self._heading_lines:
             cells = self._heading(shown, y)
         elif 0 <= number < len(shown.rows):
             cells = self._row(shown, number)
@@ -202,61 +198,60 @@ class Matrix(ScrollView, can_focus=True):
         segments = [Segment(words, surface + Style.parse(style)) for words, style in cells]
         return Strip(segments).adjust_cell_length(width, surface)
 
-    def _seen(self, shown: Shown) -> range:
+    def _visible_columns(self, shown: Shown) -> range:
         """The columns that are visible now, as indices into `shown.columns`."""
         first = max(0, self.scroll_offset.x // self._step)
-        most = max(0, (self._room.width - self._side - 1) // self._step + 1)
-        return range(first, min(first + most, len(shown.columns)))
+        count = max(0, (self._room.width - self._grid_left - 1) // self._step + 1)
+        return range(first, min(first + count, len(shown.columns)))
 
     def _heading(self, shown: Shown, y: int) -> list[tuple[str, str]]:
-        """Line `y` above the rows, as (words, style): labels of the columns, or the marks of differences."""
-        marks, step = y == self._head - 1, self._step
+        """Line `y` of the heading, as (text, style): the labels of the columns, or the marks of differences."""
+        marks, step = y == self._heading_lines - 1, self._step
         if marks:
             titles = self._fact_cells(lambda fact: (fact.title, "bold"))
             cells = [(set_cell_size("    peer", self._name_width), "bold"), *titles]
         else:
-            caption = CAPTION if y == 0 and len(CAPTION) <= self._side else ""
-            cells = [(caption.rjust(self._side), "dim")]
-        for column in self._seen(shown):
+            caption = CAPTION if y == 0 and len(CAPTION) <= self._grid_left else ""
+            cells = [(caption.rjust(self._grid_left), "dim")]
+        for column in self._visible_columns(shown):
             member = shown.columns[column]
-            disputed = shown.views[member]["id"] in shown.found.disputed
+            disputed = shown.views[member]["id"] in shown.differences.disputed
             words = ("!" if disputed else " ") if marks else self._labels[member][y]
-            here = column == self._at[1] and self.has_focus
+            is_current = column == self._cursor[1] and self.has_focus
             style = " ".join(
-                filter(None, ("bold", "yellow" if disputed else "", "underline" if here else ""))
+                filter(None, ("bold", "yellow" if disputed else "", "underline" if is_current else ""))
             )
             cells.append((words.ljust(step), style))
         return cells
 
     def _row(self, shown: Shown, number: int) -> list[tuple[str, str]]:
-        """Row `number` of `shown.rows`, as (words, style): mark, label and name of the observer, then its opinions in
-        the visible columns, or why they are not known."""
+        """A row as (text, style): the observer, its own state, and then its opinions or why they are unknown."""
         member = shown.rows[number]
-        one = shown.views[member]
-        odd = any((one["id"], other) in shown.found.odd for other in shown.found.disputed)
+        view = shown.views[member]
+        odd = any((view["id"], other) in shown.differences.odd for other in shown.differences.disputed)
         name = set_cell_size(
-            clean(one["name"], unicode=self.unicode), self._name_width - 4 - len(self._labels[member])
+            clean(view["name"], unicode=self.unicode), self._name_width - 4 - len(self._labels[member])
         )
-        here = number == self._at[0] and self.has_focus
+        is_current = number == self._cursor[0] and self.has_focus
         style = " ".join(
-            filter(None, ("bold" if here else "", "yellow" if odd or one["believes"] is None else ""))
+            filter(None, ("bold" if is_current else "", "yellow" if odd or view["believes"] is None else ""))
         )
         cells = [(f"{'!' if odd else ' '} {self._labels[member]} {name} ", style)]
-        peer = shown.observed.get(one["id"])
+        peer = shown.observed.get(view["id"])
         cells += self._fact_cells(lambda fact: fact.cell(peer) if peer else (DASH, ""))
-        if one["believes"] is None:
-            at = " " if not here else "_"
+        if view["believes"] is None:
+            at = " " if not is_current else "_"
             return [
                 *cells,
-                (f"{NO_VIEW[one.get('answers', False)]}{at}", "yellow reverse" if here else "yellow"),
+                (f"{NO_VIEW[view.get('answers', False)]}{at}", "yellow reverse" if is_current else "yellow"),
             ]
         step = self._step
-        for column in self._seen(shown):
-            glyph, colour = self._cell(one, shown.views[shown.columns[column]]["id"])
-            under = here and column == self._at[1]
-            differs = (one["id"], shown.views[shown.columns[column]]["id"]) in shown.found.odd
+        for column in self._visible_columns(shown):
+            glyph, colour = self._cell(view, shown.views[shown.columns[column]]["id"])
+            is_cursor = is_current and column == self._cursor[1]
+            differs = (view["id"], shown.views[shown.columns[column]]["id"]) in shown.differences.odd
             cells.append(
-                (glyph, f"{colour} {'bold ' if differs else ''}{'reverse' if under or differs else ''}")
+                (glyph, f"{colour} {'bold ' if differs else ''}{'reverse' if is_cursor or differs else ''}")
             )
             if step > 1:
                 cells.append((" ", ""))
@@ -269,55 +264,57 @@ class Matrix(ScrollView, can_focus=True):
             cells.append((set_cell_size(words.rjust(width) if fact.right else words, width) + " ", style))
         return [*cells, (" ", "")]
 
-    def _cell(self, one: View, member: str) -> tuple[str, str]:
-        """The glyph and colour of the observer's opinion of a member."""
-        if one["id"] == member:
+    def _cell(self, view: View, member: str) -> tuple[str, str]:
+        if view["id"] == member:
             return ITSELF, "bright_black"
-        look = LOOKS[belief(one, member) or "unknown"]
+        look = LOOKS[belief(view, member) or "unknown"]
         return look.sign(self.unicode), look.colour
 
     # --- keys and mouse
 
     def action_move(self, across: int, down: int) -> None:
-        """Move the cursor by `across` columns and `down` rows, at most to the edge."""
-        self._go(self._at[0] + down, self._at[1] + across)
+        self._move_to(self._cursor[0] + down, self._cursor[1] + across)
 
     def action_page(self, by: int) -> None:
-        """Move the cursor down `by` pages; up if negative."""
-        self._go(self._at[0] + by * max(1, self._room.height - self._head - 1), self._at[1])
+        self._move_to(
+            self._cursor[0] + by * max(1, self._room.height - self._heading_lines - 1), self._cursor[1]
+        )
 
     def action_sideways(self, by: int) -> None:
-        """Move the cursor by so many screen widths to the right; negative: to the left."""
-        self._go(self._at[0], self._at[1] + by * max(1, (self._room.width - self._side) // self._step - 1))
+        """Move the cursor by whole screen widths."""
+        self._move_to(
+            self._cursor[0],
+            self._cursor[1] + by * max(1, (self._room.width - self._grid_left) // self._step - 1),
+        )
 
-    def action_end(self, which: int) -> None:
-        """Move the cursor to the top left cell if `which` is negative, else to the bottom right one."""
+    def action_end(self, direction: int) -> None:
         far = 1 << 30
-        self._go(0 if which < 0 else far, 0 if which < 0 else far)
+        self._move_to(0 if direction < 0 else far, 0 if direction < 0 else far)
 
     def on_click(self, event: events.Click) -> None:
-        """Move the cursor to the clicked cell. A click on a row's label keeps the column."""
-        row = event.y - self._head + self.scroll_offset.y
-        if event.y >= self._head and self._shown is not None and row < len(self._shown.rows):
-            across = (event.x - self._side) // self._step + self.scroll_offset.x // self._step
-            self._go(row, across if event.x >= self._side else self._at[1])
+        """A click on a row's label keeps the column."""
+        row = event.y - self._heading_lines + self.scroll_offset.y
+        if event.y >= self._heading_lines and self._shown is not None and row < len(self._shown.rows):
+            across = (event.x - self._grid_left) // self._step + self.scroll_offset.x // self._step
+            self._move_to(row, across if event.x >= self._grid_left else self._cursor[1])
 
-    def _go(self, row: int, column: int) -> None:
-        """Move the cursor, within the matrix, and scroll it into view. Posts `Moved` if it moved."""
+    def _move_to(self, row: int, column: int) -> None:
         if self._shown is None or not self._shown.rows or not self._shown.columns:
             return
         row = max(0, min(row, len(self._shown.rows) - 1))
         column = max(0, min(column, len(self._shown.columns) - 1))
-        moved, self._at = (row, column) != self._at, (row, column)
-        self._into_view(row, column)
+        moved, self._cursor = (row, column) != self._cursor, (row, column)
+        self._scroll_to_cell(row, column)
         self.refresh()
         if moved:
             self.post_message(self.Moved())
 
-    def _into_view(self, row: int, column: int) -> None:
-        """Scroll so far that the cell is visible."""
+    def _scroll_to_cell(self, row: int, column: int) -> None:
         top, left, step = self.scroll_offset.y, self.scroll_offset.x // self._step, self._step
-        high, wide = max(1, self._room.height - self._head), max(1, (self._room.width - self._side) // step)
+        high, wide = (
+            max(1, self._room.height - self._heading_lines),
+            max(1, (self._room.width - self._grid_left) // step),
+        )
         y = row if row < top else row - high + 1 if row >= top + high else top
         x = column if column < left else column - wide + 1 if column >= left + wide else left
         if (x * step, y) != tuple(self.scroll_offset):

@@ -22,13 +22,13 @@ from tui.state import State
 from tui.top import Top
 from tui.widgets.rows import Cell, Column, Rows
 
-PLACE_MOST = 28
-"""Cells for a path or a name in the table by machine."""
+MAX_PLACE_WIDTH = 28
+"""The widest column of paths or names in the table by machine."""
 
 
 @dataclass(frozen=True, slots=True)
 class PeerRow:
-    """A peer and how it is written. `unicode` chooses the glyphs; `since_s` is the age of the data in `peer`."""
+    """`since_s` is the age of the data in `peer`."""
 
     peer: Peer
     unicode: bool
@@ -36,30 +36,25 @@ class PeerRow:
 
     @property
     def id(self) -> str:
-        """The peer's id, which identifies the row."""
         return self.peer.id
 
 
 def peer_rows(top: Top, peers: Iterable[Peer]) -> list[PeerRow]:
-    """The peers as rows of a table, with the current age of their data."""
     since_s = top.state.age_s(top.clock()) or 0.0
     return [PeerRow(peer, top.unicode, since_s) for peer in peers]
 
 
 def _state(row: PeerRow) -> Cell:
-    """The peer's state as glyph and word, in the state's colour."""
     look = row.peer.look
     return f"{look.sign(row.unicode)} {look.word}", look.colour
 
 
 def _name(row: PeerRow) -> Cell:
-    """The peer's name; bold and marked with "<" for the peer whose view is shown."""
     return (f"{row.peer.name} <", "bold") if row.peer.node.get("self") else (row.peer.name, "")
 
 
 def last_seen(row: PeerRow) -> Cell:
-    """How long ago the reporting peer last heard from this one, including the age of the report. "itself" for the
-    reporting peer; a dash if unknown."""
+    """How long ago the reporting peer last heard from this one, including the age of the report."""
     if row.peer.node.get("self"):
         return "itself", ""
     heard_s = row.peer.node["last_heard_s"]
@@ -67,14 +62,12 @@ def last_seen(row: PeerRow) -> Cell:
 
 
 def _plain(
-    words: Callable[[Peer], str], style: Callable[[Peer], str] = lambda _: ""
+    text_of: Callable[[Peer], str], style: Callable[[Peer], str] = lambda _: ""
 ) -> Callable[[PeerRow], Cell]:
-    """Make a column's cell function from two functions that return a peer's words and their style."""
-    return lambda row: (words(row.peer), style(row.peer))
+    return lambda row: (text_of(row.peer), style(row.peer))
 
 
 def _used(peer: Peer) -> str:
-    """Used and free bytes, such as "1.5 GiB/12 GiB"."""
     return f"{used_text(peer.node.get('used_bytes'), DASH)}/{size_words(free_bytes(peer.node))}"
 
 
@@ -113,8 +106,8 @@ def _place(row: PeerRow) -> Cell:
     return f"{peer.node['zone']} {peer.path}".rstrip(), "bold"
 
 
-def _of_a_peer(column: Column[PeerRow], *also: str) -> Column[PeerRow]:
-    """The column, empty in the rows of other kinds than "peer" and `also`."""
+def _for_peers_only(column: Column[PeerRow], *also: str) -> Column[PeerRow]:
+    """The column, left empty in all rows but those of peers and of the kinds in `also`."""
     return replace(
         column, cell=lambda row: column.cell(row) if row.peer.kind in ("peer", *also) else ("", "")
     )
@@ -124,20 +117,22 @@ def machine_columns(peers: Iterable[Peer]) -> list[Column[PeerRow]]:
     """The columns for the entries of `grouped`."""
     rows = [PeerRow(peer, unicode=True, since_s=0.0) for peer in peers]
     place = Column(
-        "machine, disk", min(PLACE_MOST, max([13, *(len(_place(row)[0]) for row in rows)])), 0, _place
+        "machine, disk", min(MAX_PLACE_WIDTH, max([13, *(len(_place(row)[0]) for row in rows)])), 0, _place
     )
     label, name, state, _, used, share, *rest = PEER_COLUMNS
     name = replace(
         name,
         keep=1,
-        width=min(PLACE_MOST, max([4, *(len(_name(row)[0]) for row in rows if row.peer.kind == "peer")])),
+        width=min(
+            MAX_PLACE_WIDTH, max([4, *(len(_name(row)[0]) for row in rows if row.peer.kind == "peer")])
+        ),
         grows=False,
     )
-    sums = [_of_a_peer(column, "machine") for column in (used, replace(share, width=len("100.0 %")))]
-    later = [_of_a_peer(replace(column, keep=column.keep + 2)) for column in rest]
+    sums = [_for_peers_only(column, "machine") for column in (used, replace(share, width=len("100.0 %")))]
+    later = [_for_peers_only(replace(column, keep=column.keep + 2)) for column in rest]
     if all(row.peer.kind == "machine" for row in rows):
         return [label, place, state, *sums]
-    return [label, place, _of_a_peer(name), state, *sums, *later]
+    return [label, place, _for_peers_only(name), state, *sums, *later]
 
 
 SORTS: Mapping[str, Callable[[Peer], Any]] = {
@@ -152,20 +147,18 @@ SORTS: Mapping[str, Callable[[Peer], Any]] = {
 """Sort keys by column title. The peers in trouble, the fullest, and those not heard from for longest come first."""
 
 
-def _texts(peer: Peer) -> list[str]:
+def _filter_texts(peer: Peer) -> list[str]:
     node = peer.node
     return [node["state"], node["zone"], peer.path, node["version"] or "", *node["flags"]]
 
 
 def ordered(peers: Sequence[Peer], by: str, *, backwards: bool = False) -> list[Peer]:
-    """The peers sorted by `by`, a key of `SORTS`. Equal ones keep the given order; `backwards` reverses the whole
-    result."""
-    found = sorted(peers, key=SORTS[by])
-    return found[::-1] if backwards else found
+    """Sort by a key of SORTS. Equal peers keep their order; `backwards` reverses the whole result."""
+    result = sorted(peers, key=SORTS[by])
+    return result[::-1] if backwards else result
 
 
-def marked(by: str, *, backwards: bool, unicode: bool) -> list[Column[PeerRow]]:
-    """The columns, with an arrow at the one that the table is sorted by."""
+def with_sort_arrow(by: str, *, backwards: bool, unicode: bool) -> list[Column[PeerRow]]:
     arrow = ("\N{DOWNWARDS ARROW}\N{UPWARDS ARROW}" if unicode else "v^")[backwards]
     return [
         replace(column, title=f"{column.title}{arrow}"[-column.width :]) if column.title == by else column
@@ -181,8 +174,7 @@ MEANING = (
 
 
 class Peers(ActsOnPeers):
-    """The table of all peers, sorted by a column of `SORTS` and filtered by name, state, zone, disk, version or flags; or
-    one peer in full. Unless it is sorted or filtered, it is by machine if the cluster is."""
+    """The table of peers, or one peer's page. The table is grouped by machine unless it is sorted or filtered."""
 
     TITLE: ClassVar[str] = "Peers"
     MEANING: ClassVar[str] = MEANING
@@ -193,42 +185,38 @@ class Peers(ActsOnPeers):
     ]
 
     def __init__(self, id: str | None = None) -> None:
-        """Begin with the table, sorted by name."""
         super().__init__(id=id)
-        self._by = "peer"
+        self._sort_column = "peer"
         self._backwards = False
         self._columns = PEER_COLUMNS
         self._opened = ""
-        self._from = 0
+        self._back_to = 0
 
     def compose(self) -> ComposeResult:
-        """Yield the table and the page of one peer. Only one of them is shown at a time."""
         yield Rows(PEER_COLUMNS, key=lambda row: row.id, empty="no peer is known yet", id="peers")
         yield PeerView(id="peer")
 
     def show(self, state: State) -> None:
-        """Draw the filtered and sorted table of peers. If a peer is open, draw its page instead, which requests newer
-        data when that is due."""
         table, view = self.query_one(Rows), self.query_one(PeerView)
         table.display, view.display = not self._opened, bool(self._opened)
         if self._opened:
             view.show(state)
             return
-        found = [
-            peer for peer in state.peers if matches(self.filter, peer.name, peer.look.word, *_texts(peer))
+        peers = [
+            peer
+            for peer in state.peers
+            if matches(self.filter, peer.name, peer.look.word, *_filter_texts(peer))
         ]
-        found, columns = ordered(found, self._by, backwards=self._backwards), self._columns
-        plain = not self.filter and self._by == "peer" and not self._backwards
-        if plain and state.cluster is not None and "machines" in state.cluster.told:
-            found = grouped(state.cluster)
-            columns = machine_columns(found)
+        peers, columns = ordered(peers, self._sort_column, backwards=self._backwards), self._columns
+        is_default = not self.filter and self._sort_column == "peer" and not self._backwards
+        if is_default and state.cluster is not None and "machines" in state.cluster.record:
+            peers = grouped(state.cluster)
+            columns = machine_columns(peers)
         table.replace_columns(columns)
-        table.show(peer_rows(self.top, found), dim=state.stale)
+        table.show(peer_rows(self.top, peers), dim=state.stale)
 
     @property
     def target(self) -> Peer | None:
-        """The peer that the keys of the actions apply to: the one whose page is open, else the one under the cursor.
-        None if there is none."""
         if self._opened:
             return next((peer for peer in self.top.state.peers if peer.id == self._opened), None)
         current = self.query_one(Rows).current
@@ -237,23 +225,20 @@ class Peers(ActsOnPeers):
     # --- one peer
 
     def open(self, peer_id: str, *, back_to: int = 0) -> None:
-        """Show the page of one peer. `back_to`: the page that Escape leads back to; 0: this table."""
-        self._opened, self._from = peer_id, back_to
+        self._opened, self._back_to = peer_id, back_to
         self.query_one(PeerView).open(peer_id)
         self.top.redraw_page()
         self.take_focus()
         self.refresh_bindings()
 
     def on_rows_chosen(self, message: Rows.Chosen) -> None:
-        """Open the details of the peer under the cursor."""
         message.stop()
         if (peer := self.target) is not None and peer.kind == "peer":
             self.open(peer.id)
 
     async def action_back(self) -> None:
-        """Close the page of the peer, and return to the table or to the page from which it was opened."""
-        opened, back_to = self._opened, self._from
-        self._opened, self._from = "", 0
+        opened, back_to = self._opened, self._back_to
+        self._opened, self._back_to = "", 0
         self.query_one(PeerView).open("")
         if back_to:
             await self.top.action_page(back_to)
@@ -264,41 +249,33 @@ class Peers(ActsOnPeers):
         self.refresh_bindings()
 
     def take_focus(self) -> None:
-        """Focus the page of the open peer, or else the table."""
         self.query_one("#peer-body" if self._opened else "#peers").focus()
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
-        """Whether a key works now. Sorting needs the table, Escape the page of a peer. Actions on peers are off if the
-        UI is read-only."""
         if action in ("sort", "backwards"):
             return not self._opened
         if action == "back":
             return bool(self._opened)
         return super().check_action(action, parameters)
 
-    # --- orders
+    # --- sorting
 
     def action_sort(self) -> None:
-        """Sort by the next column of `SORTS`, wrapping around, and undo any reversal of the order."""
         by = list(SORTS)
-        self._sorted(by[(by.index(self._by) + 1) % len(by)], backwards=False)
+        self._sort_by(by[(by.index(self._sort_column) + 1) % len(by)], backwards=False)
 
     def action_backwards(self) -> None:
-        """Reverse the order of the table."""
-        self._sorted(self._by, backwards=not self._backwards)
+        self._sort_by(self._sort_column, backwards=not self._backwards)
 
-    def _sorted(self, by: str, *, backwards: bool) -> None:
-        """Sort the table by the column `by`, a key of `SORTS`, and mark that column with an arrow."""
-        self._by, self._backwards = by, backwards
-        self._columns = marked(by, backwards=backwards, unicode=self.unicode)
+    def _sort_by(self, by: str, *, backwards: bool) -> None:
+        self._sort_column, self._backwards = by, backwards
+        self._columns = with_sort_arrow(by, backwards=backwards, unicode=self.unicode)
         self.top.redraw_page()
 
     def commands(self) -> Iterable[SystemCommand]:
-        """The palette's commands: the actions on the selected peer, if allowed, and one for each sort order."""
         yield from super().commands()
         for by in SORTS:
-            yield SystemCommand(f"Sort by {by}", "peers (s, r)", partial(self._sorted, by, backwards=False))
+            yield SystemCommand(f"Sort by {by}", "peers (s, r)", partial(self._sort_by, by, backwards=False))
 
     def copied(self) -> str:
-        """The text for the clipboard: the opened peer's details, or else the table."""
         return self.query_one(PeerView).copied() if self._opened else self.query_one(Rows).plain()

@@ -16,40 +16,36 @@ from tui.members.peerfacts import Fields, page_of
 from tui.model import Peer, age_words
 from tui.state import State
 from tui.top import Top
-from tui.troubles import TellsTroubles
+from tui.troubles import ReportsWorkerErrors
 
 ASK_EVERY_S = 2.0
 
 
-class PeerView(Container, TellsTroubles):
+class PeerView(Container, ReportsWorkerErrors):
     """`open` chooses the peer. `show` draws it, and requests its data again when that is due."""
 
     def __init__(self, *, id: str | None = None) -> None:
-        """Begin without a peer."""
         super().__init__(id=id)
         self._peer_id = ""
         self._fields: Fields = {}
         self._asked_at: float | None = None
         self._answered_at: float | None = None
         self._problem = ""
-        self._wordy = False
+        self._shows_problem = False
         self._asking = False
         self._shown = ""
 
     @property
     def _top(self) -> Top:
-        """The application that this view belongs to."""
         return cast("Top", self.app)
 
     def compose(self) -> ComposeResult:
-        """Yield the title and, below it, the scrolling facts."""
         yield Static(id="peer-title")
         with VerticalScroll(id="peer-body"):
             yield Static(id="peer-facts")
 
     def open(self, peer_id: str) -> None:
-        """Choose the peer that `show` draws ("" for none), and scroll to the top. The data of another peer is dropped.
-        The caller shows or hides the widget."""
+        """Choose the peer that `show` draws ("" for none). The caller shows or hides the widget."""
         if peer_id != self._peer_id:
             self._peer_id, self._fields, self._problem = peer_id, {}, ""
             self._asked_at = self._answered_at = None
@@ -57,14 +53,13 @@ class PeerView(Container, TellsTroubles):
         self.query_one(VerticalScroll).scroll_home(animate=False)
 
     def show(self, state: State) -> None:
-        """Draw what is known. Request newer data if ASK_EVERY_S has passed and no request is running."""
         now = self._top.clock()
         if not self._asking and (self._asked_at is None or now - self._asked_at >= ASK_EVERY_S):
             self._ask(now)
         peer = next((peer for peer in state.peers if peer.id == self._peer_id), None)
         line = self.query_one("#peer-title", Static)
-        line.update(self._title(peer, now), layout=bool(self._problem) != self._wordy)
-        self._wordy = bool(self._problem)
+        line.update(self._title(peer, now), layout=bool(self._problem) != self._shows_problem)
+        self._shows_problem = bool(self._problem)
         known: Fields = peer.node if peer is not None else self._fields
         fields = {**known, **self._fields}
         if peer is not None:  # newer: reported every second
@@ -75,22 +70,20 @@ class PeerView(Container, TellsTroubles):
             fields,
             of_peer(state.repair, self._peer_id),
             [entry for entry in state.journal if entry.node == name],
-            next((one for one in rates if one["id"] == self._peer_id), {}),
+            next((rate for rate in rates if rate["id"] == self._peer_id), {}),
             max(20, self.size.width - 3),
         )
         text = Text("\n").join(lines)
         if text.plain != self._shown:
-            as_many = text.plain.count("\n") == self._shown.count("\n")
+            same_height = text.plain.count("\n") == self._shown.count("\n")
             self._shown = text.plain
-            self.query_one("#peer-facts", Static).update(text, layout=not as_many)
+            self.query_one("#peer-facts", Static).update(text, layout=not same_height)
 
     def copied(self) -> str:
-        """The text last shown below the title, for the clipboard."""
         return self._shown
 
     def _title(self, peer: Peer | None, now: float) -> Text:
-        """The peer's name and state, or a note if it is no known member, and the age of the last answer. A second line
-        says why data is missing or old."""
+        """The peer's name and state, and the age of the last answer. A second line says why data is missing or old."""
         text = Text()
         if peer is None:
             text.append("not a member any more" if self._fields else "not known", style="bold yellow")
@@ -108,7 +101,6 @@ class PeerView(Container, TellsTroubles):
         return text
 
     def _ask(self, now: float) -> None:
-        """Start a worker that requests the peer's data. Without a client, as in a recording, set `_problem` instead."""
         client = self._top.source.client()
         if client is None:
             self._problem = "This is a recording: there is no more data about this peer."
@@ -117,8 +109,7 @@ class PeerView(Container, TellsTroubles):
         self.run_worker(self._answer(self._peer_id), group="peer", exclusive=True, exit_on_error=False)
 
     async def _answer(self, peer_id: str) -> None:
-        """Request the peer's data, keep it or the AtollError, and draw the page. The result is dropped if another peer
-        was opened in the meantime."""
+        """Fetch the peer's data. The result is dropped if another peer was opened meanwhile."""
         client = self._top.source.client()
         assert client is not None
         try:

@@ -47,22 +47,21 @@ class Gossip(Page):
     BINDINGS: ClassVar[list[BindingType]] = [Binding("d", "differences", "differences only")]
 
     def __init__(self, *, id: str | None = None) -> None:
-        """Begin with no views known, and with "differences only" off."""
         super().__init__(id=id)
-        self._told = reading.views({})
-        self._found = Differing()
+        self._views = reading.views({})
+        self._differences = Differing()
         self._seen: tuple[object, ...] = ()
-        self._only = False
+        self._only_differences = False
         self._journal_seen: object = None
         self._changes: list[Entry] = []
         self._histories: dict[str, list[Entry]] = {}
 
     @property
-    def has_news(self) -> bool:
+    def shows_journal(self) -> bool:
         return True
 
     def compose(self) -> ComposeResult:
-        """What changes its height stands below the matrix, so that the rows keep their places."""
+        """Widgets of varying height are below the matrix, so that its rows do not move."""
         yield Static(SWIM, id="views-swim")
         yield Matrix(id="views-matrix")
         yield Static(id="views-pair")
@@ -85,7 +84,7 @@ class Gossip(Page):
         self.set_class(len(state.peers) + 12 <= self.size.height, "roomy")
         self.query_one(Matrix).show(self._shown(state), dim=state.stale)
         self._draw_pair()
-        has_machines = state.cluster is not None and "machines" in state.cluster.told
+        has_machines = state.cluster is not None and "machines" in state.cluster.record
         machine_of = {peer.name: peer.node["zone"] for peer in state.peers if has_machines}
         if self._changes:
             self.query_one(Newest).show_entries(self._changes, machine_of)
@@ -93,16 +92,15 @@ class Gossip(Page):
             self.query_one(Newest).update("No recent join, failure or return is known.", layout=False)
 
     def _draw_summary(self, state: State) -> None:
-        """Say where the views differ, unless nothing has changed."""
-        round_trips = state.cluster.told.get("round_trips") if state.cluster is not None else None
+        round_trips = state.cluster.record.get("round_trips") if state.cluster is not None else None
         times = clean(round_trips["message"], unicode=self.unicode) if round_trips else ""
-        seen = (state.changed.get("views"), self._only, times)
+        seen = (state.changed.get("views"), self._only_differences, times)
         if seen == self._seen:
             return
         if state.views is not None and seen[0] != (self._seen[0] if self._seen else None):
-            self._told, self._found = state.views, differing(state.views)
+            self._views, self._differences = state.views, differing(state.views)
         self._seen = seen
-        opinion = self._told["opinion"]
+        opinion = self._views["opinion"]
         colour = {True: "green", False: "bold yellow", None: "bright_black"}[opinion["agree"]]
         if opinion["agree"] and set(opinion["usual"].values()) - {"alive"}:
             colour = "bold"  # agreement on a death is no good news
@@ -110,7 +108,7 @@ class Gossip(Page):
         for number, sentence in enumerate(opinion["sentences"]):
             text.append("\n" if number else "")
             text.append(clean(sentence, unicode=self.unicode), style=colour if number == 0 else "yellow")
-        if self._only:
+        if self._only_differences:
             text.append("\ndifferences only (d shows all)", style="bold")
         self.query_one("#views-summary", Static).update(text)
         line = self.query_one("#views-round-trips", Static)
@@ -119,19 +117,20 @@ class Gossip(Page):
 
     def _shown(self, state: State) -> Shown:
         """The rows and columns that the filter and "differences only" leave."""
-        views = self._told["views"]
+        views = self._views["views"]
         everybody = range(len(views))
-        rows, columns = only_differences(views, self._found) if self._only else (everybody, everybody)
+        rows, columns = (
+            only_differences(views, self._differences) if self._only_differences else (everybody, everybody)
+        )
         kept = [row for row in rows if matches(self.filter, views[row]["name"])]
         observed = {
             row.id: Observed(row, self._histories.get(row.peer.name, ()), state.wall())
             for row in peer_rows(self.top, state.peers)
         }
         labels = {peer.id: peer.label for peer in state.peers}
-        return Shown(views, self._found, kept, columns, observed, labels)
+        return Shown(views, self._differences, kept, columns, observed, labels)
 
     def _legend(self) -> Text:
-        """The glyph and the word of each state, and the mark of a difference."""
         text = Text()
         for look in LOOKS.values():
             text.append(look.sign(self.unicode), style=look.colour)
@@ -139,7 +138,6 @@ class Gossip(Page):
         return text.append("! differs", style="bold yellow")
 
     def _draw_pair(self) -> None:
-        """Show the details of the pair of peers under the matrix's cursor."""
         pair = self.query_one(Matrix).pair
         text = self._pair(*pair) if pair is not None else Text()
         if (line := self.query_one("#views-pair", Static)).content != text:
@@ -155,34 +153,32 @@ class Gossip(Page):
         needed = matrix.virtual_size.height + matrix.scrollbar_size_horizontal
         changes.styles.height = max(1, self.size.height - texts - needed)
 
-    def _pair(self, one: View, member: str) -> Text:
-        """Describe what the observer `one` and the peer with the id `member` believe of each other, and what the others
-        believe of `member`. If reported, also say when `one` last heard from it. The legend if the two are the same
-        peer, as they are at first."""
-        views = self._told["views"]
+    def _pair(self, observer: View, member: str) -> Text:
+        """What two peers believe of each other, and what the rest believe of `member`. On the diagonal: the legend."""
+        views = self._views["views"]
         other = next(view for view in views if view["id"] == member)
         name = clean(other["name"], unicode=self.unicode)
-        mine = clean(one["name"], unicode=self.unicode)
-        if one["id"] == member:
+        observer_name = clean(observer["name"], unicode=self.unicode)
+        if observer["id"] == member:
             return Text.assemble(self._legend(), f"  {ITSELF} itself")
-        if one["believes"] is None:
-            why = "does not report its view" if one.get("answers") else "does not answer"
-            return Text(f"{mine} {why}: its view of {name} is not known", style="yellow")
-        state = belief(one, member) or "unknown"
-        text = Text(f"{mine} considers {name} ")
+        if observer["believes"] is None:
+            reason = "does not report its view" if observer.get("answers") else "does not answer"
+            return Text(f"{observer_name} {reason}: its view of {name} is not known", style="yellow")
+        state = belief(observer, member) or "unknown"
+        text = Text(f"{observer_name} considers {name} ")
         text.append(state_word(state), style=f"bold {LOOKS[state].colour}")
-        if (heard_s := (one["heard_s"] or {}).get(member)) is not None:
+        if (heard_s := (observer["heard_s"] or {}).get(member)) is not None:
             text.append(f", and last saw it {age_words(heard_s)} before this report")
-        back = belief(other, one["id"])
+        converse = belief(other, observer["id"])
         text.append(
-            f"; {name} considers {mine} {state_word(back)}"
-            if back is not None
+            f"; {name} considers {observer_name} {state_word(converse)}"
+            if converse is not None
             else f"; the view of {name} is not known"
         )
-        others = sides([view for view in views if view is not one], member)
+        others = sides([view for view in views if view is not observer], member)
         words = [
-            f"{names([view['name'] for view in ones])}: {state_word(state)}"
-            for state, ones in reversed(others)
+            f"{names([view['name'] for view in group])}: {state_word(state)}"
+            for state, group in reversed(others)
         ]
         if words:
             text.append("\nothers  " + clean("; ".join(words), unicode=self.unicode))
@@ -191,32 +187,28 @@ class Gossip(Page):
     # --- keys
 
     def on_matrix_moved(self) -> None:
-        """Show the details of the pair of peers under the matrix's cursor."""
         self._draw_pair()
 
     def action_differences(self) -> None:
-        """Switch between the whole matrix and only its differences."""
-        self._only = not self._only
+        self._only_differences = not self._only_differences
         self.top.redraw_page()
 
     def commands(self) -> Iterable[SystemCommand]:
-        """Yield this page's command for the palette. It switches between the whole matrix and only the views that
-        differ from most."""
         yield SystemCommand(
             "Differences only", "only views that deviate from most, or all (d)", self.action_differences
         )
 
     def copied(self) -> str:
-        """The text for the clipboard: the summary, every opinion that is not "alive", and the observers whose view is
-        unknown. The filter does not apply."""
-        lines = list(self._told["opinion"]["sentences"])
-        known = {one["id"]: one["name"] for one in self._told["views"]}
-        for one in self._told["views"]:
-            if one["believes"] is None:
-                lines.append(f"{one['name']}\tnot known")
+        """The summary, every opinion other than "alive", and the observers with an unknown view. Ignores the filter."""
+        lines = list(self._views["opinion"]["sentences"])
+        name_of = {view["id"]: view["name"] for view in self._views["views"]}
+        for view in self._views["views"]:
+            if view["believes"] is None:
+                lines.append(f"{view['name']}\tnot known")
             else:
                 lines += [
-                    f"{one['name']}\t{known.get(m, m)}\t{state}" for m, state in one["believes"].items()
+                    f"{view['name']}\t{name_of.get(member, member)}\t{state}"
+                    for member, state in view["believes"].items()
                 ]
         return "\n".join(lines)
 

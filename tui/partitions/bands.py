@@ -21,7 +21,7 @@ MIN_GROUP_COLUMNS = 3
 """Bands are legible if each set of owners gets this many columns on average."""
 Row = tuple[str, ...]
 Groups = Mapping[tuple[Row, Row], Sequence[int]]
-"""The partitions, by the member in each band before and after the move under way."""
+"""The partitions, grouped by the member in each band before and after the current move."""
 
 
 class Copy(NamedTuple):
@@ -108,7 +108,7 @@ def _copies(partition: int, before: Row, after: Row, pending: Collection[int]) -
 
 
 def cells_of(lanes: Sequence[list[Copy]], width: int) -> list[list[list[Copy]]]:
-    """Cut each lane into cells, at one scale at which the longest has `width`. A copy may span several cells."""
+    """Cut each lane into cells, scaled so that the longest has `width` cells. A copy may span several cells."""
     longest = max(map(len, lanes), default=0)
     bounds = [(x * longest // width, (x + 1) * longest // width) for x in range(width)]
     return [

@@ -29,8 +29,7 @@ def worst_in(ranks: bytes, within: Iterable[int]) -> int:
 
 
 def next_trouble(ranks: bytes, after: int) -> int | None:
-    """The next partition whose health class is not FULL; None if there is none. The search begins behind the partition
-    `after`, wraps around, and ends with `after` itself."""
+    """The next partition that is not FULL, searching from `after` + 1 around the ring; None if there is none."""
     order = (*range(after + 1, len(ranks)), *range(min(after + 1, len(ranks))))
     return next((partition for partition in order if class_of(ranks[partition]) != FULL), None)
 
@@ -67,12 +66,11 @@ FILLS = {
     "edge": "▏|",
     "to": "→>",
 }
-"""Each with and without Unicode."""
+"""Each has a Unicode character and an ASCII one."""
 
 
 class Tile(NamedTuple):
-    """How a cell is drawn. A run of equal tiles bears the first of `labels` that fits. `solid`: the colour is the
-    background."""
+    """How a cell is drawn. A run of equal tiles shows the first of `labels` that fits. `solid` fills the background."""
 
     fill: str
     colour: str
@@ -81,13 +79,11 @@ class Tile(NamedTuple):
 
 
 def colour_of(rank: int) -> str:
-    """The colour of a partition's health class; LAST_COPY if it is degraded with at most one live copy."""
-    found = class_of(rank)
-    return LAST_COPY if found == DEGRADED and live_of(rank) <= 1 else COLOURS.get(found, COLOURS[UNKNOWN])
+    health = class_of(rank)
+    return LAST_COPY if health == DEGRADED and live_of(rank) <= 1 else COLOURS.get(health, COLOURS[UNKNOWN])
 
 
 def sign_of(rank: int) -> str:
-    """The sign of the partition's class if it has one, else the number of live replicas, at most 9."""
     return SIGNS.get(class_of(rank)) or str(min(live_of(rank), 9))
 
 
@@ -100,7 +96,7 @@ def health_tile(rank: int, *, unicode: bool) -> Tile:
 
 
 def copy_tile(peer: Peer | None, *, is_behind: bool, unicode: bool) -> Tile:
-    """The copies of a peer. `is_behind`: it may lack some of them."""
+    """The tile for a peer's copies. `is_behind`: it may lack some of them."""
     if peer is None:
         return Tile(SIGNS[UNKNOWN], COLOURS[UNKNOWN], labels=("no peer",))
     name, word = clean(peer.name, unicode=unicode), clean(peer.look.word, unicode=unicode)
@@ -120,7 +116,7 @@ def arriving_tile(giver: Peer | None, taker: Peer, *, unicode: bool) -> Tile:
 
 
 def with_health(tile: Tile, rank: int) -> Tile:
-    """The tile with the sign of its partition's trouble, for bars, which have no line of health."""
+    """Add the sign of the partition's health to a tile. This is for bars, which have no health line."""
     health = class_of(rank)
     if health >= UNAVAILABLE:
         return Tile(SIGNS[health], colour_of(rank), True, tile.labels)
@@ -128,7 +124,7 @@ def with_health(tile: Tile, rank: int) -> Tile:
 
 
 def run_text(tile: Tile, width: int, edge: str, *, labelled: bool) -> str:
-    """A run of equal tiles. A label never hides all of a pattern. A run without one begins with `edge`."""
+    """Draw a run of equal tiles. A label never hides all of a pattern. A run without a pattern begins with `edge`."""
     is_plain = tile.fill == " "
     edge = edge if is_plain else ""
     labels = tile.labels if is_plain else [f"{tile.fill} {label} " for label in tile.labels]

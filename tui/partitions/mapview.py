@@ -45,8 +45,7 @@ MAX_LANE_LINES = 6
 
 @dataclass(frozen=True, slots=True)
 class Marks:
-    """What the map shows beside health. `tiles`: by the member and the giver of a `Copy`. `spots`: the partitions of a
-    key and of its chunks."""
+    """What the map shows beside health. `tiles` is by a copy's (member, giver). `spots` marks a key and its chunks."""
 
     groups: Groups = field(default_factory=dict)
     pending: frozenset[int] = frozenset()
@@ -89,7 +88,6 @@ class MapView(Widget, can_focus=True):
         """The cursor has moved to another partition."""
 
     def __init__(self, *, id: str | None = None) -> None:
-        """Begin with an empty map, for a terminal with Unicode and colour."""
         super().__init__(id=id)
         self.unicode = self.colour = True
         self.digits = False
@@ -107,16 +105,14 @@ class MapView(Widget, can_focus=True):
     # --- what is shown
 
     def show(self, ranks: bytes, marks: Marks, *, dim: bool) -> None:
-        """Replace the contents; `ranks` has each partition's rank (`peer.status.placement.partitions`). Draws nothing
-        if they are the same as before."""
+        """`ranks` has each partition's rank (`peer.status.placement.partitions`)."""
         if ranks == self._ranks and marks == self._marks and dim == self._dim:
             return
         self._ranks, self._marks, self._dim = ranks, marks, dim
         self._cursor = max(0, min(self._cursor, len(ranks) - 1))
-        self.relay()
+        self.lay_out()
 
-    def relay(self) -> None:
-        """Fit the map to the current size and draw it."""
+    def lay_out(self) -> None:
         # A page that is just being shown has no size yet, and draws one frame before it has.
         self._room = self.size or self._room or self.screen.size
         marks, ranks, (width, height) = self._marks, self._ranks, self._room
@@ -172,21 +168,19 @@ class MapView(Widget, can_focus=True):
 
     @property
     def cursor(self) -> int | None:
-        """The partition under the cursor: the one given to `go` while `exact`, else the worst of its
-        cell. None while the map is empty."""
+        """The partition under the cursor: the one given to `go` while `exact`, else the worst of its cell."""
         if not self._ranks:
             return None
-        return self._cursor if self.exact else worst_in(self._ranks, self.under)
+        return self._cursor if self.exact else worst_in(self._ranks, self.cell_partitions)
 
     @property
-    def under(self) -> set[int]:
+    def cell_partitions(self) -> set[int]:
         """All partitions of the cell under the cursor."""
         return (
             {copy.partition for copy in self._cells[self._lane][self._x]} if self._cells else {self._cursor}
         )
 
     def go(self, partition: int) -> None:
-        """Put the cursor on a partition, and post `Moved`."""
         self._cursor, self.exact = max(0, min(partition, len(self._ranks) - 1)), True
         self._place_cursor()
         self.post_message(self.Moved())
@@ -212,18 +206,16 @@ class MapView(Widget, can_focus=True):
         self.refresh()
 
     def go_to_trouble(self) -> bool:
-        """Put the cursor on the next partition whose health class is not FULL, wrapping around. Returns False if there
-        is none."""
-        found = next_trouble(self._ranks, self.cursor or 0)
-        if found is not None:
-            self.go(found)
-        return found is not None
+        """Put the cursor on the next partition that is not healthy. Return False if there is none."""
+        partition = next_trouble(self._ranks, self.cursor or 0)
+        if partition is not None:
+            self.go(partition)
+        return partition is not None
 
     # --- drawing
 
     def on_resize(self) -> None:
-        """Lay the map out again, and post `Moved`."""
-        self.relay()
+        self.lay_out()
         self.post_message(self.Moved())
 
     def render_line(self, y: int) -> Strip:
@@ -244,7 +236,7 @@ class MapView(Widget, can_focus=True):
         return self._with_signs(strip, lane, line)
 
     def _with_signs(self, strip: Strip, lane: int, line: int) -> Strip:
-        """Add the cursor and the spots. Spots go below a lane of one line, where they hide no name."""
+        """Add the cursor and the marks of a lookup. If a lane has one line, the marks go below it, to hide no name."""
         spots = self._spots if line == (1 if self._lane_lines == 2 else 0) else {}
         cursor = {(self._lane, self._x): ">"} if self.has_focus and self._cells and line == 0 else {}
         for (index, x), sign in (cursor | spots).items():
@@ -256,12 +248,10 @@ class MapView(Widget, can_focus=True):
     # --- keys and mouse
 
     def action_move(self, across: int, down: int) -> None:
-        """Move the cursor by `across` cells and `down` lanes, at most to the edge."""
         self._go_to_cell(self._lane + down, self._x + across)
 
-    def action_end(self, which: int) -> None:
-        """Move the cursor to the first cell of its lane if `which` is negative, else to the last."""
-        self.action_move(which * self.size.width, 0)
+    def action_end(self, direction: int) -> None:
+        self.action_move(direction * self.size.width, 0)
 
     def action_step(self, by: int) -> None:
         """Move the cursor by so many partitions, in the order of their hashes."""

@@ -33,7 +33,7 @@ class Move(NamedTuple):
 
 
 Moves = Mapping[int, Sequence[Move]]
-"""By partition; only those whose owners change."""
+"""The moves by partition. Partitions whose owners stay are absent."""
 
 
 def moves_of(table: Ownership) -> Moves:
@@ -55,7 +55,7 @@ def catching_up(moves: Moves, standing: Standing, cluster: Cluster) -> frozenset
     Their partitions count as degraded, but are drawn as a move: otherwise every join would look like a failure.
     A member that replaces the copies of a failed one is never among them.
     """
-    if not moves or any(reason["code"] in DAMAGE for reason in cluster.told["reasons"]):
+    if not moves or any(reason["code"] in DAMAGE for reason in cluster.record["reasons"]):
         return frozenset()
     behind = (standing.voting - standing.whole) & {
         peer.id
@@ -73,7 +73,7 @@ def as_up(peer: Peer) -> Peer:
 def tiles_of(
     peers: Mapping[str, Peer], moves: Moves, whole: Collection[str], *, unicode: bool
 ) -> dict[tuple[str, str | None], Tile]:
-    """The look of a copy, by its member and its giver: None if it does not move, "" if the giver is not known."""
+    """The tiles by (member, giver). The giver is None for a copy that stays, and "" if it is unknown."""
     tiles: dict[tuple[str, str | None], Tile] = {
         (peer.id, None): copy_tile(peer, is_behind=peer.id not in whole, unicode=unicode)
         for peer in peers.values()
@@ -86,7 +86,6 @@ def tiles_of(
 
 
 def caption(table: Ownership, selected: str | None, *, has_bands: bool) -> str:
-    """Says how to read the map."""
     if selected is not None:
         words = f"{dict(table.members)[selected]} owns {len(table.now.held[selected]):,} partitions"
         if table.seats is not None:
@@ -106,7 +105,11 @@ def transfers(table: Ownership, moves: Moves, selected: str | None) -> str:
     sides = [set(filter(None, side)) for side in (gives - takes, takes - gives, takes)]
     members = {selected} if selected else min(filter(None, sides), key=len, default=set[str]())
     names = dict(table.members)
-    who = ", ".join(sorted(names[one] for one in members)) if len(members) <= 4 else f"{len(members)} peers"
+    who = (
+        ", ".join(sorted(names[member] for member in members))
+        if len(members) <= 4
+        else f"{len(members)} peers"
+    )
     taken = Counter(giver for giver, taker in pairs if taker in members)
     given = Counter(taker for giver, taker in pairs if giver in members)
     sentences = []
@@ -138,12 +141,14 @@ def shares_legend(
     old = table.before or table.former
     name_width = min(MAX_NAME, max((len(peer.name) for peer in peers), default=0))
     drawn = table.seats or table.now
-    most = max([1, *map(len, drawn.held.values())])
+    max_held = max([1, *map(len, drawn.held.values())])
     entries, selected_at = [], 0
     # Peers that join or leave come before those that stay.
-    staying = {one for one, held in table.now.held.items() if not old or (held and old.held.get(one))}
+    staying = {
+        member for member, held in table.now.held.items() if not old or (held and old.held.get(member))
+    }
     for index, peer in enumerate(
-        sorted(peers, key=lambda one: (not one.standing["down"], one.id in staying))
+        sorted(peers, key=lambda peer: (not peer.standing["down"], peer.id in staying))
     ):
         held = len(drawn.held.get(peer.id, ()))
         name = Text(clean(peer.name, unicode=unicode)[-name_width:].ljust(name_width))
@@ -153,7 +158,9 @@ def shares_legend(
         share = share_words(held / max(1, table.partitions * drawn.width))
         entry = Text.assemble(badge(peer), " ", name, f" {share:>6}")
         if len(peers) <= lines and width >= name_width + BAR + 32:
-            entry.append(" " + (("━" if unicode else "=") * round(BAR * held / most)).ljust(BAR), peer.colour)
+            entry.append(
+                " " + (("━" if unicode else "=") * round(BAR * held / max_held)).ljust(BAR), peer.colour
+            )
         if old and not table.seats and (gain := held - len(old.held.get(peer.id, ()))):
             entry.append(f" {gain:+,}", "bold")
         if peer.standing["down"]:

@@ -28,7 +28,7 @@ from tui.clean import clean, clean_name
 from tui.model import Peer, age_words
 from tui.page import Page
 from tui.partitions.bands import Groups, groups_of
-from tui.partitions.found import FOUND_COLUMNS, rows_of, spots_of, summary
+from tui.partitions.found import LOOKUP_COLUMNS, rows_of, spots_of, summary
 from tui.partitions.heatmap import CHUNK, KEY, SPOTS, Tile
 from tui.partitions.lookup import Lookup
 from tui.partitions.mapview import MapView, Marks
@@ -73,20 +73,19 @@ class Ring(Page):
     ]
 
     def __init__(self, *, id: str | None = None) -> None:
-        """Begin with no ring known, no peer selected and no key looked up."""
         super().__init__(id=id)
-        self._lookup = Lookup(self, self.found_anew)
+        self._lookup = Lookup(self, self._lookup_answered)
         self._ranking = Ranking()
         self._seen: tuple[object, ...] = ()
         self._peers: dict[str, Peer] = {}
-        self._whose: str | None = None
+        self._selected: str | None = None
         self._table: Ownership | None = None
         self._moves: Moves = {}
         self._groups: Groups = {}
         self._tiles: dict[tuple[str, str | None], Tile] = {}
         self._transfers = ""
-        self._drawn_ranks = self._worded_ranks = b""
-        self._most_pending = 0
+        self._drawn_ranks = self._described_ranks = b""
+        self._peak_pending = 0
         self._epoch: object = None
 
     def compose(self) -> ComposeResult:
@@ -99,32 +98,30 @@ class Ring(Page):
             with Container(id="ring-beside"):
                 yield Static(id="ring-about")
                 yield Static(id="ring-found")
-                yield Rows(FOUND_COLUMNS, key=lambda row: row.key, id="ring-rows")
+                yield Rows(LOOKUP_COLUMNS, key=lambda row: row.key, id="ring-rows")
 
     def on_mount(self) -> None:
-        """Tell the map whether it may use Unicode and colour, and hide the progress bar and the lookup's result."""
         view = self.query_one(MapView)
         view.unicode, view.colour = self.unicode, not self.app.no_color
         for hidden in ("#ring-progress", "#ring-found", "#ring-rows"):
             self.query_one(hidden).display = False
 
-    # --- what is known
+    # --- state
 
     def show(self, state: State) -> None:
-        """Draw the state. Also repeats the lookup of a key when that is due."""
         self._lookup.refresh_if_old()
-        seen = (state.changed.get("ring"), state.changed.get("cluster"), state.stale, self._whose)
+        seen = (state.changed.get("ring"), state.changed.get("cluster"), state.stale, self._selected)
         if seen != self._seen:
             self._seen = seen
-            self._learn(state)
+            self._update_map_data(state)
         self._draw(state)
 
-    def _learn(self, state: State) -> None:
+    def _update_map_data(self, state: State) -> None:
         """Compute ranks and owners. Keep the epoch's peak of pending partitions, for the progress bar."""
         former_ids = list(self._peers)
         self._peers, self._ranking = {peer.id: peer for peer in state.peers}, state.ranking()
         epoch, pending = state.ring and state.ring["epoch"], len(self._ranking.pending)
-        self._most_pending = max(self._most_pending, pending) if pending and epoch == self._epoch else pending
+        self._peak_pending = max(self._peak_pending, pending) if pending and epoch == self._epoch else pending
         self._epoch = epoch
         if (table := self._ranking.table) is None:
             return
@@ -132,39 +129,38 @@ class Ring(Page):
             self._table, self._moves = table, moves_of(table)
             self._groups = groups_of(table, self._moves, list(self._peers))
             self.set_class(bool(self._moves), "moving")
-        if self._whose not in table.now.held:
-            self._whose = None
+        if self._selected not in table.now.held:
+            self._selected = None
         standing = standing_of(peer.node for peer in state.peers)
         self._drawn_ranks = self._ranking.ranks
         if state.cluster and (behind := catching_up(self._moves, standing, state.cluster)):
             standing = Standing(standing.voting, standing.whole | behind)
             self._drawn_ranks = with_pending(ranks_of(table, standing), self._ranking.pending)
-        is_planned = state.cluster is not None and is_only_moving(state.cluster.told)
+        is_planned = state.cluster is not None and is_only_moving(state.cluster.record)
         if is_planned:
             # Nobody has failed, so a peer that counts as down is joining and was not heard yet.
             self._peers = {peer.id: as_up(peer) for peer in state.peers}
             standing = Standing(frozenset(self._peers), frozenset(self._peers))
             unfinished = [part for part, rank in enumerate(self._drawn_ranks) if class_of(rank) >= MOVING]
             self._drawn_ranks = with_pending(ranks_of(table, standing), unfinished)
-        self._worded_ranks = self._drawn_ranks if is_planned else self._ranking.ranks
+        self._described_ranks = self._drawn_ranks if is_planned else self._ranking.ranks
         self._tiles = tiles_of(self._peers, self._moves, standing.whole, unicode=self.unicode)
-        self._transfers = clean(transfers(table, self._moves, self._whose), unicode=self.unicode)
+        self._transfers = clean(transfers(table, self._moves, self._selected), unicode=self.unicode)
 
     # --- drawing
 
     def _draw(self, state: State) -> None:
-        """Draw all parts of the page, with the ranks that `_learn` computed last."""
         view = self.query_one(MapView)
         view.show(self._ranking.ranks if view.digits else self._drawn_ranks, self._marks(), dim=state.stale)
         self._write("#ring-legend", self._legend(state, view))
         self._write("#ring-progress", self._progress(state))
         self._draw_about()
-        self._draw_found(state)
+        self._draw_lookup(state)
         if self._table is not None:
             self._draw_owners(self._table, view)
 
     def _draw_owners(self, table: Ownership, view: MapView) -> None:
-        words = "" if view.digits else caption(table, self._whose, has_bands=view.has_bands)
+        words = "" if view.digits else caption(table, self._selected, has_bands=view.has_bands)
         if self._marks().spots:
             key, chunk = (SPOTS[kind][not self.unicode] for kind in (KEY, CHUNK))
             spots = f"{key} the name hashes to this partition  {chunk} its chunks hash to these"
@@ -172,33 +168,30 @@ class Ring(Page):
         self._write("#ring-caption", Text(clean(words, unicode=self.unicode)))
         shares = self.query_one("#ring-shares", Static)
         peers, size = self._peers.values(), (shares.size.width, max(1, shares.size.height))
-        text = shares_legend(table, peers, self._whose, size, unicode=self.unicode)
+        text = shares_legend(table, peers, self._selected, size, unicode=self.unicode)
         if shares.content != text:
             shares.update(text, layout=False)
 
-    def _write(self, where: str, text: Text) -> None:
-        """Show the text in the widget with the selector `where`, in as many rows as it needs; hide the widget if it is
-        empty."""
-        widget = self.query_one(where, Static)
+    def _write(self, selector: str, text: Text) -> None:
+        widget = self.query_one(selector, Static)
         if widget.content != text:
             widget.display = bool(text)
             widget.update(text)
 
     def _marks(self) -> Marks:
         """A selected peer hides the spots of the looked-up key."""
-        found = self._lookup.found
-        spots = {} if found is None or self._whose else spots_of(found)
+        result = self._lookup.result
+        spots = {} if result is None or self._selected else spots_of(result)
         is_coded = self._table is not None and self._table.seats is not None
-        return Marks(self._groups, self._ranking.pending, self._tiles, self._whose, is_coded, spots)
+        return Marks(self._groups, self._ranking.pending, self._tiles, self._selected, is_coded, spots)
 
     def _legend(self, state: State, view: MapView) -> Text:
-        """The number of partitions in each class, and a note if the ring's epoch is
-        not the cluster's. Until the ring is known, only a sentence that says so."""
+        """The number of partitions in each class, and a note if the ring's epoch is not the cluster's."""
         if (table := self._ranking.table) is None or not self._ranking.ranks or state.cluster is None:
             return Text("the ring is not known yet")
-        counts, fewer = agreed(counts_of(self._ranking.ranks), state.cluster.told["partitions"])
+        counts, fewer = agreed(counts_of(self._ranking.ranks), state.cluster.record["partitions"])
         differs = self._drawn_ranks != self._ranking.ranks
-        if is_only_moving(state.cluster.told) and not view.digits:
+        if is_only_moving(state.cluster.record) and not view.digits:
             counts, fewer, differs = counts_of(self._drawn_ranks), 0, False
         text = legend(counts, fewer, digits=view.digits, catching_up=differs)
         if note := epoch_note(table, state.cluster.epoch):
@@ -206,7 +199,7 @@ class Ring(Page):
         return text
 
     def _progress(self, state: State) -> Text:
-        """How far a change of the ring is, or the copying that goes on after one; empty if there is neither."""
+        """The progress of a ring change, or of the copying that goes on after it; empty if there is neither."""
         if (table := self._ranking.table) is None or state.ring is None:
             return Text()
         joint = table.before is not None or table.epoch["kind"] == "joint"
@@ -214,13 +207,12 @@ class Ring(Page):
             return Text()
         total = len(self._ranking.pending.union(self._moves))
         if not self._moves or table.seats is not None:  # not all moves are known
-            total = max(total, self._most_pending)
+            total = max(total, self._peak_pending)
         pending = len(self._ranking.pending) if "pending" in state.ring else None
         text = progress(total, pending, joint=joint, unicode=self.unicode)
         return text.append(f"\n{self._transfers}".rstrip())
 
     def _draw_about(self) -> None:
-        """Describe the partition under the cursor."""
         view = self.query_one(MapView)
         if (partition := view.cursor) is None or partition >= len(self._ranking.ranks):
             return
@@ -228,8 +220,8 @@ class Ring(Page):
         text = about(
             self._ranking,
             partition,
-            self._worded_ranks[partition],
-            view.under,
+            self._described_ranks[partition],
+            view.cell_partitions,
             self._peers,
             lines.size.width,
             worst=not view.exact,
@@ -238,31 +230,30 @@ class Ring(Page):
         if lines.content != text:
             lines.update(text, layout=False)
 
-    def _draw_found(self, state: State) -> None:
-        """Show the result of the lookup, or why there is none."""
-        found, rows = self._lookup.found, self.query_one(Rows)
+    def _draw_lookup(self, state: State) -> None:
+        result, rows = self._lookup.result, self.query_one(Rows)
         text = Text()
         if self._lookup.asked:
-            if found is not None:
-                words, colour = summary(found, unicode=self.unicode)
+            if result is not None:
+                words, colour = summary(result, unicode=self.unicode)
                 text.append(words, style=colour)
                 text.append(f"  told {age_words(self._lookup.age_s)} ago", style="bright_black")
             if self._lookup.problem:
                 text.append("\n" if text else "")
                 text.append(clean(self._lookup.problem, unicode=self.unicode), style="red")
-            elif found is None:
+            elif result is None:
                 asked = clean_name(self._lookup.asked, unicode=self.unicode)
                 text.append(f"asking where {asked} is ...")
         self._write("#ring-found", text)
-        rows.display = found is not None
+        rows.display = result is not None
         self.set_class(bool(self._lookup.asked), "finding")
-        if found is not None:
-            rows.show(rows_of(found, self._peers, unicode=self.unicode), dim=state.stale)
+        if result is not None:
+            rows.show(rows_of(result, self._peers, unicode=self.unicode), dim=state.stale)
 
     # --- keys
 
     def on_map_view_moved(self) -> None:
-        """Update the description of what is under the map's cursor, and the shares: the size may have changed."""
+        """Also redraws the shares, because the map posts `Moved` after a resize."""
         self._draw_about()
         if self._table is not None:
             self._draw_owners(self._table, self.query_one(MapView))
@@ -276,76 +267,65 @@ class Ring(Page):
             self.top.redraw_page()
 
     def submit_filter(self, words: str) -> None:
-        """Look up `bucket/key`, or a bucket, and remove the mark of the selected peer. Does nothing for ""."""
         if words:
-            self._whose = None
+            self._selected = None
             self._lookup.ask(words)
             self.top.redraw_page()
 
-    def found_anew(self, *, first: bool) -> None:
-        """Draw the page; called when the lookup has an answer or has failed. After the `first` answer to a question,
-        put the cursor on the partition that was found."""
-        found = self._lookup.found
-        if first and found is not None and "partition" in found:
-            self.query_one(MapView).go(found["partition"])
+    def _lookup_answered(self, *, first: bool) -> None:
+        """Called when the lookup has an answer or has failed. The `first` answer moves the cursor to its partition."""
+        result = self._lookup.result
+        if first and result is not None and "partition" in result:
+            self.query_one(MapView).go(result["partition"])
         self.refresh_bindings()
         self.top.redraw_page()
 
     def action_forget(self) -> None:
-        """Escape: remove the mark of the selected peer; if there is none, the looked-up key."""
-        if self._whose is not None:
-            self._whose = None
+        """Deselect the peer, or else end the lookup."""
+        if self._selected is not None:
+            self._selected = None
             self.top.redraw_page()
         else:
             self.top.action_escape()
 
     def action_whose(self, by: int) -> None:
-        """Mark the partitions of the next peer (`by` 1) or the previous one (-1); between the last peer and the first
-        mark none."""
+        """Select the next peer (`by` 1) or the previous one (-1). Between the last and the first, none is selected."""
         if self._ranking.table is None:
             return
         order: list[str | None] = [
             None,
             *(peer for peer in self._peers if peer in self._ranking.table.now.held),
         ]
-        at = order.index(self._whose) if self._whose in order else 0
-        self._whose = order[(at + by) % len(order)]
+        index = order.index(self._selected) if self._selected in order else 0
+        self._selected = order[(index + by) % len(order)]
         self.top.redraw_page()
 
     def action_trouble(self) -> None:
-        """Put the cursor on the next partition that the map does not show as healthy, wrapping around. If there is none,
-        say so in the journal. Does nothing until the ring is known."""
         if self._ranking.ranks and not self.query_one(MapView).go_to_trouble():
             self.top.say("every partition has all its live replicas")
 
     def action_digits(self) -> None:
-        """Switch the map between owners and the numbers of live replicas."""
         view = self.query_one(MapView)
         view.digits = not view.digits
-        view.relay()
+        view.lay_out()
         self.top.redraw_page()
 
     def action_further(self) -> None:
-        """Show the next chunks of the looked-up object; after the last ones the first again."""
         self._lookup.further()
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
-        """Offer "further" only while the lookup has more to show."""
         return self._lookup.has_further if action == "further" else True
 
     def commands(self) -> Iterable[SystemCommand]:
-        """The palette's commands: look up a key, and go to the next partition that is not healthy."""
         yield SystemCommand(
             "Where is a key", "owners of bucket/key and its chunks (/)", self.top.action_filter
         )
         yield SystemCommand("Next trouble", "the next partition that is not healthy (n)", self.action_trouble)
 
     def copied(self) -> str:
-        """The text for the clipboard: the legend, the progress of a change, the partition under the cursor, and the
-        result of the lookup."""
         parts: Iterable[str] = (
-            str(self.query_one(where, Static).content)
-            for where in ("#ring-legend", "#ring-progress", "#ring-shares", "#ring-about", "#ring-found")
+            str(self.query_one(selector, Static).content)
+            for selector in ("#ring-legend", "#ring-progress", "#ring-shares", "#ring-about", "#ring-found")
         )
-        found = [self.query_one(Rows).plain()] if self._lookup.found is not None else []
-        return "\n".join(part for part in (*parts, *found) if part)
+        rows = [self.query_one(Rows).plain()] if self._lookup.result is not None else []
+        return "\n".join(part for part in (*parts, *rows) if part)

@@ -31,11 +31,8 @@ SHOWN_ALWAYS = (FULL, DEGRADED, UNAVAILABLE)
 
 
 def legend(counts: Counts, fewer: int, *, digits: bool, catching_up: bool) -> Text:
-    """The map's legend: each class with its count, and its sign if the map has it. `digits`: the map shows
-    live replicas. `catching_up`: it draws degraded partitions as a move.
-
-    Empty classes are left out, except those of SHOWN_ALWAYS. `fewer`: how many partitions the
-    map shows as healthy although they are not."""
+    """The map's legend. `fewer` is how many partitions the map shows as healthy although they are not. `digits`: the
+    map shows live replicas. `catching_up`: it draws degraded partitions as a move."""
     text = Text("partitions:")
     for number, name in enumerate(CLASSES):
         if not counts[name] and number not in SHOWN_ALWAYS:
@@ -60,8 +57,7 @@ def legend(counts: Counts, fewer: int, *, digits: bool, catching_up: bool) -> Te
 
 
 def progress(total: int, pending: int | None, *, joint: bool, unicode: bool) -> Text:
-    """How far a change of the ring (`joint`) is, or the chunks that still move after one, as a bar and in numbers of
-    partitions. `pending` is None if the peer does not report it."""
+    """The progress of a ring change (`joint`), or of the chunks that move after it. `pending` is None if unreported."""
     if pending is None:
         return Text(
             f"owners of {total:,} partitions change; the peer that answers does not report the progress",
@@ -89,9 +85,7 @@ def about(
     worst: bool,
     unicode: bool,
 ) -> Text:
-    """Describe the partition under the cursor: its number, state, owners and range of hashes. Each owner is shown with
-    its state. While the owners change, the former ones are shown too. `worst`: it was chosen as the worst of its
-    `cell`. `peers`: by id."""
+    """Describe a partition: its state, owners and range of hashes. `worst`: it was chosen as the worst of its `cell`."""
     table = ranking.table
     assert table is not None
     text = Text(f"partition {partition:,}  ", style="bold")
@@ -129,7 +123,6 @@ def hash_range(partition: int, power: int) -> tuple[str, str]:
 
 
 def _state(rank: int, table: Ownership, up: int) -> str:
-    """How many replicas of the partition live, and its class; for UNKNOWN only that its owners are not known."""
     if class_of(rank) == UNKNOWN:
         return "its owners are not known"
     width = max(table.now.width, live_of(rank))
@@ -141,7 +134,6 @@ def _state(rank: int, table: Ownership, up: int) -> str:
 def _seats(
     holders: Sequence[tuple[str, str] | None], k: int, peers: Mapping[str, Peer], *, unicode: bool
 ) -> Text:
-    """The holder of each fragment in order, and how many of them live."""
     text, living = Text(style="not bold"), 0
     for holder in holders:
         peer = peers.get(holder[0]) if holder else None
@@ -155,16 +147,15 @@ def _seats(
 def _append_owners(
     text: Text, owners: Collection[tuple[str, str]], peers: Mapping[str, Peer], width: int, *, unicode: bool
 ) -> None:
-    """Append the owners (id, name) to `text`, each with its current state; "not known" if there are none."""
     brief, full = [], []
     for member, name in owners:
         peer = peers.get(member)
         look = peer.look if peer is not None else LOOKS["unknown"]
-        who = badge(peer)[1:2] + " " if peer is not None else Text()
-        brief.append(who.append(f"{look.sign(unicode)} {clean(name, unicode=unicode)}", style=look.colour))
+        label = badge(peer)[1:2] + " " if peer is not None else Text()
+        brief.append(label.append(f"{look.sign(unicode)} {clean(name, unicode=unicode)}", style=look.colour))
         lacks = peer is not None and not peer.standing["down"] and not peer.node.get("whole", True)
         note = ", unconfirmed" if lacks and look.word != CATCHING_UP else ""
-        full.append(Text.assemble(who, (f" {look.word}", "not bold"), (note, "yellow")))
+        full.append(Text.assemble(label, (f" {look.word}", "not bold"), (note, "yellow")))
     line = Text("  ").join(full)
     # Without room for the words, the signs alone show the states.
     text.append_text(line if len("owners ") + line.cell_len <= width else Text("  ").join(brief))
@@ -173,8 +164,7 @@ def _append_owners(
 
 
 def epoch_note(table: Ownership, newest: tuple[int, int] | None) -> str:
-    """A sentence if the table's epoch differs from the cluster's, `newest`; "" if they are equal or one is not
-    known."""
+    """A note if the table's epoch is known to differ from the cluster's (`newest`); else ""."""
     if newest is None or (shown := numbers_of(table.epoch)) in (None, newest):
         return ""
     return f"this is the ring of epoch {epoch_words(shown)}; that of {epoch_words(newest)} is not known yet"

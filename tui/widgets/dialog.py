@@ -35,47 +35,41 @@ class Dialog(ModalScreen[T]):
     AUTO_FOCUS: ClassVar[str | None] = "#dialog-cancel"
 
     def __init__(self, title: str, lines: Lines, yes: str) -> None:
-        """`lines` are the text of the body; `yes` is the label of the accepting button."""
         super().__init__()
         self._title = title
         self._lines = _joined(lines)
         self._yes = yes
 
     def compose(self) -> ComposeResult:
-        """The title, the scrolling body, the widgets of `asked`, a line for `refuse`, and the two buttons."""
         with Vertical(id="dialog"):
             yield Static(Text(self._title, style="bold"), id="dialog-title")
             with VerticalScroll(id="dialog-body", can_focus=False):
                 yield Static(self._lines, id="dialog-lines")
-            yield from self.asked()
+            yield from self.inputs()
             yield Static(id="dialog-problem")
             with Horizontal(id="dialog-buttons"):
                 yield Button("Cancel", id="dialog-cancel", compact=True)
                 yield Button(self._yes, id="dialog-yes", compact=True)
 
-    def asked(self) -> ComposeResult:
-        """The input widgets, which stand between the lines and the buttons. None by default."""
+    def inputs(self) -> ComposeResult:
+        """The input widgets between the text and the buttons. None by default."""
         yield from ()
 
     def on_mount(self) -> None:
-        """Switch to the ASCII style if the app does not use Unicode."""
         self.set_class(not getattr(self.app, "unicode", True), "-ascii")
 
     def action_cancel(self) -> None:
-        """Dismiss the dialog with the result that means "cancelled". Subclasses implement this."""
         raise NotImplementedError
 
     def accept(self) -> None:
-        """Called when the user presses the accepting button, or Enter in the input field. Subclasses implement this."""
+        """Called when the user presses the accepting button, or Enter in the input field."""
         raise NotImplementedError
 
     def action_scroll(self, key: str) -> None:
-        """Scroll the dialog's body as the named key would, such as "up" or "pagedown"."""
         body = self.query_one("#dialog-body", VerticalScroll)
         getattr(body, f"scroll_{key.replace('page', 'page_')}")(animate=False)
 
     def on_button_pressed(self, event: Button.Pressed) -> None:
-        """Call `accept` for the accepting button, and cancel for the other."""
         event.stop()
         if event.button.id == "dialog-yes":
             self.accept()
@@ -83,12 +77,10 @@ class Dialog(ModalScreen[T]):
             self.action_cancel()
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
-        """Treat Enter in the input field like the confirming button."""
         event.stop()
         self.accept()
 
     def say(self, lines: Lines) -> None:
-        """Replace the text of the dialog's body."""
         self.query_one("#dialog-lines", Static).update(_joined(lines))
 
     def refuse(self, problem: str) -> None:
@@ -97,7 +89,7 @@ class Dialog(ModalScreen[T]):
 
 
 def _joined(lines: Lines) -> Text:
-    """The lines as one text. Strings are taken literally, not as markup."""
+    """Strings are taken literally, not as markup."""
     return Text("\n").join(Text(line) if isinstance(line, str) else line for line in lines)
 
 
@@ -116,37 +108,30 @@ class Confirm(Dialog[bool]):
         super().__init__(title, lines, yes)
         self._word = word
 
-    def asked(self) -> ComposeResult:
-        """The prompt and field for typing the confirmation word; nothing if no word is required."""
+    def inputs(self) -> ComposeResult:
         if self._word is not None:
             yield Static(Text(f"Type {self._word} to confirm:"), id="dialog-prompt")
             yield Input(id="dialog-input", compact=True)
 
     def on_mount(self) -> None:
-        """Choose the style as `Dialog` does, and disable the accepting button unless `allowed()`."""
         super().on_mount()
-        self.changed()
+        self.update_button()
 
     def allowed(self) -> bool:
-        """Whether the dialog accepts a yes now."""
         return self._word is None or self.query_one("#dialog-input", Input).value == self._word
 
-    def changed(self) -> None:
-        """Enable the accepting button if `allowed()`, else disable it."""
+    def update_button(self) -> None:
         self.query_one("#dialog-yes", Button).disabled = not self.allowed()
 
     def on_input_changed(self, event: Input.Changed) -> None:
-        """Clear the error message, and check again whether the dialog can be confirmed."""
         event.stop()
         self.refuse("")
-        self.changed()
+        self.update_button()
 
     def action_cancel(self) -> None:
-        """Dismiss the dialog with False."""
         self.dismiss(False)
 
     def accept(self) -> None:
-        """Close with True if `allowed()`; else stay open and say that the typed word is wrong."""
         if not self.allowed():
             self.refuse(f"That is not {self._word}: nothing was done.")
         else:
@@ -173,21 +158,17 @@ class Ask(Dialog[str | None]):
         self._default = default
         self._check = check
 
-    def asked(self) -> ComposeResult:
-        """The input field, filled with the default."""
+    def inputs(self) -> ComposeResult:
         yield Input(self._default, id="dialog-input", compact=True, select_on_focus=False)
 
     def on_input_changed(self, event: Input.Changed) -> None:
-        """Clear the error message."""
         event.stop()
         self.refuse("")
 
     def action_cancel(self) -> None:
-        """Dismiss the dialog with None."""
         self.dismiss(None)
 
     def accept(self) -> None:
-        """Close with the typed text if `check` finds nothing wrong; else stay open and show the problem."""
         answer = self.query_one("#dialog-input", Input).value
         if problem := self._check(answer):
             self.refuse(problem)

@@ -31,7 +31,7 @@ class Keys(Widget):
                 label = Content.assemble(key, f"{binding.description} ")
                 keys.setdefault(binding.action, (binding.key, label if enabled else label.stylize("dim")))
         # The help lists all keys, so others may be left out: the last ones first.
-        spare = [action for action in keys if action not in ("help", "quit")]
-        while spare and sum(label.cell_length for _, label in keys.values()) > self.size.width:
-            del keys[spare.pop()]
+        optional = [action for action in keys if action not in ("help", "quit")]
+        while optional and sum(label.cell_length for _, label in keys.values()) > self.size.width:
+            del keys[optional.pop()]
         return list(keys.values())

@@ -17,12 +17,7 @@ STARTING_S = 10.0
 def view_line(
     title: str, state: State, now: float, *, reported_at: float | None, paused: bool, width: int
 ) -> Text:
-    """The top line: `title`, a note if `paused`, the peer that answers, the epoch, and the age of the shown data, which
-    was reported at `reported_at`.
-
-    Peer and epoch are left out if they do not fit beside the age. Until the cluster is known there are only the title
-    and the note.
-    """
+    """The top line: the title, the peer that answers, the epoch, and the data's age. Peer and epoch appear if they fit."""
     text = Text(title, style="bold", no_wrap=True, overflow="crop")
     if paused:
         text.append("  PAUSED (p goes on)", style="bold yellow")
@@ -34,7 +29,7 @@ def view_line(
     parts = [
         f"  view of {state.answering or state.endpoint}",
         f" ({state.endpoint})" if state.answering else ", which has not reported everything yet",
-        f"  epoch {epoch_words(cluster.epoch, cluster.told['epoch']['kind'])}",
+        f"  epoch {epoch_words(cluster.epoch, cluster.record['epoch']['kind'])}",
     ]
     for part in parts:
         if text.cell_len + len(part) + age.cell_len <= width:
@@ -43,8 +38,6 @@ def view_line(
 
 
 def verdict_line(state: State, now: float, *, unicode: bool) -> Text:
-    """The verdict and how many more failures are tolerated. Or why there is none: the view is no longer updated, no
-    peer answers, or the first answer has not come yet."""
     if state.refused:
         words = f"{'✗' if unicode else 'X'} THE VIEW IS NO LONGER UPDATED; q quits"
         return Text(words, style="bold red")
@@ -58,8 +51,7 @@ def verdict_line(state: State, now: float, *, unicode: bool) -> Text:
 
 
 def _outage_line(outage: Outage, now: float, *, unicode: bool, had_data: bool) -> Text:
-    """How long no peer has answered, as a red alarm. If the cluster was never reported (`had_data` is False), the first
-    STARTING_S seconds give only a yellow "waiting"."""
+    """An alarm, unless no peer has answered yet and the cluster may still be starting."""
     down_s = now - outage.since
     if not had_data and down_s < STARTING_S:
         return Text(f"waiting for a peer to answer, {age_words(down_s)}", style="yellow")
@@ -73,8 +65,8 @@ def page_line(titles: Mapping[int, str], current: int, *, width: int) -> Text:
     full = " ".join(f" {number} {title} " for number, title in titles.items())
     text = Text(no_wrap=True, overflow="crop")
     for number, title in titles.items():
-        here = number == current
+        is_current = number == current
         text.append(" " if text else "")
-        words = f"{number} {title}" if here or len(full) <= width else str(number)
-        text.append(f" {words} ", style="reverse bold" if here else "")
+        label = f"{number} {title}" if is_current or len(full) <= width else str(number)
+        text.append(f" {label} ", style="reverse bold" if is_current else "")
     return text

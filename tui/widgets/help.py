@@ -12,7 +12,7 @@ from textual.screen import ModalScreen
 from textual.widgets import Static
 
 Keys = Mapping[str, str]
-"""What a key does -> how the key is called."""
+"""The name of each key, by its description."""
 
 FOOT = "A dash is a value that is not known now. Any key closes this."
 SCROLLS = frozenset({"up", "down", "pageup", "pagedown", "home", "end"})
@@ -21,31 +21,27 @@ COLUMN = 36
 
 class HelpScreen(ModalScreen[None]):
     def __init__(self, title: str, page: Keys, everywhere: Keys, meaning: str, *, columns: int) -> None:
-        """Prepare the text of the help. The arguments are those of `help_text`."""
         super().__init__()
         self._text = help_text(title, page, everywhere, meaning, columns)
 
     def compose(self) -> ComposeResult:
-        """The text of the help, in an area that scrolls."""
         with VerticalScroll(id="help"):
             yield Static(self._text)
 
     def on_key(self, event: events.Key) -> None:
-        """Close the help, unless the key scrolls."""
         if event.key not in SCROLLS:
             event.stop()
             self.dismiss()
 
 
 def help_text(title: str, page: Keys, everywhere: Keys, meaning: str, columns: int) -> Text:
-    """The help of the page called `title`: its own keys (`page`), those of every page, then `meaning`, which explains
-    its drawings. `columns`: how many keys stand side by side."""
+    """The page's keys, the app's keys, and `meaning`, which explains the drawings. Keys are listed in `columns`."""
     text = Text()
     for heading, keys in ((f"Keys of {title}", page), ("Keys everywhere", everywhere)):
         if not keys:
             continue
         text.append(f"{heading}\n", style="bold")
-        cells = [f"{key:>9}  {does}" for does, key in keys.items()]
+        cells = [f"{key:>9}  {description}" for description, key in keys.items()]
         for start in range(0, len(cells), columns):
             text.append(
                 "".join(cell.ljust(COLUMN) for cell in cells[start : start + columns]).rstrip() + "\n"

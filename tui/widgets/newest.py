@@ -14,7 +14,7 @@ from tui.journal import Entry, Journal
 
 SAME_S = 30.0
 """Another peer's equal message is folded into the first one if it comes within this time."""
-LOOKED_MOST = 300
+MAX_ENTRIES = 300
 SEVERAL = {
     "peer_suspect": "are suspect",
     "peer_dead": "are dead",
@@ -22,7 +22,7 @@ SEVERAL = {
     "peer_alive": "are alive again",
     "peer_restarted": "were restarted",
 }
-"""By code, the words for several peers of one machine."""
+"""By code, the predicate for several peers of one machine."""
 _SEVERAL = SEVERAL | {"peer_joins": "join the cluster", "peer_leaves": "leave the cluster"}
 """With the codes that the Gossip page derives from changes of the ring. No peer sends these."""
 
@@ -41,11 +41,11 @@ class Newest(Static):
     _lines: Sequence[FoldedEntry] = ()
 
     def show(self, journal: Journal, machine_of: Mapping[str, str] | None = None) -> None:
-        self.show_entries(journal.newest(LOOKED_MOST), machine_of or {})
+        self.show_entries(journal.newest(MAX_ENTRIES), machine_of or {})
 
     def show_entries(self, entries: Sequence[Entry], machine_of: Mapping[str, str]) -> None:
         """Fold the entries, and draw as many lines as fit. `machine_of` maps a peer's name to its machine."""
-        self._lines = by_machine(folded(entries, LOOKED_MOST), machine_of)
+        self._lines = by_machine(folded(entries, MAX_ENTRIES), machine_of)
         self.on_resize()
 
     def on_resize(self) -> None:
@@ -54,30 +54,29 @@ class Newest(Static):
 
 
 def folded(entries: Sequence[Entry], count: int) -> list[FoldedEntry]:
-    """Fold journal entries into lines, and return the last `count`, oldest first. An entry joins an earlier line if it
-    has the same kind, code and message, comes from another peer, and is at most SAME_S later."""
+    """Merge equal entries that different peers wrote within SAME_S, and return the last `count` lines, oldest first."""
     lines: list[FoldedEntry] = []
-    same: dict[tuple[str, str, str], FoldedEntry] = {}
+    latest: dict[tuple[str, str, str], FoldedEntry] = {}
     for entry in entries:
-        words = (entry.kind, entry.code, entry.message)
-        line = same.get(words)
-        close = line is not None and (entry.at - line.entry.at).total_seconds() <= SAME_S
-        if line is not None and close and entry.node not in line.nodes:
+        key = (entry.kind, entry.code, entry.message)
+        line = latest.get(key)
+        is_recent = line is not None and (entry.at - line.entry.at).total_seconds() <= SAME_S
+        if line is not None and is_recent and entry.node not in line.nodes:
             line.nodes.add(entry.node)
             continue
-        same[words] = line = FoldedEntry(entry, {entry.node})
+        latest[key] = line = FoldedEntry(entry, {entry.node})
         lines.append(line)
     return list(islice(lines, max(0, len(lines) - count), None))
 
 
 def by_machine(lines: Sequence[FoldedEntry], machine_of: Mapping[str, str]) -> list[FoldedEntry]:
-    """The lines, with one for what happened to several peers of a machine within SAME_S."""
-    found: list[FoldedEntry] = []
-    begun: dict[tuple[str, str], tuple[FoldedEntry, set[str]]] = {}
+    """Merge the lines about the same thing happening to several peers of a machine within SAME_S."""
+    merged: list[FoldedEntry] = []
+    first_lines: dict[tuple[str, str], tuple[FoldedEntry, set[str]]] = {}
     for line in lines:
         peer = line.entry.about
         code, machine = key = line.entry.code, machine_of.get(peer, "")
-        first, peers = begun.get(key, (line, {peer}))
+        first, peers = first_lines.get(key, (line, {peer}))
         if (
             machine
             and code in _SEVERAL
@@ -88,20 +87,19 @@ def by_machine(lines: Sequence[FoldedEntry], machine_of: Mapping[str, str]) -> l
             first.nodes |= line.nodes
             first.entry = replace(first.entry, message=f"{len(peers)} peers of {machine} {_SEVERAL[code]}")
         else:
-            begun[key] = line, {peer}
-            found.append(line)
-    return found
+            first_lines[key] = line, {peer}
+            merged.append(line)
+    return merged
 
 
 def entry_lines(lines: Sequence[FoldedEntry]) -> Text:
-    """The lines as text, each with time, peer and message. The peer is left out if the message names it. If several
-    peers reported the message, their number follows it instead."""
+    """Format the lines. The reporting peer is left out if the message names it; several are only counted."""
     text = Text(no_wrap=True, overflow="crop")
     for number, line in enumerate(lines):
         entry = line.entry
         text.append("\n" if number else "")
         text.append(f"{entry.clock} ", style="bright_black")
-        if len(line.nodes) == 1 and entry.node and not _names(entry.message, entry.node):
+        if len(line.nodes) == 1 and entry.node and not _mentions(entry.message, entry.node):
             text.append(f"{entry.node}: ", style="bold")
         text.append(entry.message, style=entry.colour)
         if len(line.nodes) > 1:
@@ -109,6 +107,6 @@ def entry_lines(lines: Sequence[FoldedEntry]) -> Text:
     return text
 
 
-def _names(message: str, peer: str) -> bool:
+def _mentions(message: str, peer: str) -> bool:
     """Whether the message contains the peer's name as a whole word: "peer-10" does not name "peer-1"."""
     return re.search(rf"(?<![\w-]){re.escape(peer)}(?![\w-])", message) is not None

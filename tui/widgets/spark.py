@@ -7,7 +7,7 @@ from math import ceil
 
 BLOCKS = "▁▂▃▄▅▆▇"
 PLAIN = "_.:|#"
-"""The first character means exactly zero in both. There is no full block, as rows stand directly above each other."""
+"""The first character means exactly zero in both. There is no full block, which would touch the row above."""
 
 
 def sparkline(values: Sequence[float | None], width: int, *, unicode: bool) -> str:
@@ -20,12 +20,10 @@ def sparkline(values: Sequence[float | None], width: int, *, unicode: bool) -> s
 
 
 def peak(values: Sequence[float | None]) -> float:
-    """The largest known value; 0 if there is none."""
     return max((value for value in values if value is not None), default=0.0)
 
 
 def _step(value: float | None, top: float, steps: str) -> str:
-    """The character of `steps` for one value; `top` is the value of full height. A blank for None."""
     if value is None:
         return " "
     if value <= 0 or top <= 0:

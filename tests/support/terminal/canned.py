@@ -168,7 +168,7 @@ def play(
 async def tell(app: TopApp, pilot: Pilot[None], *events: Event) -> None:
     """Give the app these events, and draw."""
     for event in events:
-        app.hear(event)
+        app.apply_event(event)
     app.redraw()
     await pilot.pause()
     app.redraw()  # a line that has grown has its rows only now

@@ -410,9 +410,9 @@ def test_a_lookup_shows_each_fragment(held: list[Any], copies: int, word: str, w
     ]
     answer = {"object": {"chunks": [with_fragments(chunk, world.view.snapshot(), located)]}}
     (row,) = found.rows_of(reading.lookup(answer), {}, unicode=True)
-    assert (text.chunk_cells(chunk)[0], found.FOUND_COLUMNS[0].cell(row)[0]) == ("1", "chunk 1")
+    assert (text.chunk_cells(chunk)[0], found.LOOKUP_COLUMNS[0].cell(row)[0]) == ("1", "chunk 1")
     in_top = where.replace("missing", "lacks").replace("silent", "?").replace(",k=2", "")
-    assert found.FOUND_COLUMNS[-1].cell(row)[0] == f"{word}: {in_top}"
+    assert found.LOOKUP_COLUMNS[-1].cell(row)[0] == f"{word}: {in_top}"
     small = chunk | {"size": 1000}
     assert with_fragments(small, world.view.snapshot(), {}) == small
 

@@ -178,7 +178,7 @@ def test_every_view_shows_the_offer_with_its_costs(counts: tuple[int, ...], code
     assert f"Note: {offer}" in text.summary(told) and f"Note: {offer}" in text.everything(told)
     assert [(one.state, one.remedy) for one in checkup.coding(told)] == [("ok", offer)]
     read_by_top = reading.cluster(told)
-    cluster = SimpleNamespace(told=read_by_top, summary=read_by_top["summary"])
+    cluster = SimpleNamespace(record=read_by_top, summary=read_by_top["summary"])
     state: Any = SimpleNamespace(refused="", outage=None, cluster=cluster)
     roomy, low = (
         " ".join(words for words, _ in reason_lines(state, 100, unicode=True, room=room)) for room in (12, 4)

@@ -79,7 +79,7 @@ def test_suspected_peers_count_as_live_replicas_but_dead_or_incomplete_ones_do_n
         node(4, whole=False),
         node(5, "unknown", whole=True),
     ]
-    standing = standing_of(cluster_of(cluster(nodes=nodes)).told["nodes"])
+    standing = standing_of(cluster_of(cluster(nodes=nodes)).record["nodes"])
     assert standing == Standing(ids(1, 2, 4), ids(1, 2))
     assert standing_of([]) == Standing()
     table = table_of(five([[0, 1, 3], [0, 1, 2], [2, 4, 0], [3, 4, 2]]))
@@ -148,7 +148,7 @@ def test_the_legend_uses_the_counts_of_the_peer_if_they_are_worse_than_the_map()
 
     def told(total: int, full: int | None, unavailable: int) -> tuple[dict[str, int], int]:
         partitions = {"total": total, "full": full, "degraded": 0, "unavailable": unavailable}
-        return agreed(counts, cluster_of(cluster(partitions=partitions)).told["partitions"])
+        return agreed(counts, cluster_of(cluster(partitions=partitions)).record["partitions"])
 
     assert told(16, 10, 1) == told(16, 15, 0) == told(16, None, 0) == (counts, 0)
     assert told(99, 0, 99) == agreed(counts, {}) == (counts, 0)

@@ -40,7 +40,7 @@ def test_verdict_tolerance_epoch_and_peers_are_read_from_a_healthy_cluster() -> 
     """Goal: verdict, tolerated failures, epoch and peers of a healthy cluster are taken over."""
     seen = cluster_of(cluster())
     assert headline(seen) == "HEALTHY  tolerates 1 failure now"
-    assert (epoch_words(seen.epoch, seen.told["epoch"]["kind"]), seen.told["replicas"]) == ("1.3", 3)
+    assert (epoch_words(seen.epoch, seen.record["epoch"]["kind"]), seen.record["replicas"]) == ("1.3", 3)
     assert [(peer.label, peer.name, peer.look.word) for peer in seen.peers] == [
         ("1", "peer-1", "alive"),
         ("2", "peer-2", "alive"),
@@ -78,7 +78,7 @@ def test_a_peer_on_an_older_epoch_is_marked_as_behind() -> None:
 def test_missing_values_are_unknown_rather_than_healthy_or_zero() -> None:
     """Goal: missing or unknown values are shown as unknown, not as healthy or zero."""
     seen = cluster_of({})
-    assert (seen.look.word, seen.told.get("tolerates"), seen.told.get("replicas"), seen.peers) == (
+    assert (seen.look.word, seen.record.get("tolerates"), seen.record.get("replicas"), seen.peers) == (
         "UNKNOWN",
         None,
         None,
@@ -135,7 +135,7 @@ def test_each_section_of_the_ring_has_the_state_of_its_worst_partition() -> None
     def around(table: dict[str, Any], slots: int, **changes: Any) -> list[str]:
         read = table_of(reading.ring(table))
         ranks = with_pending(
-            ranks_of(read, standing_of(cluster_of(cluster(**changes)).told["nodes"])),
+            ranks_of(read, standing_of(cluster_of(cluster(**changes)).record["nodes"])),
             pending_in(table, read.partitions),
         )
         return health_around(ranks, slots)
@@ -247,7 +247,7 @@ def test_an_80_column_table_shows_zone_use_share_age_incarnation_and_version() -
 def test_a_number_that_no_float_can_hold_is_unknown() -> None:
     """Goal: an integer or a float that is too large becomes unknown instead of an error."""
     told = cluster_of({"tolerates": 10**400, "replicas": float("inf"), "nodes": [{"share": 10**400}]})
-    assert (told.told.get("tolerates"), told.told.get("replicas"), told.peers[0].node.get("share")) == (
+    assert (told.record.get("tolerates"), told.record.get("replicas"), told.peers[0].node.get("share")) == (
         None,
         None,
         None,

@@ -40,7 +40,7 @@ def draw(state: State) -> None:
     assert headline(state.cluster) and fact_lines(state, 60, unicode=True) and summary(state.repair)
     assert impact(ACTIONS["drain"], peers[-1] if peers else None, state.cluster, state.repair, MOVES)
     reason_lines(state, 60, unicode=True), answer_rows(state.cluster.summary["answers"], 60)
-    standing_of(state.cluster.told["nodes"]), differing(state.views)
+    standing_of(state.cluster.record["nodes"]), differing(state.views)
     assert all(len(ordered(peers, by)) == len(peers) for by in SORTS)
     rows = [PeerRow(peer, True, 0.0) for peer in peers]
     assert all(isinstance(column.cell(row)[0], str) for row in rows for column in PEER_COLUMNS)
