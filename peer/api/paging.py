@@ -20,7 +20,7 @@ Next: TypeAlias = Annotated[
 ]
 
 
-def start_of(after: str) -> bytes:
+def decode_cursor(after: str) -> bytes:
     """The cursor in the parameter `after`; b"" for the first page."""
     try:
         return bytes.fromhex(after)
@@ -28,5 +28,5 @@ def start_of(after: str) -> bytes:
         raise invalid_argument("after is the value of next from the page before") from None
 
 
-def next_of(start: bytes | None) -> str | None:
+def encode_cursor(start: bytes | None) -> str | None:
     return None if start is None else start.hex()

@@ -257,7 +257,7 @@ class Assembly:
         self.store = ChunkStore(self.env, self.rows, self.disk, self.replica, self.replica_pool, hints)
         siblings = tuple if self._shared is None else self._shared.board.members
         replica = self.replica
-        replica.registers.wait_for(
+        replica.registers.set_sibling_check(
             lambda member: (
                 member in siblings()
                 and member not in (self.me, *replica.degraded)

@@ -55,7 +55,7 @@ def _params_of(call: S3Call, action: Action) -> Params:
         copies = "x-amz-copy-source" in headers and headers.get("x-amz-tagging-directive") != "REPLACE"
         lock = None
         with suppress(S3Error, Invalid):  # the handler raises this later, if the request is authorized
-            lock = locks.lock_in(call)
+            lock = locks.requested_lock(call)
         return Params(tags_later=copies, upload=query.get("uploadId", ""), also=extra_actions, lock=lock)
     return Params(
         tags_later=action is Action.PutObjectTagging,

@@ -43,7 +43,7 @@ from peer.s3.objects import requested_fields
 from peer.s3.retries import operation_id
 from peer.s3.subresources import encryption
 from peer.s3.subresources.lifecycle import expiration
-from peer.s3.subresources.locks import lock_in
+from peer.s3.subresources.locks import requested_lock
 from peer.s3.subresources.tagging import tags_of
 from peer.s3.subresources.versions import VERSION_ID, checked_version, new_version, version_header
 from peer.s3.xml import element
@@ -295,7 +295,7 @@ def _changes(call: S3Call) -> Changes:
         metadata = given or {}
     if _has_replace_directive(call, "tagging"):
         tags = tags_of(call.headers) or {}
-    more, lock = requested_fields(call), lock_in(call)
+    more, lock = requested_fields(call), requested_lock(call)
     return Changes(content_type, metadata, tags, storage_class=classes.class_in(call), more=lock.into(more))
 
 

@@ -104,7 +104,7 @@ async def begin(call: S3Call) -> web.StreamResponse:
     more = None if checksum is None else fields.CHECKSUM.into(None, (checksum.algorithm.name, checksum.kind))
     more = fields.ending_with(fields.merged(more, requested_fields(call), call.permit.begun_by()), fields.ACL)
     key = await customer.key_for_write(call)
-    if (lock := locks.lock_in(call)) != UNLOCKED:
+    if (lock := locks.requested_lock(call)) != UNLOCKED:
         await need_locks(call)
     attributes = Attributes(content_type, metadata, tagging.tags_of(call.headers), lock.into(more))
     await _check_conditions(call)
@@ -153,7 +153,7 @@ async def _upload_of(call: S3Call, key: CustomerKey | None) -> UploadRecord:
 
 def _check_resent_headers(call: S3Call, upload: UploadRecord) -> None:
     """Raise S3Error if the tags, ACL, class or lock in the headers differ from the upload's. MinIO's clients resend them."""
-    headers, lock, requested = call.headers, Lock.of(upload.more), locks.lock_in(call)
+    headers, lock, requested = call.headers, Lock.of(upload.more), locks.requested_lock(call)
     same = {
         tagging.HEADER: tagging.tags_of(headers) == upload.tags,
         acls.HEADER: headers.get(acls.HEADER) in ("private", *SAME)

@@ -32,7 +32,7 @@ from peer.s3.retries import operation_id
 from peer.s3.subresources import encryption
 from peer.s3.subresources.acls import canned_acl
 from peer.s3.subresources.lifecycle import EXPIRATION, expiration
-from peer.s3.subresources.locks import headers_of, lock_in, may_bypass
+from peer.s3.subresources.locks import headers_of, may_bypass, requested_lock
 from peer.s3.subresources.tagging import tags_of
 from peer.s3.subresources.versions import DELETE_MARKER, VERSION_ID, new_version, version_of
 
@@ -79,7 +79,7 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
     try:
         key = await customer.key_for_write(call)
         content_type, metadata = type_and_metadata(headers)
-        if (lock := lock_in(call)) != UNLOCKED:
+        if (lock := requested_lock(call)) != UNLOCKED:
             await need_locks(call)
         put = ObjectPut(
             conditions=await call.permit.guarded(write_conditions(headers)),

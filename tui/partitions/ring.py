@@ -42,7 +42,7 @@ from tui.partitions.owners import (
     tiles_of,
     transfers,
 )
-from tui.partitions.ringwords import about, epoch_note, legend, progress
+from tui.partitions.ringwords import describe_partition, epoch_note, legend, progress
 from tui.state import State
 from tui.widgets.rows import Rows
 
@@ -217,7 +217,7 @@ class Ring(Page):
         if (partition := view.cursor) is None or partition >= len(self._ranking.ranks):
             return
         lines = self.query_one("#ring-about", Static)
-        text = about(
+        text = describe_partition(
             self._ranking,
             partition,
             self._described_ranks[partition],

@@ -30,27 +30,30 @@ BAR = 24
 SHOWN_ALWAYS = (FULL, DEGRADED, UNAVAILABLE)
 
 
-def legend(counts: Counts, fewer: int, *, digits: bool, catching_up: bool) -> Text:
-    """The map's legend. `fewer` is how many partitions the map shows as healthy although they are not. `digits`: the
-    map shows live replicas. `catching_up`: it draws degraded partitions as a move."""
+def legend(counts: Counts, overcount: int, *, digits: bool, catching_up: bool) -> Text:
+    """The map's legend, with the number of partitions in each class of health.
+
+    `overcount`: how many partitions the map shows as healthy although they are not. `digits`: the map shows live
+    replicas. `catching_up`: it draws degraded partitions as a move.
+    """
     text = Text("partitions:")
-    for number, name in enumerate(CLASSES):
-        if not counts[name] and number not in SHOWN_ALWAYS:
+    for health, name in enumerate(CLASSES):
+        if not counts[name] and health not in SHOWN_ALWAYS:
             continue
-        sign = MISSING if number == DEGRADED and not digits else SIGNS.get(number, "")
-        if not counts[name] or (number < DEGRADED and not digits):
+        sign = MISSING if health == DEGRADED and not digits else SIGNS.get(health, "")
+        if not counts[name] or (health < DEGRADED and not digits):
             sign = ""
         text.append("  ")
-        text.append(f"{sign} " if sign else "", style=COLOURS[number])
-        text.append(f"{WORDS[number]} ")
-        text.append(f"{counts[name]:,}", style=f"bold {COLOURS[number]}")
+        text.append(f"{sign} " if sign else "", style=COLOURS[health])
+        text.append(f"{WORDS[health]} ")
+        text.append(f"{counts[name]:,}", style=f"bold {COLOURS[health]}")
     if digits:
         text.append("  digits: confirmed copies", style="bright_black")
     elif catching_up:
         text.append("  owners are catching up", style="dim")
-    if fewer:
+    if overcount:
         text.append(
-            f"\n{fewer:,} fewer are healthy than the map shows; the peer that answers does not report which",
+            f"\n{overcount:,} fewer are healthy than the map shows; the peer that answers does not report which",
             style="yellow",
         )
     return text
@@ -64,8 +67,8 @@ def progress(total: int, pending: int | None, *, joint: bool, unicode: bool) -> 
             style="yellow",
         )
     done = max(0, total - pending)
-    full = BAR * done // total if total else BAR
-    bar = ("█" * full + "░" * (BAR - full)) if unicode else f"[{'#' * full}{'.' * (BAR - full)}]"
+    filled = BAR * done // total if total else BAR
+    bar = ("█" * filled + "░" * (BAR - filled)) if unicode else f"[{'#' * filled}{'.' * (BAR - filled)}]"
     text = Text("moving ", style="bold")
     text.append(bar, style=COLOURS[MOVING])
     text.append(f" {done:,} of {total:,} partitions have moved", style="not bold")
@@ -74,7 +77,7 @@ def progress(total: int, pending: int | None, *, joint: bool, unicode: bool) -> 
     return text
 
 
-def about(
+def describe_partition(
     ranking: Ranking,
     partition: int,
     rank: int,
@@ -85,7 +88,10 @@ def about(
     worst: bool,
     unicode: bool,
 ) -> Text:
-    """Describe a partition: its state, owners and range of hashes. `worst`: it was chosen as the worst of its `cell`."""
+    """Describe a partition: its state, owners and range of hashes.
+
+    `rank` encodes its class of health and its live replicas. `worst`: it was chosen as the worst of its `cell`.
+    """
     table = ranking.table
     assert table is not None
     text = Text(f"partition {partition:,}  ", style="bold")
@@ -137,26 +143,30 @@ def _seats(
     text, living = Text(style="not bold"), 0
     for holder in holders:
         peer = peers.get(holder[0]) if holder else None
-        look = peer.look if peer is not None else LOOKS["unknown"]
+        appearance = peer.look if peer is not None else LOOKS["unknown"]
         living += peer is not None and not peer.standing["down"]
         name = clean(holder[1], unicode=unicode) if holder else "vacant"
-        text.append(f"{look.sign(unicode)}{name} ", style=look.colour)
+        text.append(f"{appearance.sign(unicode)}{name} ", style=appearance.colour)
     return text.append(f"({living} of {len(holders)} live, {k} needed)")
 
 
 def _append_owners(
     text: Text, owners: Collection[tuple[str, str]], peers: Mapping[str, Peer], width: int, *, unicode: bool
 ) -> None:
-    brief, full = [], []
+    brief, verbose = [], []
     for member, name in owners:
         peer = peers.get(member)
-        look = peer.look if peer is not None else LOOKS["unknown"]
+        appearance = peer.look if peer is not None else LOOKS["unknown"]
         label = badge(peer)[1:2] + " " if peer is not None else Text()
-        brief.append(label.append(f"{look.sign(unicode)} {clean(name, unicode=unicode)}", style=look.colour))
-        lacks = peer is not None and not peer.standing["down"] and not peer.node.get("whole", True)
-        note = ", unconfirmed" if lacks and look.word != CATCHING_UP else ""
-        full.append(Text.assemble(label, (f" {look.word}", "not bold"), (note, "yellow")))
-    line = Text("  ").join(full)
+        brief.append(
+            label.append(
+                f"{appearance.sign(unicode)} {clean(name, unicode=unicode)}", style=appearance.colour
+            )
+        )
+        is_incomplete = peer is not None and not peer.standing["down"] and not peer.node.get("whole", True)
+        note = ", unconfirmed" if is_incomplete and appearance.word != CATCHING_UP else ""
+        verbose.append(Text.assemble(label, (f" {appearance.word}", "not bold"), (note, "yellow")))
+    line = Text("  ").join(verbose)
     # Without room for the words, the signs alone show the states.
     text.append_text(line if len("owners ") + line.cell_len <= width else Text("  ").join(brief))
     if not owners:

@@ -17,7 +17,7 @@ from peer.accounts.tables import in_batches
 from peer.api.arguments import time_us
 from peer.api.context import Call
 from peer.api.declare import route
-from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, next_of, start_of
+from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, decode_cursor, encode_cursor
 from peer.base.shapes import about
 from peer.base.times import iso_time
 from peer.errors import Conflict, Denied, Invalid, NotFound, invalid_argument
@@ -57,11 +57,11 @@ async def list_keys(
     if user is not None:
         raise invalid_argument("give all or user, not both")
     call.context.gate.check(call.principal, Action.Operate)
-    page = await accounts.keys.page(start_of(after), limit)
+    page = await accounts.keys.page(decode_cursor(after), limit)
     users = await in_batches(accounts.users.fresh.get, sorted({key.user for key in page.records}))
     owners = {account.id: account for account in users if account is not None}
     entries = [await _list_entry(call, key, owners[key.user]) for key in page.records if key.user in owners]
-    return AccessKeys(entries, next_of(page.next))
+    return AccessKeys(entries, encode_cursor(page.next))
 
 
 @route(

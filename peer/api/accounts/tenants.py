@@ -13,7 +13,7 @@ from peer.accounts.schema import TENANT_FIELDS, Tenant, TenantChange, TenantToCr
 from peer.accounts.wording import quota_words, state_words
 from peer.api.context import Call
 from peer.api.declare import route
-from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, next_of, start_of
+from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, decode_cursor, encode_cursor
 from peer.base.shapes import about
 from peer.errors import Conflict, invalid_argument
 from peer.objects.callers import OPERATORS
@@ -42,12 +42,12 @@ async def list_tenants(
 
     The tenant of the operators comes first on the first page, and does not count towards `limit`.
     """
-    tenants, start = call.context.accounts.tenants, start_of(after)
+    tenants, start = call.context.accounts.tenants, decode_cursor(after)
     page = await (tenants.page(start, limit) if search is None else tenants.search(search, start, limit))
     listed = [tenant for tenant in page.records if tenant.id != OPERATORS]
     if not start and (search or "").strip().casefold() in OPERATORS_TENANT.name:
         listed.insert(0, await tenants.get(OPERATORS) or OPERATORS_TENANT)
-    return Tenants([shown(Tenant, tenant) for tenant in listed], next_of(page.next))
+    return Tenants([shown(Tenant, tenant) for tenant in listed], encode_cursor(page.next))
 
 
 @route(

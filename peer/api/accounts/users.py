@@ -45,7 +45,7 @@ from peer.accounts.wording import user_changes
 from peer.api.context import Call, links_url
 from peer.api.data.objects import operation_of
 from peer.api.declare import OPERATION, route
-from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, next_of, start_of
+from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, decode_cursor, encode_cursor
 from peer.base.shapes import Time, about
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Conflict, invalid_argument
@@ -100,18 +100,18 @@ async def list_users(
     Accounts that were not activated in time are left out. `search` cannot be combined with `tenant`. A search sorts by
     name, and an empty search text finds all users.
     """
-    accounts, start = call.context.accounts, start_of(after)
+    accounts, start = call.context.accounts, decode_cursor(after)
     if search is not None:
         if tenant is not None:
             raise invalid_argument("give search or tenant, not both")
         hits = await accounts.users.search(search, start, limit)
-        return Users(await _entries_with_usage(call, hits.records), next_of(hits.next))
+        return Users(await _entries_with_usage(call, hits.records), encode_cursor(hits.next))
     only = None if tenant is None else (await accounts.tenants.find(tenant)).id
     page = await accounts.users.page(start, limit)
     users = [
         user for user in page.records if only in (None, user.tenant) and not accounts.users.is_stale(user)
     ]
-    return Users(await _entries_with_usage(call, users), next_of(page.next))
+    return Users(await _entries_with_usage(call, users), encode_cursor(page.next))
 
 
 @route(

@@ -11,7 +11,7 @@ from peer.accounts.wording import sentence
 from peer.api.arguments import time_us
 from peer.api.context import Call
 from peer.api.declare import route
-from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, next_of, start_of
+from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, decode_cursor, encode_cursor
 from peer.base.shapes import Time, about
 from peer.base.times import DAY_US, iso_time
 
@@ -63,7 +63,7 @@ async def search_audit(
     since_us = now_us - DAY_US if since is None else time_us(since, "the query: since")
     until_us = now_us + DAY_US if until is None else time_us(until, "the query: until")
     page = await call.context.accounts.audit.search(
-        since_us, until_us, user, kind, start=start_of(after), limit=limit, reader=call.principal.caller
+        since_us, until_us, user, kind, start=decode_cursor(after), limit=limit, reader=call.principal.caller
     )
     events = [
         AuditEvent(
@@ -78,4 +78,4 @@ async def search_audit(
         )
         for row in page.records
     ]
-    return AuditEvents(events, next_of(page.next))
+    return AuditEvents(events, encode_cursor(page.next))

@@ -11,7 +11,7 @@ from peer.access.actions import Action
 from peer.api.context import Call, is_outside_vpn
 from peer.api.declare import Answer, route
 from peer.api.operators.omissions import omission_notes
-from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, next_of, start_of
+from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, decode_cursor, encode_cursor
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
 from peer.errors import invalid_argument
@@ -108,12 +108,12 @@ async def damaged(call: Call, *, after: After = "", limit: Limit = MAX_PAGE_SIZE
     Scrubs and failed gets find such objects. An entry disappears when its version is repaired, replaced or deleted.
     """
     with call.permit.everywhere():
-        entries, next_start = await call.objects.damage.page(start_of(after), limit)
+        entries, next_start = await call.objects.damage.page(decode_cursor(after), limit)
     objects = [
         DamagedObject(row.bucket, row.key.decode(), row.version, version_at(row.place), row.size, iso_time(row.found_us))
         for row in entries
     ]  # fmt: skip
-    return DamagedObjects(objects, next_of(next_start))
+    return DamagedObjects(objects, encode_cursor(next_start))
 
 
 @route("GET /v1/cluster/views", "view_cluster", Action.ViewCluster)

@@ -15,7 +15,7 @@ from peer.accounts.tables import Page
 from peer.alerts.service import TEST_TARGET
 from peer.api.context import Call
 from peer.api.declare import route
-from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, next_of, start_of
+from peer.api.paging import MAX_PAGE_SIZE, After, Limit, Next, decode_cursor, encode_cursor
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.notifications import targets as stored
@@ -82,15 +82,15 @@ async def list_targets(call: Call, *, after: After = "", limit: Limit = MAX_PAGE
     Operators get all targets, with their addresses.
     """
     if call.principal.operator:
-        page = await call.context.targets.page(start_of(after), limit)
+        page = await call.context.targets.page(decode_cursor(after), limit)
         entries = [
             Target(t.name, t.url, t.local, await _tenant(call, t), iso_time(t.created_us))
             for t in page.records
         ]
     else:
-        page = await _usable_targets(call, start_of(after), limit)
+        page = await _usable_targets(call, decode_cursor(after), limit)
         entries = [Target(t.name) for t in page.records]
-    return Targets(entries, next_of(page.next))
+    return Targets(entries, encode_cursor(page.next))
 
 
 async def _usable_targets(call: Call, start: bytes, limit: int) -> Page[stored.Target]:

@@ -155,7 +155,7 @@ class Registers:
         self.clock = self._shared.clock
         """Issues this peer's ballots. Other modules use them as unique, increasing numbers, such as upload ids."""
 
-    def wait_for(self, is_healthy_sibling: Callable[[str], bool]) -> None:
+    def set_sibling_check(self, is_healthy_sibling: Callable[[str], bool]) -> None:
         """Set the predicate that selects the siblings which get more time before they count as having missed a change."""
         self._shared.is_healthy_sibling = is_healthy_sibling
 

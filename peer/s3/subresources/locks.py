@@ -163,7 +163,7 @@ def asks_bypass(call: S3Call) -> bool:
     return call.headers.get(BYPASS, "").lower() == "true"
 
 
-def lock_in(call: S3Call) -> Lock:
+def requested_lock(call: S3Call) -> Lock:
     """Return the lock in the headers of a write; UNLOCKED if they have none. Raises S3Error for a malformed value, a
     date in the past, or only one of mode and date."""
     headers = call.headers
