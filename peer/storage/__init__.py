@@ -7,7 +7,9 @@ a state machine without I/O.
 
 Rows:
     rows                the interface: get, scan, commit a batch -> durable
-    sqlite              its implementation: one writer thread, group commit, a bounded log
+    sqlite              its implementation: one writer thread, group commit
+    sqlite_log          checkpoints, which bound the log
+    sqlite_failures     what each error of SQLite means, and which ones end the process
     sqlite_readers      reads, on the event loop and in threads
     sqlite_shrinking    gives free pages back to the file system
     sqlite_erasing      erases what the files still hold of deleted small objects

@@ -16,13 +16,19 @@ from __future__ import annotations
 
 import logging
 import os
+import sqlite3
 import struct
 from contextlib import suppress
 from pathlib import Path
 from time import monotonic
 
 from peer.base.system import exists
-from peer.storage.sqlite_connections import PAGE_BYTES, written_files
+from peer.storage.ballast import Space
+from peer.storage.monitor import DiskMonitor
+from peer.storage.sqlite_connections import PAGE_BYTES, Writer, written_files
+from peer.storage.sqlite_failures import Failures
+from peer.storage.sqlite_log import Log
+from peer.storage.sqlite_padding import LogPadding
 
 log = logging.getLogger(__name__)
 
@@ -137,3 +143,58 @@ class Eraser:
         """Call it after all connections are closed, because closing a descriptor drops their locks."""
         if self._fd is not None:
             os.close(self._fd)
+
+
+class Erasing:
+    """Runs the `Eraser` between commits, with the log copied before each step and truncated after the last."""
+
+    def __init__(
+        self,
+        path: Path,
+        eraser: Eraser,
+        writer: Writer,
+        space: Space,
+        monitor: DiskMonitor,
+        failures: Failures,
+        wal: Log,
+        padding: LogPadding,
+    ) -> None:
+        self._path, self._eraser, self._writer, self._space = path, eraser, writer, space
+        self._monitor, self._failures, self._log, self._padding = monitor, failures, wal, padding
+
+    def work(self) -> None:
+        """Take a step of the `Eraser` if one is due. It waits while the log cannot be copied."""
+        if self._failures.dead or self._log.closing or self._eraser.due_in_s() != 0:
+            return
+        try:
+            if self._monitor.read_only or not self._step():
+                self._eraser.postpone()
+        except sqlite3.Error as error:
+            self._eraser.postpone()
+            self._failures.checkpoint_failed(error)
+        except OSError as error:
+            self._eraser.postpone()
+            log.warning("erasing deleted objects in %s is postponed: %s", self._path, error)
+
+    def _step(self) -> bool:
+        """Return False if the log cannot be copied or truncated now."""
+        if not self._log.can_copy(self._space.measure()):
+            return False
+        self._log.finish_after_readers()  # ERASE-2
+        if self._failures.dead or self._writer.wal_bytes:
+            return False
+        try:
+            is_last = self._eraser.step()
+        finally:
+            self._writer.drop_cache()
+        if not is_last:
+            return True
+        self._log.sync_copied()
+        log_bytes = self._writer.spare_log_bytes()
+        self._writer.release_log(truncate=True)
+        if self._writer.wal_bytes:
+            return False
+        if self._log.is_space_scarce:  # on a full disk, deletions need the log's file
+            self._padding.reserve(log_bytes)
+        self._eraser.finished()
+        return True

@@ -7,9 +7,20 @@ checkpoint. A database of Atoll 0.17 or earlier cannot move pages until it has b
 
 from __future__ import annotations
 
+import logging
+import sqlite3
+from collections.abc import Callable
+from pathlib import Path
 from time import monotonic
 
+from peer.storage.ballast import Space
+from peer.storage.monitor import DiskMonitor
 from peer.storage.sqlite_connections import PAGE_BYTES, SqliteOptions, Writer
+from peer.storage.sqlite_failures import NOT_WRITTEN, Failures
+from peer.storage.sqlite_log import Log
+from peer.storage.sqlite_readers import Readers, code_of
+
+log = logging.getLogger(__name__)
 
 STEP_S = 0.1
 """Without the sync, which a smaller step would not shorten."""
@@ -77,3 +88,65 @@ class Shrinker:
         room = self._writer.spare_log_bytes() + free_bytes // 2
         fits = self._writer.used_bytes <= min(self._options.rebuild_bytes, room)
         return fits and monotonic() >= self._next_rebuild_s
+
+
+class Shrinking:
+    """Runs the `Shrinker` between commits, copies the log after its last step, and handles its errors."""
+
+    def __init__(
+        self,
+        path: Path,
+        options: SqliteOptions,
+        writer: Writer,
+        readers: Readers,
+        space: Space,
+        monitor: DiskMonitor,
+        failures: Failures,
+        wal: Log,
+        pages_moved: Callable[[], None],
+    ) -> None:
+        self._path, self._writer, self._readers, self._space = path, writer, readers, space
+        self._monitor, self._failures, self._log, self._pages_moved = monitor, failures, wal, pages_moved
+        self._shrinker = Shrinker(writer, options)
+        self.due_in_s = self._shrinker.due_in_s
+
+    def work(self, *, tidy: bool) -> None:
+        """Measure the database if need be, and take a step of the `Shrinker` if one is due."""
+        if self._failures.dead or self._log.closing or self._monitor.read_only:
+            self._shrinker.running = False
+            return
+        try:
+            if tidy or self._log.is_space_scarce:
+                self._writer.measure()
+            if tidy:
+                self._shrinker.consider(self._space.measure())
+            if self._shrinker.due_in_s() == 0:
+                self._step()
+        except sqlite3.Error as error:
+            self._failed(error)
+        self._space.reusable_bytes = self._writer.unused_bytes
+
+    def _step(self) -> None:
+        idle = self._log.checkpointer.idle
+        with self._monitor.timed("commit"):
+            if self._shrinker.step(self._space.measure()):
+                self._log.committed(began_idle=idle)
+        self._pages_moved()
+        self._readers.renew()
+        if not self._shrinker.running and self._log.can_copy(self._space.measure()):
+            self._log.finish_after_readers()
+            self._space.measure()
+            if self._space.roomy and not self._failures.dead:  # on a full disk, deletions need the log's file
+                self._writer.release_log(truncate=True)
+
+    def _failed(self, error: sqlite3.Error) -> None:
+        """Shrinking reads rows that nobody has asked for, so only a failed write or sync ends the process (ROW-7)."""
+        code, reason = code_of(error), f"shrinking {self._path} failed: {error}"
+        if code & 0xFF == sqlite3.SQLITE_IOERR and code not in (*NOT_WRITTEN, sqlite3.SQLITE_IOERR_READ):
+            return self._failures.end_process(reason)
+        self._writer.roll_back()
+        if self._failures.refusal(error) is None:
+            log.warning("%s; it is tried again in an hour", reason)
+            self._shrinker.postpone()
+        elif not self._monitor.read_only:
+            self._log.restart()  # for the next try

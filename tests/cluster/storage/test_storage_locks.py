@@ -38,8 +38,8 @@ async def main():
     monitor.refused(OSError(errno.EROFS, "Read-only file system"))
     monitor.try_out(path)
     assert not monitor.read_only and monitor.refusal(path) is None
-    rows._checkpointer.start()
-    rows._checkpointer.wait_idle()
+    rows._log.checkpointer.start()
+    rows._log.checkpointer.wait_idle()
     rows.tidy()
     for number in range(3):
         await commit(b"%d" % number)

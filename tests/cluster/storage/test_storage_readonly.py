@@ -119,8 +119,8 @@ def test_a_refused_checkpoint_marks_the_disk_read_only_and_is_not_fatal(tmp_path
         for number in range(50):
             assert await commit(rows, b"%d" % number, bytes(10_000)) is None
         refuse_or_skip(directory)
-        rows._checkpointer.start()
-        await asyncio.to_thread(rows._checkpointer.wait_idle)
+        rows._log.checkpointer.start()
+        await asyncio.to_thread(rows._log.checkpointer.wait_idle)
         assert rows.read_only, "the checkpoint met it"
         make_writable(directory)
         assert await commit(rows, b"after") is None

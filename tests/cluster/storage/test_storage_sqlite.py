@@ -167,7 +167,7 @@ def test_the_wal_never_restarts_during_a_checkpoint(tmp_path: Path) -> None:
     copied, go_on = threading.Event(), threading.Event()
 
     async def body(rows: SqliteRows) -> None:
-        sync = rows._checkpointer._sync
+        sync = rows._log.checkpointer._sync
 
         def wait() -> None:
             sync()
@@ -175,11 +175,11 @@ def test_the_wal_never_restarts_during_a_checkpoint(tmp_path: Path) -> None:
             copied.set()
             assert go_on.wait(60)
 
-        rows._checkpointer._sync = wait
+        rows._log.checkpointer._sync = wait
         for number in range(5):
             assert await committed(rows, [("rows", b"%d" % number, b"v")]) is None
         before = log_began(tmp_path)
-        rows._checkpointer.start()
+        rows._log.checkpointer.start()
         assert await asyncio.to_thread(copied.wait, 60)
         try:
             for number in range(5):
@@ -204,8 +204,8 @@ def test_no_checkpoint_begins_if_the_whole_wal_is_already_copied(tmp_path: Path)
     go_on, decided = threading.Event(), threading.Semaphore(0)
 
     async def body(rows: SqliteRows) -> None:
-        checkpointer = rows._checkpointer
-        start, database, finish = checkpointer.start, checkpointer._db, rows._finish
+        checkpointer = rows._log.checkpointer
+        start, database, finish = checkpointer.start, checkpointer._db, rows._log._finish
 
         class Late:
             close = database.close
@@ -227,7 +227,7 @@ def test_no_checkpoint_begins_if_the_whole_wal_is_already_copied(tmp_path: Path)
 
         checkpointer.start = look  # type: ignore[method-assign]
         checkpointer._db = Late()  # type: ignore[assignment]
-        rows._finish = copy_rest  # type: ignore[method-assign]
+        rows._log._finish = copy_rest  # type: ignore[method-assign]
         assert await committed(rows, [("side", n, bytes(4096)) for n in range(30)]) is None
         assert await asyncio.to_thread(decided.acquire, timeout=60)
         assert await committed(rows, [("side", n, bytes(4096)) for n in range(30, 60)]) is None
@@ -247,7 +247,7 @@ def test_a_read_only_disk_leaves_the_writer_idle(tmp_path: Path) -> None:
         rows._monitor.refused(OSError(errno.EROFS, "read-only"))
         renew = rows._readers.renew
         rows._readers.renew = lambda: (looks.append(None), renew())[1]  # type: ignore[method-assign]
-        rows._checkpoint_ended()
+        rows._log._checkpoint_ended()
         for _ in range(20):
             assert await asyncio.to_thread(rows.get, "rows", b"k") is None
 
