@@ -42,8 +42,8 @@ from peer.backup.records import Backup, Secrets, seal, unseal
 from peer.backup.service import Backups
 from peer.backup.takeover import TargetChange, change_between, is_foreign, is_restored
 from peer.backup.takeover_text import OLDER_ACCESS_WARNING, other_writer_error, require_takeover
-from peer.backup.target import marks as target
 from peer.backup.target.ciphers import PLAIN, for_recipient
+from peer.backup.target.creation import create_backup, require_empty, require_not_nested, take_over
 from peer.backup.target.marks import Marks
 from peer.backup.target.snapshots import Snapshot, read_serial, take_snapshot
 from peer.backup.target.store import Address, Credentials, Store, TargetError
@@ -302,7 +302,7 @@ class BackupConfigurator:
                 try:
                     marks, warning = await self._require_may_write(store, draft, request.confirm)
                     if marks is None:
-                        await target.require_not_nested(address, open_store)
+                        await require_not_nested(address, open_store)
                     # Only now enable writing. Earlier, a write could have landed in the mount point of an unmounted disk.
                     await store.probe()
                     has_versions = await target_checks.check_round_trip(store, address, self._objects)
@@ -340,7 +340,7 @@ class BackupConfigurator:
                 "missing",
             )
         if marks is None:
-            await target.require_empty(store)
+            await require_empty(store)
             return None, ""
         id_at_target = marks.marker.id
         for other in await self._table.all():
@@ -408,7 +408,7 @@ class BackupConfigurator:
         draft = draft._replace(sealed=seal(self._sealer, draft.id, Secrets(credentials, salt)))
         if marks is not None:
             return await self._resume_backup(store, marks, draft, salt, epoch, confirm)
-        marks = await target.create_backup(
+        marks = await create_backup(
             store,
             cipher_of(draft),
             backup_id=draft.id,
@@ -437,7 +437,7 @@ class BackupConfigurator:
             more = (draft.more or {}) | {CONFIRMED: list(serial), WARNING: OLDER_ACCESS_WARNING}
             # A new `created_us` discards the stored progress, which describes an earlier state of the target.
             draft = draft._replace(created_us=serial.time_us, more=more)
-        marks = await target.take_over(
+        marks = await take_over(
             store, cipher_of(draft), salt=salt, cluster=epoch.cluster_id, generation=draft.generation
         )
         return await _write_retention(store, marks, draft)

@@ -23,8 +23,8 @@ from peer.backup.sync_pass import EncryptedBucket, SyncPass
 from peer.backup.target.ciphers import Cipher
 from peer.backup.target.folders import Folder, summand_of
 from peer.backup.target.listings import Lister, Listing
-from peer.backup.target.marks import Pruning
 from peer.backup.target.names import Record, folder_of, key_of
+from peer.backup.target.pruning import Pruning
 from peer.backup.target.records import close_stream, fetch_content, fetch_record
 from peer.backup.target.store import Store, TargetError
 from peer.base.times import SECOND_US

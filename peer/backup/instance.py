@@ -29,7 +29,9 @@ from peer.backup.objects import BucketArea
 from peer.backup.options import Options
 from peer.backup.records import Backup, BackupTable, unseal
 from peer.backup.target import ciphers
-from peer.backup.target.marks import MARKER, MAX_MARK_BYTES, Marks, WriterMark, read_claimed_us, read_writer
+from peer.backup.target.claims import read_claimed_us
+from peer.backup.target.control import MAX_MARK_BYTES
+from peer.backup.target.marks import MARKER, Marks, WriterMark, read_writer
 from peer.backup.target.names import BUCKETS
 from peer.backup.target.store import Store, TargetError
 from peer.base.times import SECOND_US

@@ -20,7 +20,7 @@ from __future__ import annotations
 from typing import Final
 
 from peer.backup.records import Backup, BackupTable, Ledger
-from peer.backup.target.marks import delete_all
+from peer.backup.target.control import delete_all
 from peer.backup.target.serials import Serial, read_serials
 from peer.backup.target.store import Store
 from peer.base.times import SECOND_US, iso_time

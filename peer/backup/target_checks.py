@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from peer.backup.target.marks import TRIAL
+from peer.backup.target.control import TRIAL
 from peer.backup.target.store import Address, Store, TargetError
 from peer.base.words import names
 from peer.errors import Invalid, invalid_argument

@@ -1,7 +1,7 @@
 """The patterns by which Atoll recognises messages that have no code. Elsewhere, codes, fields and types decide.
 
 A pattern belongs here only if its sender cannot be given a code: another program, or a released peer. The web UI has
-its own in `console/web/link/uncoded.js`. Two phrases that backups store serve as codes, too (`marks`, `reports.backups`).
+its own in `console/web/link/uncoded.js`. Two phrases that backups store serve as codes, too (`claims`, `reports.backups`).
 """
 
 from __future__ import annotations

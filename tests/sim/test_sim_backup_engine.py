@@ -15,8 +15,9 @@ from peer.backup.objects import BucketArea
 from peer.backup.options import DEFAULT
 from peer.backup.service import Backups
 from peer.backup.target.ciphers import PLAIN
+from peer.backup.target.creation import take_over
 from peer.backup.target.folders import read_folder
-from peer.backup.target.marks import MARKER, take_over
+from peer.backup.target.marks import MARKER
 from peer.backup.target.store import TargetError
 from peer.errors import Corrupt
 from peer.replication.messages import BackupPull, BackupSync, BackupWake, Failed

@@ -14,9 +14,9 @@ import pytest
 from peer.backup.leader.comparison import Comparison
 from peer.backup.leader.coverage import Coverage
 from peer.backup.objects import BucketArea
+from peer.backup.target.claims import Cover
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import Listing
-from peer.backup.target.marks import Cover
 from peer.backup.target.names import key_of
 from peer.backup.target.store import Entry, TargetError
 from peer.objects.heads import ENABLED

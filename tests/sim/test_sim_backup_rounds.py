@@ -15,7 +15,7 @@ from peer.backup.leader.claims import ClaimPhase
 from peer.backup.leader.coverage import Coverage
 from peer.backup.leader.rounds import JournalReader
 from peer.backup.records import Progress
-from peer.backup.target.marks import Cover
+from peer.backup.target.claims import Cover
 from tests.support.backup.schedules import put, run
 from tools.lab.sim.backup.world import CLAIMS, NAME, BackupWorld
 

@@ -18,8 +18,10 @@ from peer.backup.leader.comparison import Comparison
 from peer.backup.leader.comparison_tasks import ComparisonTasks
 from peer.backup.objects import BucketArea
 from peer.backup.records import IDENTITY, Progress
+from peer.backup.target.claims import thin_claims
+from peer.backup.target.control import TRIAL
 from peer.backup.target.interruptions import INTERRUPTIONS, interruption_at, list_interruptions
-from peer.backup.target.marks import MARKER, TRIAL, thin_claims
+from peer.backup.target.marks import MARKER
 from peer.backup.target.names import time_to_name
 from peer.backup.target.store import Entry, TargetError
 from peer.backup.worker import Order

@@ -12,8 +12,10 @@ import pytest
 
 from peer.backup.takeover import TakeoverDecision
 from peer.backup.target.ciphers import PLAIN
+from peer.backup.target.claims import read_claims
+from peer.backup.target.creation import create_backup
 from peer.backup.target.folders import read_folder
-from peer.backup.target.marks import create_backup, read_claims, read_pruned_us
+from peer.backup.target.pruning import read_pruned_us
 from peer.backup.target.serials import read_serials
 from peer.backup.target.store import Address
 from peer.base.times import DAY_US

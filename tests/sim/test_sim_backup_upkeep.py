@@ -12,7 +12,7 @@ import pytest
 from peer.backup.leader.events import ChangesMissed
 from peer.backup.leader.pruner import Pruner
 from peer.backup.service import Backups
-from peer.backup.target.marks import RESERVE
+from peer.backup.target.pruning import RESERVE
 from peer.backup.target.store import TargetError
 from tests.support.backup.schedules import BUCKETS, ask, contents, put, report, run
 from tools.lab.sim.backup.target import MemoryStore
@@ -66,7 +66,8 @@ def test_a_target_that_fills_before_its_first_pruning_prunes_and_resumes(kind: s
         assert next(name for name in names if "@/" in name or "pruned" in name).startswith(".atoll/pruned/")
 
     with ExitStack() as stack:
-        stack.enter_context(patch("peer.backup.target.marks.DAY_US", 4_000_000))
+        for module in ("claims", "pruning"):
+            stack.enter_context(patch(f"peer.backup.target.{module}.DAY_US", 4_000_000))
         stack.enter_context(patch.object(Backups, "_check_same_disk", AsyncMock()))
         if "reserve" in kind:
             stack.enter_context(patch("peer.backup.leader.pruner.ensure_reserve", AsyncMock()))

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 
 from peer.backup.target.ciphers import Cipher
-from peer.backup.target.marks import BackupClaim, ClaimHistory
+from peer.backup.target.claims import BackupClaim, ClaimHistory
 from peer.errors import NotFound
 from tools.clikit.output import clean, count_text, size_text
 from tools.clikit.progress import Steps

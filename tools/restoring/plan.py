@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from peer.backup.target.marks import ClaimHistory, encrypted_bucket_phrase
+from peer.backup.target.claims import ClaimHistory, encrypted_bucket_phrase
 from peer.backup.target.names import ACCOUNTS, BUCKETS, prefix_of
 from peer.errors import Invalid, NotFound
 from tools.restoring.formatting import join_names, key_label

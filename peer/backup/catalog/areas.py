@@ -14,7 +14,7 @@ from peer.backup.catalog.accounts import KINDS, AccountsArea
 from peer.backup.catalog.buckets import RIGHTS_PREFIX, BucketSettingsArea, closed_buckets
 from peer.backup.catalog.common import rows_in, space_id_of
 from peer.backup.items import Area
-from peer.backup.target.marks import MORE_ENCRYPTED, SECRETS, encrypted_bucket_phrase
+from peer.backup.target.claims import MORE_ENCRYPTED, SECRETS, encrypted_bucket_phrase
 from peer.backup.target.names import ACCOUNTS, BUCKETS
 from peer.objects.encryption.bucketkeys import KEYS_ID
 from peer.objects.heads import BUCKET_ID_BYTES, Bucket, bucket_names

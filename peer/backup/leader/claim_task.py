@@ -20,7 +20,8 @@ from peer.backup.leader.interruptions import InterruptionRecorder
 from peer.backup.leader.register import ProgressRegister
 from peer.backup.leader.rounds import LeaderHost
 from peer.backup.leader.target_monitor import TargetMonitor
-from peer.backup.target import marks
+from peer.backup.target.claims import Cover, read_cover, thin_claims
+from peer.backup.target.control import try_writing
 from peer.backup.target.interruptions import Interruption
 from peer.errors import AtollError
 
@@ -61,7 +62,7 @@ class ClaimTask:
         await self.monitor.poll(failure_cause=failure.cause if failure else "")
         if failures.is_probe_due():  # a test write shows whether the persistent failure has ended
             await self.target.require_writable(max_age_s=self.host.options.guard_s)
-            await marks.try_writing(self.target.store)
+            await try_writing(self.target.store)
             failures.on_write_succeeded()
         if not self._waits_for_operator:
             await self._claim_finished_rounds()
@@ -79,7 +80,7 @@ class ClaimTask:
             await self.load_cover()  # `coverage.advance` builds on it
             if claims.is_repairing and any(span := self.monitor.unverified):
                 await self._interruptions.record_once(Interruption(*span))
-                coverage.cover = marks.Cover(coverage.cover.covered_us)  # restores trust an exact time
+                coverage.cover = Cover(coverage.cover.covered_us)  # restores trust an exact time
         # If the backup was interrupted since the last claim, a marker file for that time span must precede the next claim.
         # A restore to a time within the span then warns that changes may be missing.
         if await self._interruptions.record_before_claim(self.backlog.first_open_round()):
@@ -102,10 +103,10 @@ class ClaimTask:
 
     # --- at the target
 
-    async def load_cover(self) -> marks.Cover:
+    async def load_cover(self) -> Cover:
         """Return the cover. It is read from the target on the first call, and again after a withdrawal."""
         if not self._has_loaded_cover:
-            self.coverage.cover = await marks.read_cover(self.target.store, self._env.wall_us())
+            self.coverage.cover = await read_cover(self.target.store, self._env.wall_us())
             self._has_loaded_cover = True
         return self.coverage.cover
 
@@ -121,7 +122,7 @@ class ClaimTask:
         await self.dispatch(events.ClaimWritten(round, now_s))
         if now_s - self._claims_cleaned_s >= CLAIM_CLEANUP_INTERVAL_S:
             # Delete most files of older claims, except those that are witnesses.
-            await marks.thin_claims(self.target.store, spared=self.witnesses)
+            await thin_claims(self.target.store, spared=self.witnesses)
             self._claims_cleaned_s = now_s
 
     def witnesses(self) -> list[str]:

@@ -34,10 +34,11 @@ from peer.backup.leader.listing_check import ListingCheck, UnlistedKeys
 from peer.backup.leader.pruner import Pruner, PruningLeader, has_prunable_files, target_full_failure
 from peer.backup.options import Options
 from peer.backup.records import LISTING_KEY, Backup, Progress
+from peer.backup.target.control import ROOT
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import MAX_FILES, Listing
-from peer.backup.target.marks import ROOT, Pruning
 from peer.backup.target.names import BUCKETS, Content, folder_of, key_of, parse_name
+from peer.backup.target.pruning import Pruning
 from peer.backup.target.recordings import BufferedScratch, Recording
 from peer.backup.target.store import TargetError, retried
 from peer.backup.worker import Order, lane_of

@@ -32,7 +32,7 @@ from peer.backup.leader.pruner import target_full_failure
 from peer.backup.leader.register import LeadershipLost, ProgressRegister
 from peer.backup.leader.retries import Retries
 from peer.backup.leader.rounds import LeaderHost
-from peer.backup.target.marks import Cover
+from peer.backup.target.claims import Cover
 from peer.backup.target.names import ACCOUNTS
 from peer.backup.worker import GLOBAL_CAUSES
 from peer.base.backoff import Backoff

@@ -29,7 +29,7 @@ from typing import Final
 
 from peer.backup.leader.events import Round
 from peer.backup.options import Options
-from peer.backup.target.marks import MAX_BUSY_BUCKETS, Cover
+from peer.backup.target.claims import MAX_BUSY_BUCKETS, Cover
 from peer.base.times import SECOND_US
 from peer.jobs.clocks import AGREE_S
 

@@ -11,8 +11,8 @@ from typing import Final
 
 from peer.backup.instance import BackupInstance
 from peer.backup.leader.claims import ClaimTracker
+from peer.backup.target.claims import read_claimed_us
 from peer.backup.target.interruptions import Interruption, interruption_at
-from peer.backup.target.marks import read_claimed_us
 from peer.base.times import SECOND_US
 
 MAX_NORMAL_LAG_US: Final = 120 * SECOND_US

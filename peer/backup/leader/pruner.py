@@ -17,10 +17,13 @@ from peer.backup.instance import BackupInstance
 from peer.backup.leader.backlog import Backlog, Failure
 from peer.backup.leader.inventory_writer import InventoryWriter
 from peer.backup.options import Options
+from peer.backup.target.claims import Cover, thin_claims
+from peer.backup.target.control import delete_all
 from peer.backup.target.folders import Horizon
 from peer.backup.target.interruptions import prune_interruptions
 from peer.backup.target.listings import Listing
-from peer.backup.target.marks import RESERVE, Cover, Marks, Pruning, delete_all, ensure_reserve, thin_claims
+from peer.backup.target.marks import Marks
+from peer.backup.target.pruning import RESERVE, Pruning, ensure_reserve
 from peer.base.times import SECOND_US
 
 RUN_TIMES_KEY: Final = "ran_us"

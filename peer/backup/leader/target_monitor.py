@@ -27,7 +27,7 @@ from peer.backup.leader.interruptions import MAX_NORMAL_LAG_US
 from peer.backup.leader.rollback_witnesses import NEWEST_KEPT, WitnessSet, file_exists
 from peer.backup.options import Options
 from peer.backup.records import Progress
-from peer.backup.target import marks
+from peer.backup.target.claims import Cover, read_claimed_us, write_claim
 from peer.backup.target.folders import read_folder
 from peer.backup.target.interruptions import list_interruptions
 from peer.base.times import SECOND_US
@@ -108,9 +108,7 @@ class TargetMonitor:
             self.witnesses.add(name, self._env.now())
             self._first_unchecked_s = min(self._first_unchecked_s, self._env.now())
 
-    async def write_claim(
-        self, time_us: int, left_out: Sequence[str], cover: marks.Cover | None = None
-    ) -> bool:
+    async def write_claim(self, time_us: int, left_out: Sequence[str], cover: Cover | None = None) -> bool:
         """Write a claim between two checks of the witnesses. Return False if the target was exchanged or rolled back.
 
         `left_out` and `cover` are further contents of the claim's file, which then replaces the earlier witnesses."""
@@ -121,7 +119,7 @@ class TargetMonitor:
         earlier_witnesses = self.witnesses.names()
         spans = await self._read_interruptions() if self.has_new_interruptions else self.interruptions
         await self._write_serial(time_us)
-        claim_file = await marks.write_claim(target.store, time_us, target.backup.buckets, left_out, cover)
+        claim_file = await write_claim(target.store, time_us, target.backup.buckets, left_out, cover)
         if not await self.check_witnesses() or self.identity != identity:
             # The target was exchanged or rolled back just now, and may have received the claim afterwards.
             with suppress(AtollError):
@@ -213,7 +211,7 @@ class TargetMonitor:
             if before_us >= found.pruned_us and [after_us, before_us] not in recorded:
                 start_us = min(start_us, after_us)
         span = (start_us, now_us)
-        claimed_us = await marks.read_claimed_us(self._target.store, now_us)
+        claimed_us = await read_claimed_us(self._target.store, now_us)
         for former, left_us, former_span in self.former_targets:
             # A former target is as good as it was, unless a later claim shows that it was copied over since.
             if former == identity and claimed_us <= left_us and tuple(former_span) != _UNDETERMINED:

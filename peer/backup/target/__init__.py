@@ -21,7 +21,11 @@ listings             the same in bounded memory, for a key with very many files
 listing_database     the temporary database that holds such a long listing
 recordings           keeps a listing of many keys in a temporary file
 records              encodes the metadata of a version; reads and verifies metadata and contents
-marks                control files: the backup's id, its writer, its retention, and up to when it is complete
+marks                control files: the backup's id, its writer, and its retention
+claims               control files that say up to when the backup is complete
+control              lists, decodes and deletes control files
+creation             creates a backup, or takes one over
+pruning              deletes old files, after recording that it does
 identity             tells a target from its copies
 serials              numbered files that show how far a cluster has written the backup
 snapshots            digests that show whether and how the backup has changed since a restore

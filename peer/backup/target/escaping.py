@@ -21,7 +21,8 @@ from typing import Final
 
 import msgspec
 
-from peer.backup.target.marks import CLAIMS, ROOT, TRIAL
+from peer.backup.target.claims import CLAIMS
+from peer.backup.target.control import ROOT, TRIAL
 from peer.backup.target.records import close_stream
 from peer.backup.target.store import Entry, Retry, Store, TargetError, certificate_expiry_s
 

@@ -6,8 +6,9 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
+from peer.backup.target.control import ROOT
 from peer.backup.target.folder_store import FolderStore
-from peer.backup.target.marks import MARKER, ROOT
+from peer.backup.target.marks import MARKER
 from peer.backup.target.records import close_stream
 from peer.backup.target.store import Address, Store
 

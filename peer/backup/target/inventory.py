@@ -16,8 +16,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from peer.backup.target.control import ROOT, delete_all
 from peer.backup.target.folders import Folder
-from peer.backup.target.marks import ROOT, delete_all
 from peer.backup.target.names import TIME_PATTERN, Record, Removal, time_from_name, time_to_name
 from peer.backup.target.records import FORMAT, HasFormat, check_format, close_stream
 from peer.backup.target.store import Store, TargetError

@@ -29,8 +29,8 @@ from peer.backup.target import inventory
 from peer.backup.target.folders import Folder
 from peer.backup.target.inventory import REMOVED, Inventory, Line, lines_of, state_of
 from peer.backup.target.listings import Lister, Listing, Span
-from peer.backup.target.marks import read_pruned_us
 from peer.backup.target.names import is_area, is_folder
+from peer.backup.target.pruning import read_pruned_us
 from peer.backup.target.recordings import BufferedScratch, Recording
 from peer.backup.target.store import Entry, Store, TargetError
 

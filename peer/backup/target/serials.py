@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from peer.backup.target.marks import ROOT
+from peer.backup.target.control import ROOT
 from peer.backup.target.names import TIME_PATTERN, time_from_name, time_to_name
 from peer.backup.target.store import Store
 

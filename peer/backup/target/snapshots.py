@@ -20,10 +20,12 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from peer.backup.target.claims import read_claimed_us
 from peer.backup.target.folders import summand_of
 from peer.backup.target.listings import Lister
-from peer.backup.target.marks import read_claimed_us, read_pruned_us, read_writer
+from peer.backup.target.marks import read_writer
 from peer.backup.target.names import ACCOUNTS, BUCKETS, LAST_US, Record, Removal
+from peer.backup.target.pruning import read_pruned_us
 from peer.backup.target.serials import read_serials
 from peer.backup.target.store import Store
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from peer.backup.target.claims import read_claims
 from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.folders import folders_in
-from peer.backup.target.marks import read_claims
 from peer.backup.target.names import Record
 from tests.support.backup.drills import Target, succeed
 from tests.support.cluster.world import ClusterWorld

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.backup.target.marks import BackupClaim, ClaimHistory
+from peer.backup.target.claims import BackupClaim, ClaimHistory
 from peer.backup.target.names import time_to_name
 from peer.base.times import DAY_US
 from peer.client import Client

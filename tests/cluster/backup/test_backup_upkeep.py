@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.backup.target.marks import RESERVE
+from peer.backup.target.pruning import RESERVE
 from tests.support.backup.drills import MIB, Target, site, succeed
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.comparison import Account

@@ -10,6 +10,7 @@ import pytest
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 from peer.backup.target import marks
+from peer.backup.target.creation import require_empty
 from peer.backup.target.opening import open_store
 from peer.backup.target.s3_faults import Refusal
 from peer.backup.target.s3_requests import BucketClient
@@ -57,7 +58,7 @@ def test_the_error_gives_an_address_that_works(tmp_path: Path) -> None:
         store = open_store(address, Credentials(*world.credentials), resolver=Loopback)
         try:
             assert await marks.Marks.find(store) is None
-            await marks.require_empty(store)
+            await require_empty(store)
             await check_round_trip(store, address, None)
         finally:
             await store.close()

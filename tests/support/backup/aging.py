@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 
 from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.folders import Horizon, folders_in
-from peer.backup.target.marks import Pruning
+from peer.backup.target.pruning import Pruning
 from peer.client import Client
 from tests.support.backup.copier_world import CopierWorld
 from tests.support.backup.drills import Target, succeed

@@ -11,7 +11,8 @@ from unittest.mock import AsyncMock
 
 from peer.backup.leader.comparison import Comparison, ComparisonPlan
 from peer.backup.options import DEFAULT
-from peer.backup.target.marks import Cover, Marks
+from peer.backup.target.claims import Cover
+from peer.backup.target.marks import Marks
 from peer.backup.target.names import LAST_US
 from peer.backup.target.store import Store
 from peer.backup.worker import Order

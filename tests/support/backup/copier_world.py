@@ -11,6 +11,7 @@ from peer.backup.copier import Copier, SyncResult
 from peer.backup.items import NOTHING_NOTED, Item, Page, VersionChanged
 from peer.backup.target import marks
 from peer.backup.target.ciphers import PLAIN, Cipher
+from peer.backup.target.creation import create_backup
 from peer.backup.target.folders import Folder, folders_in, read_folder
 from peer.backup.target.names import folder_of, slot_of
 from peer.backup.target.records import read_content, read_record
@@ -117,7 +118,7 @@ class CopierWorld:
                 yield key, item
 
     async def found(self, keep_s: int = 86_400, cluster: str = "one") -> marks.Marks:
-        return await marks.create_backup(
+        return await create_backup(
             self.store, self.cipher, backup_id=f"id-{cluster}", salt=SALT, cluster=cluster, generation=0, keep_s=keep_s
         )  # fmt: skip
 

@@ -14,6 +14,8 @@ from unittest.mock import patch
 from peer.backup.copier import Copier
 from peer.backup.target import marks
 from peer.backup.target.ciphers import PLAIN
+from peer.backup.target.claims import Cover, write_claim
+from peer.backup.target.creation import create_backup
 from peer.backup.target.folders import folders_in
 from peer.backup.target.interruptions import Interruption
 from peer.backup.target.listings import Lister
@@ -75,7 +77,7 @@ class Disk:
         self.complete_us = 0
         """The true time of its last claim."""
         _finish(
-            marks.create_backup(
+            create_backup(
                 self.store, PLAIN, backup_id="id", salt=SALT, cluster="c", generation=0, keep_s=KEEP_S
             )
         )
@@ -100,9 +102,7 @@ class Disk:
         self.store.files.pop(self._serial.name("c"), None)
         self._serial = Serial(self._serial.number + 1, now_us, 0)
         _finish(self.store.put(self._serial.name("c"), b""))
-        _finish(
-            marks.write_claim(self.store, now_us, self.buckets, cover=marks.Cover(now_us, now_us, now_us))
-        )
+        _finish(write_claim(self.store, now_us, self.buckets, cover=Cover(now_us, now_us, now_us)))
         self._claim_us, self.complete_us, self._was_away = now_us, self._clock.true_us, False
 
     async def _prune(self):

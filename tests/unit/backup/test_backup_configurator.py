@@ -9,7 +9,8 @@ import pytest
 from peer.backup.configurator import BackupConfigurator, BackupToSet, TargetKeys
 from peer.backup.records import BackupTable
 from peer.backup.target.ciphers import PLAIN
-from peer.backup.target.marks import Marks, create_backup
+from peer.backup.target.creation import create_backup
+from peer.backup.target.marks import Marks
 from tests.support.backup.catalog_world import OLD, CatalogPeer, in_cluster
 from tools.lab.sim.backup.target import MemoryStore
 

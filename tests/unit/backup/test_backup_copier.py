@@ -16,6 +16,7 @@ from peer.backup.file_writer import PutOutcomeUnknown
 from peer.backup.items import VersionChanged
 from peer.backup.target import marks
 from peer.backup.target.ciphers import PLAIN, for_identities
+from peer.backup.target.claims import thin_claims, write_claim
 from peer.backup.target.folders import Folder, Horizon, folders_in
 from peer.backup.target.names import Content, Record, folder_of, parse_name
 from peer.backup.target.records import read_content, read_record
@@ -478,13 +479,13 @@ async def test_a_jump_of_the_only_clock_prunes_nothing_early() -> None:
 
     async def day_passes() -> int:
         world.now_us += DAY_US
-        await marks.write_claim(world.store, world.now_us)
+        await write_claim(world.store, world.now_us)
         found = await marks.Marks.read(world.store)
         pruning = await found.begin_pruning(world.store, world.now_us, 0, shares_clock=True)
-        await marks.thin_claims(world.store, found.pruned_us)
+        await thin_claims(world.store, found.pruned_us)
         return await world.copier.prune(await world.folder(KEY), pruning)
 
-    await marks.write_claim(world.store, world.now_us)
+    await write_claim(world.store, world.now_us)
     for data in (b"old", b"new"):
         world.put(KEY, data)
         await world.sync(KEY)

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from peer.backup.leader.coverage import ALL_BUCKETS, Coverage
 from peer.backup.leader.events import Round
 from peer.backup.options import DEFAULT
+from peer.backup.target.claims import COVER_BYTES, MAX_BUSY_BUCKETS, Cover
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import Listing
-from peer.backup.target.marks import COVER_BYTES, MAX_BUSY_BUCKETS, Cover
 from peer.backup.target.names import LAST_US, Content, Record, Removal, SizeAndHash
 from peer.backup.target.store import Entry
 from tools.restoring.access.grants import narrow_rights

@@ -12,7 +12,8 @@ from peer.backup.configurator import BackupConfigurator, BackupToSet, TargetKeys
 from peer.backup.lineage import BackupIsNewer, Lineage
 from peer.backup.records import BackupTable, Ledger
 from peer.backup.target.ciphers import PLAIN
-from peer.backup.target.marks import Marks, create_backup
+from peer.backup.target.creation import create_backup
+from peer.backup.target.marks import Marks
 from peer.backup.target.serials import Serial, read_serials
 from peer.errors import Conflict
 from tests.support.backup.catalog_world import OLD, CatalogPeer, in_cluster

@@ -13,9 +13,10 @@ from peer.backup.leader.comparison import Comparison, ComparisonPlan
 from peer.backup.leader.inventory_writer import InventoryWriter
 from peer.backup.leader.pruner import Pruner
 from peer.backup.options import DEFAULT
-from peer.backup.target import inventory, marks
+from peer.backup.target import inventory
+from peer.backup.target.claims import Cover, read_cover, write_claim
 from peer.backup.target.folders import Horizon
-from peer.backup.target.marks import Cover, KeepMark, Marks
+from peer.backup.target.marks import KeepMark, Marks
 from peer.backup.target.names import Content, Record, parse_name
 from peer.base.times import DAY_US
 from peer.errors import Conflict
@@ -33,7 +34,7 @@ class PruningSim(ComparedWorld):
 
 async def replaced_once() -> PruningSim:
     await (world := PruningSim()).found()
-    await marks.write_claim(world.store, world.now_us)
+    await write_claim(world.store, world.now_us)
     for data in (b"old", b"new"):
         await world.copy(data)
     return world
@@ -183,11 +184,11 @@ def test_a_claim_from_the_future_or_a_damaged_one_covers_no_removal() -> None:
     async def main() -> None:
         await (world := PruningSim()).found()
         then_us, future_us = world.now_us - 1, world.now_us + DAY_US
-        name = await marks.write_claim(world.store, then_us, cover=Cover(then_us))
-        await marks.write_claim(world.store, future_us, cover=Cover(future_us))
-        assert await marks.read_cover(world.store, world.now_us) == Cover(then_us)
+        name = await write_claim(world.store, then_us, cover=Cover(then_us))
+        await write_claim(world.store, future_us, cover=Cover(future_us))
+        assert await read_cover(world.store, world.now_us) == Cover(then_us)
         await world.store.put(name, b"rotten")
-        assert await marks.read_cover(world.store, world.now_us) == Cover()
+        assert await read_cover(world.store, world.now_us) == Cover()
 
     asyncio.run(main())
 

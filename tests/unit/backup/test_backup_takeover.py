@@ -25,9 +25,11 @@ from peer.backup.takeover import (
     decide_takeover,
 )
 from peer.backup.target.ciphers import PLAIN
+from peer.backup.target.creation import create_backup, take_over
 from peer.backup.target.folders import Horizon, folders_in
-from peer.backup.target.marks import Marks, Pruning, create_backup, take_over
+from peer.backup.target.marks import Marks
 from peer.backup.target.names import NULL, Content, Record, Removal, SizeAndHash
+from peer.backup.target.pruning import Pruning
 from peer.backup.target.serials import Serial
 from peer.backup.target.snapshots import Snapshot, take_snapshot
 from peer.errors import Conflict

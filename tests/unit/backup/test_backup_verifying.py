@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from peer.backup.target import inventory, marks
+from peer.backup.target import inventory
+from peer.backup.target.claims import write_claim
 from peer.backup.target.inventory_check import InventoryCheck
 from peer.backup.target.names import time_to_name
 from tests.support.backup.copier_world import CopierWorld
@@ -64,7 +65,7 @@ class Backup(CopierWorld):
         self._monkeypatch.setattr(CheckCommand, "_verify", late)
 
     def check(self) -> Ran:
-        asyncio.run(marks.write_claim(self.store, self.now_us + 1))
+        asyncio.run(write_claim(self.store, self.now_us + 1))
         return self._atoll("backup", "check", "--from", str(self._atoll.home), "--all")
 
 

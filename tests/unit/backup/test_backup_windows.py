@@ -21,8 +21,8 @@ from peer.backup.leader.inventory_writer import InventoryWriter
 from peer.backup.options import DEFAULT
 from peer.backup.target import inventory, listings
 from peer.backup.target.folders import Folder, Horizon
-from peer.backup.target.marks import Pruning
 from peer.backup.target.names import Content, Record, folder_of, parse_name
+from peer.backup.target.pruning import Pruning
 from peer.backup.target.store import Entry, TargetError
 from peer.base.times import DAY_US
 from tests.support.backup.copier_world import SALT, CopierWorld

@@ -19,7 +19,7 @@ import pytest
 from hypothesis import example, given, seed, settings
 from hypothesis import strategies as st
 
-from peer.backup.target.marks import BackupClaim
+from peer.backup.target.claims import BackupClaim
 from peer.backup.target.names import NULL, TRIPWIRES, Removal
 from peer.base.times import SECOND_US, iso_time
 from tests.support.effort import SEED, seconds

@@ -5,9 +5,9 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
+from peer.backup.target.claims import BackupClaim
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import Listing
-from peer.backup.target.marks import BackupClaim
 from peer.backup.target.names import Content, Record, Removal, SizeAndHash
 from peer.backup.target.store import Entry
 from tools.restoring.choosing.candidates import Candidate

@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock, patch
 import pytest
 
 from peer.backup.catalog.areas import MAX_NAMED_BUCKETS, Catalog
-from peer.backup.target.marks import BackupClaim
+from peer.backup.target.claims import BackupClaim
 from tools.cli.setup.left_out import update_warnings
 from tools.restoring.caveats import Caveat
 from tools.restoring.caveats import CaveatKind as Kind

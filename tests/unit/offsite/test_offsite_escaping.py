@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.backup.target import marks
+from peer.backup.target.claims import read_claims, write_claim
 from peer.backup.target.escaping import ESCAPE_MARK, EscapingStore
 from peer.backup.target.names import folder_of, prefix_of
 from peer.backup.target.store import Entry, Store
@@ -59,16 +59,16 @@ def test_the_claims_of_a_marked_target_cover_no_bucket_for_older_readers() -> No
 
     async def main() -> None:
         assert await listed(reader, "site/.uploads/") == [] and not target.log
-        before = await marks.write_claim(leader, 1)
+        before = await write_claim(leader, 1)
         await worker.put(HIDDEN, b"")
-        after = await marks.write_claim(leader, 2, ["site"])
+        after = await write_claim(leader, 2, ["site"])
         older = [json.loads(target.files[name].data)["buckets"] for name in (before, after)]
         assert older[0] == [] and len(older[1]) == 1 and "upgrade" in older[1][0]
-        assert (await marks.read_claims(reader)).selected.buckets == ("site",)
+        assert (await read_claims(reader)).selected.buckets == ("site",)
 
         del target.files[ESCAPE_MARK]
         assert await listed(EscapingStore(target, writes=False), "site/") == [HIDDEN]
-        await marks.write_claim(leader, 3)
+        await write_claim(leader, 3)
         assert ESCAPE_MARK in target.files
 
     asyncio.run(main())

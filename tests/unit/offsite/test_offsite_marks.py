@@ -13,6 +13,9 @@ from hypothesis import strategies as st
 
 from peer.backup.target import marks
 from peer.backup.target.ciphers import PLAIN, for_identities
+from peer.backup.target.claims import read_claims, thin_claims, write_claim
+from peer.backup.target.control import TRIAL
+from peer.backup.target.creation import require_not_nested, take_over
 from peer.backup.target.folders import folders_in
 from peer.backup.target.marks import Marks
 from peer.backup.target.records import _decode, read_record, state_digest
@@ -52,7 +55,7 @@ def test_founding_can_be_interrupted_after_any_write_and_done_again(writes: int)
 )
 def test_a_place_that_is_not_empty_is_refused_and_left_alone(name: str, said: str) -> None:
     world = CopierWorld()
-    world.memory.files |= {name: File(b"", 0), f"{marks.TRIAL}1": File(b"", 0)}
+    world.memory.files |= {name: File(b"", 0), f"{TRIAL}1": File(b"", 0)}
     with pytest.raises(Conflict, match=said):
         asyncio.run(world.found())
     with pytest.raises(TargetError, match="holds no backup"):
@@ -69,9 +72,9 @@ def test_a_place_inside_a_backup_is_refused(outer: str) -> None:
         return world.memory if str(address) == outer else MemoryStore()
 
     for beside in (outer, f"{outer}2/b"):
-        asyncio.run(marks.require_not_nested(Address.parse(beside), opened))
+        asyncio.run(require_not_nested(Address.parse(beside), opened))
     with pytest.raises(Conflict, match=f"inside the backup at {outer};"):
-        asyncio.run(marks.require_not_nested(Address.parse(f"{outer}/b/c"), opened))
+        asyncio.run(require_not_nested(Address.parse(f"{outer}/b/c"), opened))
 
 
 def test_only_the_last_writer_may_write_and_the_recipient_never_changes() -> None:
@@ -87,11 +90,9 @@ def test_only_the_last_writer_may_write_and_the_recipient_never_changes() -> Non
             await world.found(cluster="two")
         for other in (PLAIN, for_identities(str(pyrage.x25519.Identity.generate()))):
             with pytest.raises(Conflict, match="never changes"):
-                await marks.take_over(world.store, other, salt=SALT, cluster="two", generation=0)
+                await take_over(world.store, other, salt=SALT, cluster="two", generation=0)
         for _ in range(2):
-            found = await marks.take_over(
-                world.store, cipher, salt=bytes(32), cluster="another", generation=3
-            )
+            found = await take_over(world.store, cipher, salt=bytes(32), cluster="another", generation=3)
         assert found.writer == (2, "another", 3) and await found.read_salt(world.store, cipher) == bytes(32)
         for stopped in (("one", 3), ("another", 2)):
             with pytest.raises(Conflict, match="writes nothing"):
@@ -127,15 +128,13 @@ def test_whatever_keeps_are_set_each_moment_is_kept_as_long_as_was_promised_then
 def test_thinning_keeps_the_first_and_the_last_claim_and_few_between() -> None:
     async def story() -> None:
         store, times = MemoryStore(), range(START_US + 1, START_US + 5 * DAY_US, DAY_US // 48)
-        assert await marks.read_claims(store) is None
+        assert await read_claims(store) is None
         for time_us in times:
-            await marks.write_claim(
-                store, time_us, left_out=["secrets"] if time_us < START_US + DAY_US else []
-            )
-        await marks.thin_claims(store)
+            await write_claim(store, time_us, left_out=["secrets"] if time_us < START_US + DAY_US else [])
+        await thin_claims(store)
         assert len(store.files) == 1 + 1 + 4 + 24
-        assert await marks.read_claims(store) == (times[0], times[-1], (times[-1], (), ()))
-        assert await marks.read_claims(store, times[50]) == (times[0], times[-1], (times[48], (), ()))
+        assert await read_claims(store) == (times[0], times[-1], (times[-1], (), ()))
+        assert await read_claims(store, times[50]) == (times[0], times[-1], (times[48], (), ()))
 
     asyncio.run(story())
 
@@ -144,9 +143,9 @@ def test_thinning_keeps_the_first_claim_after_a_change_of_the_buckets() -> None:
     async def story() -> None:
         store, times = MemoryStore(), range(START_US + 1, START_US + 3 * DAY_US, DAY_US // 48)
         for time_us in times:
-            await marks.write_claim(store, time_us, ["some"] if times[10] <= time_us < times[20] else [])
-        await marks.thin_claims(store)
-        found = [await marks.read_claims(store, times[at]) for at in (9, 10, 19, 20)]
+            await write_claim(store, time_us, ["some"] if times[10] <= time_us < times[20] else [])
+        await thin_claims(store)
+        found = [await read_claims(store, times[at]) for at in (9, 10, 19, 20)]
         assert [one and one.selected.buckets for one in found] == [(), ("some",), ("some",), ()]
 
     asyncio.run(story())
@@ -177,7 +176,7 @@ def test_a_target_of_format_1_is_read(kind: str) -> None:
     cipher = PLAIN if kind == "plain" else for_identities(files["identity.txt"].decode())
 
     async def story() -> None:
-        found, claims = await Marks.read(store), await marks.read_claims(store)
+        found, claims = await Marks.read(store), await read_claims(store)
         found.require_writer("id-one", "one", 0)
         found.require_cipher(cipher)
         assert await found.read_salt(store, cipher) == SALT

@@ -21,6 +21,7 @@ from peer.alerts.message import Message
 from peer.backup import target_checks
 from peer.backup.guarded_stores import guarded_store, require_allowed_address
 from peer.backup.target import marks
+from peer.backup.target.creation import require_empty, require_not_nested
 from peer.backup.target.store import Address, Credentials
 from peer.base.addresses import covers
 from peer.base.memory import Budget, memory_bytes
@@ -393,12 +394,12 @@ async def probe_target(target: KitTarget) -> None:
                 raise Conflict(
                     f"{address} holds a backup already; choose an empty place, or restore it: --from KIT"
                 )
-            await marks.require_empty(store)
+            await require_empty(store)
             if not address.folder:
                 await target_checks.check_round_trip(store, address, None)
         finally:
             await store.close()
-    await marks.require_not_nested(address, lambda parent: guarded_store(parent, credentials, target.local))
+    await require_not_nested(address, lambda parent: guarded_store(parent, credentials, target.local))
     if address.folder:
         await _probe_folder(Path(address.folder))
 

@@ -11,8 +11,9 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import NamedTuple
 
+from peer.backup.target.claims import MAX_CLAIM_GAP_US, BackupClaim
 from peer.backup.target.folders import summand_of
-from peer.backup.target.marks import MAX_CLAIM_GAP_US, BackupClaim, Marks
+from peer.backup.target.marks import Marks
 from peer.backup.target.names import ACCOUNTS, BUCKETS, TRIPWIRES, key_of, prefix_of
 from tools.clikit.progress import Steps
 from tools.restoring.access.grants import LINK_PREFIX

@@ -19,6 +19,7 @@ from typing import TypeVar, cast
 
 from peer.backup.target import marks, records
 from peer.backup.target.ciphers import PLAIN, Cipher
+from peer.backup.target.claims import BackupClaim, ClaimHistory, Cover, read_claims, read_cover
 from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.folders import Folder, folders_in, read_folder
 from peer.backup.target.interruptions import Interruption, interruption_at
@@ -27,6 +28,7 @@ from peer.backup.target.listings import Lister
 from peer.backup.target.names import Record, folder_of, is_area
 from peer.backup.target.opening import open_to_read
 from peer.backup.target.prefetching import MAX_KEPT_FILE_BYTES
+from peer.backup.target.pruning import read_pruned_us
 from peer.backup.target.records import VersionDescription
 from peer.backup.target.snapshots import Snapshot, read_serial, take_snapshot
 from peer.backup.target.store import Address, Credentials, Store, TargetError
@@ -131,12 +133,12 @@ class Source:
     def read(self, reader: Callable[[Store], Awaitable[T]]) -> T:
         return self._wait(reader(self._store))
 
-    def claims(self, at_us: int | None) -> marks.ClaimHistory | None:
+    def claims(self, at_us: int | None) -> ClaimHistory | None:
         """Return None if the backup was never complete."""
         with self._advising_on_damage():
-            return self._wait(marks.read_claims(self._store, at_us))
+            return self._wait(read_claims(self._store, at_us))
 
-    def latest_claim(self) -> tuple[marks.BackupClaim | None, int]:
+    def latest_claim(self) -> tuple[BackupClaim | None, int]:
         """Return the claim to rely on, even if a wrong clock has dated some claims in the future.
 
         The second result is for a warning. If the most recently written claim is in the future, it is its date; else 0."""
@@ -162,8 +164,8 @@ class Source:
             return serial_us
         return highest_date_us
 
-    def cover(self) -> marks.Cover:
-        return self._wait(marks.read_cover(self._store, time.time_ns() // 1000))
+    def cover(self) -> Cover:
+        return self._wait(read_cover(self._store, time.time_ns() // 1000))
 
     def interruption_at(self, at_us: int) -> Interruption | None:
         """Return the period around `at_us` in which the backup was interrupted or behind, if there is one."""
@@ -205,7 +207,7 @@ class Source:
 
     def pruned_us(self) -> int:
         """Read the time before which old states may have been pruned. It can advance while a command runs."""
-        return self._wait(marks.read_pruned_us(self._store))
+        return self._wait(read_pruned_us(self._store))
 
     def salt(self, backup: marks.Marks) -> bytes:
         """Return the salt for the hashes in the backup's file names, or nothing if the target has lost it."""

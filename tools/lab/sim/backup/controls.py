@@ -23,8 +23,9 @@ from peer.backup.sync_pass import SyncPass
 from peer.backup.target.folders import Folder, Horizon, read_folder
 from peer.backup.target.inventory import INVENTORIES, Line
 from peer.backup.target.inventory_check import InventoryCheck, Loss
-from peer.backup.target.marks import Marks, Pruning
+from peer.backup.target.marks import Marks
 from peer.backup.target.names import folder_of
+from peer.backup.target.pruning import Pruning
 from peer.replication.keys import partition_in
 from peer.replication.messages import ACCEPT, BALLOT, READ
 from tools.lab.sim.backup.drill import Drill

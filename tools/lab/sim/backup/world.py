@@ -20,8 +20,9 @@ from peer.backup.options import Options
 from peer.backup.records import Backup, Secrets, seal
 from peer.backup.service import Backups
 from peer.backup.target.ciphers import PLAIN
+from peer.backup.target.creation import create_backup
 from peer.backup.target.inventory_check import InventoryCheck, Loss
-from peer.backup.target.marks import Marks, create_backup
+from peer.backup.target.marks import Marks
 from peer.backup.target.names import time_from_name
 from peer.backup.target.store import TargetError
 from peer.errors import AtollError

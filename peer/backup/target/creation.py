@@ -1,0 +1,132 @@
+"""Creates a backup in an empty place, or makes this cluster the writer of an existing one."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import PurePosixPath
+from typing import Final
+
+import msgspec
+
+from peer.backup.target.ciphers import Cipher
+from peer.backup.target.control import (
+    MAX_MARK_BYTES,
+    ROOT,
+)
+from peer.backup.target.marks import (
+    MARKER,
+    SALTS,
+    WRITERS,
+    Marker,
+    Marks,
+    SaltJson,
+    list_salts,
+    read_keeps,
+    read_marker,
+    read_writer,
+    salt_checksum,
+    write_keep_if_changed,
+)
+from peer.backup.target.names import parse_name
+from peer.backup.target.records import FORMAT
+from peer.backup.target.store import Address, Store, TargetError
+from peer.base.times import iso_time
+from peer.errors import Conflict
+
+_ALLOWED_IN_EMPTY_TARGET: Final = (ROOT, "lost+found/")
+
+
+async def require_empty(store: Store) -> None:
+    """Raise unless the place for a new backup is empty. Leftovers of an interrupted `create_backup` are allowed."""
+    async for page in store.list(""):
+        for entry in page:
+            if entry.name.startswith(_ALLOWED_IN_EMPTY_TARGET):
+                continue
+            parent, is_backup, _ = entry.name.partition(f"/{ROOT}")
+            if is_backup:
+                contents = f"another backup, in {parent!r}"
+            elif parse_name(entry.name):
+                contents = f"files of a backup that has lost its {MARKER}"
+            else:
+                contents = f"other files, such as {entry.name!r}"
+            raise Conflict(
+                f"the target holds {contents}; a new backup needs a place of its own, so add a new folder to the address",
+                code="TargetNotEmpty",
+                status=409,
+            )
+
+
+async def require_not_nested(address: Address, open_store: Callable[[Address], Store]) -> None:
+    """Raise if the address is inside another backup, where the files of the two could be confused (BACKUP-2).
+
+    Parent locations that the credentials may not read are skipped.
+    """
+    if address.folder:
+        paths = {address.folder, await asyncio.to_thread(os.path.realpath, address.folder)}
+        parents = {Address(folder=str(parent)) for path in paths for parent in PurePosixPath(path).parents}
+    else:
+        parts = address.prefix.split("/")[:-1]
+        parents = {
+            replace(address, prefix="".join(f"{part}/" for part in parts[:depth]))
+            for depth in range(len(parts))
+        }
+    for place in sorted(parents, key=str):
+        store = open_store(place)
+        try:
+            await store.read(MARKER, MAX_MARK_BYTES)
+        except TargetError as error:
+            if error.cause in ("missing", "no-bucket", "forbidden"):
+                continue
+            raise
+        finally:
+            await store.close()
+        raise Conflict(
+            f"{address} lies inside the backup at {place}; choose a place beside it",
+            code="TargetNotEmpty",
+            status=409,
+        )
+
+
+async def create_backup(
+    store: Store, cipher: Cipher, *, backup_id: str, salt: bytes, cluster: str, generation: int, keep_s: int
+) -> Marks:
+    """Create a backup in an empty place. The marker is written last, so a failed call can be repeated."""
+    if await read_marker(store) is not None:
+        raise Conflict("the target holds a backup already", code="TargetNotEmpty", status=409)
+    await require_empty(store)
+    await _become_writer(store, cipher, salt, cluster, generation)
+    await write_keep_if_changed(store, await read_keeps(store), keep_s)
+    if await read_marker(store) is None:  # another cluster may have been faster
+        marker = Marker(FORMAT, backup_id, cipher.fingerprint, iso_time(await store.now_us()))
+        await store.put(MARKER, msgspec.json.encode(marker) + b"\n")
+    marks = await Marks.read(store)
+    marks.require_writer(backup_id, cluster, generation)
+    return marks
+
+
+async def take_over(store: Store, cipher: Cipher, *, salt: bytes, cluster: str, generation: int) -> Marks:
+    """Make this cluster and generation the writer. The caller must have checked that this is allowed (BACKUP-3).
+
+    If the salt changes, the backup will later rewrite the metadata of all versions, but none of their contents.
+    """
+    marks = await Marks.read(store)
+    marks.require_cipher(cipher)
+    await _become_writer(store, cipher, salt, cluster, generation)
+    marks = await Marks.read(store)
+    marks.require_writer(marks.marker.id, cluster, generation)
+    return marks
+
+
+async def _become_writer(store: Store, cipher: Cipher, salt: bytes, cluster: str, generation: int) -> None:
+    salts = await list_salts(store)
+    if not salts or f"_{salt_checksum(salt)}." not in salts[-1]:
+        number = int(salts[-1].removeprefix(SALTS)[:8]) + 1 if salts else 1
+        data = cipher.seal(msgspec.json.encode(SaltJson(FORMAT, salt.hex())) + b"\n")
+        await store.put(f"{SALTS}{number:08d}_{salt_checksum(salt)}.json{cipher.suffix}", data)
+    writer = await read_writer(store)
+    if writer is None or (writer.cluster, writer.generation) != (cluster, generation):
+        number = writer.number + 1 if writer else 1
+        await store.put(f"{WRITERS}{number:08d}_{cluster}_{generation}", b"")
