@@ -1,7 +1,6 @@
 """The console: a drive for users and a control room for operators, in one page that every peer serves at its API port.
 
 pages      the files of the page, `web/`, in memory
-archive    zip files that are made while they are sent, with file names that every disk accepts
 linkpage   the page that a share link opens
 previews/  small forms of pictures, made in other processes
 bidi       makes characters visible that change the order of a name

@@ -14,5 +14,6 @@ moves     /v1/moves: moves of folders, which the cluster finishes
 bulk      /v1/buckets/{bucket}/delete: many objects in one request
 rewind    /v1/buckets/{bucket}/rewind
 archives  /v1/archives: many objects as one zip file
+zips      writes a zip file while it is sent, with file names that every disk accepts
 previews  ?preview= at objects, signed addresses and share links
 """

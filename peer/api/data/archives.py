@@ -35,12 +35,12 @@ from peer.access.gate import Permit
 from peer.accounts.passes import SIGNED_S
 from peer.api.context import Call
 from peer.api.data.objects import permitted_page
+from peer.api.data.zips import Archive, Member, Plan, plan
 from peer.api.declare import Answer, route
 from peer.api.headers import DISPOSITION
 from peer.base.filetimes import changed_us
 from peer.base.shapes import Count, about
 from peer.base.tasks import cancel_all
-from peer.console.archive import Archive, Member, Plan, plan
 from peer.errors import AtollError, Invalid, KeyNeeded, NotFound, Unavailable, invalid_argument
 from peer.http.dispositions import disposition
 from peer.http.headers import UNTRUSTED

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.console.archive import Archive, Member, disk_names, plan
+from peer.api.data.zips import Archive, Member, disk_names, plan
 from tests.support.effort import examples
 
 PARTS = st.sampled_from(
