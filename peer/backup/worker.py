@@ -70,6 +70,10 @@ class OrderFailed(Record, code=FAILED):
     in_doubt: str | None = None  # a file whose put failed, but which may still arrive
 
 
+Subject = tuple[str, bytes, bool]
+"""What an order copies: its `area`, `key` and `by_folder`."""
+
+
 class Order(NamedTuple):
     area: str
     key: bytes
@@ -78,6 +82,10 @@ class Order(NamedTuple):
     lane: int = 0
     distrusted: tuple[str, ...] = ()
     """See `Copier.sync`."""
+
+    @property
+    def subject(self) -> Subject:
+        return self.area, self.key, self.by_folder
 
     def folders(self) -> list[str]:
         return self.key.decode().split("\n") if self.by_folder else [folder_of(self.area, self.key)]

@@ -34,7 +34,7 @@ from peer.objects.versions.history import Row
 from peer.objects.writes import Writes
 from peer.replication import messages
 from peer.replication.chunks.rows import split_names
-from peer.replication.keys import HISTORY, OBJECT, PART, SYSTEM, Space, escaped, key_in
+from peer.replication.keys import HISTORY, OBJECT, PART, SYSTEM, Space, bucket_in, escaped, key_in
 from peer.replication.messages import NO_GATE, Abstain
 from peer.replication.quorum import Poll
 from peer.replication.registers import judges
@@ -124,7 +124,7 @@ class Damage:
         """Examine the version or part (DAMAGE-4) behind a reference; without `holder`, the version in the row `back`."""
 
         async def examine(known: Bucket) -> None:
-            if known.id != back[3:11]:  # the name now belongs to another bucket
+            if known.id != bucket_in(back):  # the name now belongs to another bucket
                 return
             if back[0] == PART:
                 await self._examine_part(known, back, holder, chunk)
@@ -136,7 +136,7 @@ class Damage:
                     await self.examine(known, key_in(back), head, chunk)
                     return
 
-        if back[0] in (OBJECT, HISTORY, PART) and (bucket := await self._bucket_name(back[3:11])):
+        if back[0] in (OBJECT, HISTORY, PART) and (bucket := await self._bucket_name(bucket_in(back))):
             with suppress(NotFound):
                 await self._writes.in_bucket(bucket, examine)
 

@@ -25,7 +25,7 @@ from peer.objects.heads import DELETE_MARKER, INLINE, KEPT, PLAIN_HEAD
 from peer.objects.layout import saved_in
 from peer.objects.store import INLINE_MAX
 from peer.replication.ballot import BALLOT_BYTES, counter_of
-from peer.replication.keys import HISTORY, OBJECT, PART, UPLOAD
+from peer.replication.keys import HISTORY, OBJECT, PART, UPLOAD, bucket_in
 from peer.replication.registers.sums import Sums, Weight
 from peer.replication.value import REMOVING, payload_of
 
@@ -83,7 +83,7 @@ def weigh(row: bytes, value: bytes) -> Weight | None:
     payload = payload_of(value)
     if payload is None:
         return None
-    bucket = row[3:11]
+    bucket = bucket_in(row)
     if table in (OBJECT, HISTORY) and payload.startswith(PLAIN_HEAD):  # most heads, in a third of the time
         size = _unpack_uint(payload, len(PLAIN_HEAD))
         return Weight((bucket, ALL_HEADS, ALL_INLINE) if size <= INLINE_MAX else (bucket, ALL_HEADS), size, 1)

@@ -34,7 +34,7 @@ from peer.objects.layout import runs_of
 from peer.objects.multipart.parts import Part, decode_parts, list_in
 from peer.recovery.disks import ChunkIndex, Copies, Disk, chunk_by_rows
 from peer.replication.chunks.rows import split_names
-from peer.replication.keys import OBJECT, PREFIX_BYTES, SYSTEM
+from peer.replication.keys import OBJECT, PREFIX_BYTES, SYSTEM, bucket_in
 from peer.replication.value import Accepted, decode_side
 
 
@@ -107,7 +107,7 @@ class Export:
         bucket_id = prefixes.bucket
         found = {}
         for key, payload in self._copies.payloads(bytes((SYSTEM,)), bytes((SYSTEM + 1,))):
-            if key[3:11] == bucket_id and payload is not None:
+            if bucket_in(key) == bucket_id and payload is not None:
                 try:
                     bucket = Bucket.decode(payload)
                 except Corrupt as error:
@@ -126,7 +126,7 @@ class Export:
         names = self.buckets()
         for register in self._copies.registers(bytes((OBJECT,)), bytes((OBJECT + 1,))):
             row, payload = register.row, register.payload
-            bucket = names.get(row[3:11], f"bucket-{row[3:11].hex()}")
+            bucket = names.get(bucket_in(row), f"bucket-{bucket_in(row).hex()}")
             try:
                 found = None if payload is None else _current(read_row(row, payload), self._copies.payloads)
             except Corrupt as error:
@@ -140,7 +140,7 @@ class Export:
         """The object's bytes, chunk by chunk, verified, decrypted and unpacked. Raises Corrupt, perhaps after some
         chunks, if bytes are intact on no disk or cannot be decrypted, as without their master key."""
         head = found.head
-        cipher = self._cipher(KeyId(found.row_key[3:11], head.key_number)) if head.key_number else None
+        cipher = self._cipher(KeyId(bucket_in(found.row_key), head.key_number)) if head.key_number else None
         if head.kind == INLINE:
             if head.size:
                 data = self._inline(found)

@@ -67,6 +67,11 @@ def partition_in(row_key: bytes) -> int:
     return (row_key[1] << 8) | row_key[2]
 
 
+def bucket_in(row_key: bytes) -> bytes:
+    """The id of the bucket, or of the system's space, to which a row belongs."""
+    return row_key[3:11]
+
+
 def escaped(key: bytes) -> bytes:
     """Encode a key so that more bytes can follow it: 00 becomes 00 02, and 00 01 ends the key. The order of keys is
     preserved."""

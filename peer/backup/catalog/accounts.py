@@ -47,7 +47,6 @@ from peer.backup.catalog.common import (
     RowReader,
     catalog_item,
     rows_in,
-    space_id_of,
     to_json,
     without,
 )
@@ -59,7 +58,7 @@ from peer.notifications import targets
 from peer.objects.callers import ID_BYTES
 from peer.objects.encryption.bucketkeys import KEYS_ID, Policy, policy_row
 from peer.objects.heads import Bucket
-from peer.replication.keys import PREFIX_BYTES, SYSTEM, Space
+from peer.replication.keys import PREFIX_BYTES, SYSTEM, Space, bucket_in
 from peer.replication.replica import Replica
 from ring.levels import ACCOUNTS_LEVEL, GIVEN_LEVEL, IDENTITY_LEVEL, SHARES_LEVEL
 
@@ -148,7 +147,7 @@ def kind_of(key: bytes) -> Kind | None:
 
 def key_of_row(system_row: bytes) -> bytes | None:
     """Return the key that holds a row of the table SYSTEM, or None if the row is not part of this area."""
-    space, column = space_id_of(system_row), system_row[PREFIX_BYTES:]
+    space, column = bucket_in(system_row), system_row[PREFIX_BYTES:]
     if space == KEYS_ID:  # the column of zeros is the encryption policy; the others hold encryption keys
         return None if any(column) else ENCRYPTION
     kind = _KIND_BY_SPACE.get(space)

@@ -12,7 +12,7 @@ from peer.accounts.sealing import Sealer
 from peer.backup.catalog import accounts
 from peer.backup.catalog.accounts import KINDS, AccountsArea
 from peer.backup.catalog.buckets import RIGHTS_PREFIX, BucketSettingsArea, closed_buckets
-from peer.backup.catalog.common import rows_in, space_id_of
+from peer.backup.catalog.common import rows_in
 from peer.backup.items import Area
 from peer.backup.target.claims import MORE_ENCRYPTED, SECRETS, encrypted_bucket_phrase
 from peer.backup.target.names import ACCOUNTS, BUCKETS
@@ -20,7 +20,7 @@ from peer.objects.encryption.bucketkeys import KEYS_ID
 from peer.objects.heads import BUCKET_ID_BYTES, Bucket, bucket_names
 from peer.objects.settings import SETTINGS_ID
 from peer.objects.store import Objects
-from peer.replication.keys import PREFIX_BYTES, SYSTEM
+from peer.replication.keys import PREFIX_BYTES, SYSTEM, bucket_in
 from peer.replication.replica import Replica
 from peer.reports.backups import BEING_RESTORED
 
@@ -43,7 +43,7 @@ def key_of_row(row: bytes) -> tuple[str, bytes] | None:
     the id of its bucket, and this function does no I/O, so `Catalog.key_of` must look up the name."""
     if row[0] != SYSTEM:
         return None
-    space, record_key = space_id_of(row), row[PREFIX_BYTES:]
+    space, record_key = bucket_in(row), row[PREFIX_BYTES:]
     if space == _BUCKET_RECORDS_ID:
         return BUCKETS, record_key
     if space == SETTINGS_ID:

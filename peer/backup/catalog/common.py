@@ -52,11 +52,6 @@ CatalogState = dict[str, Any]
 T = TypeVar("T")
 
 
-def space_id_of(system_row: bytes) -> bytes:
-    """Return the 8 bytes of a row's key that name its space. They follow the table (1 byte) and the partition (2)."""
-    return system_row[3:11]
-
-
 def catalog_item(state: CatalogState, changed_us: int) -> Item:
     """Present an entity as the only version of a key, without an id or content."""
     return Item(version="", null=True, modified_us=0, changed_us=changed_us, state=state)

@@ -31,6 +31,7 @@ from peer.backup.worker import (
     OrderDone,
     OrderFailed,
     OrderLarger,
+    Subject,
 )
 from peer.base.backoff import Backoff
 from peer.errors import AtollError
@@ -147,9 +148,9 @@ class Backlog:
         self._batch_size = batch_size
         self._on_copied = on_copied
         self._prepare_target = prepare_target
-        self._jobs: dict[tuple[str, bytes, bool], Job] = {}
-        """By `order[:3]`, which identifies the key: (area, key, by_folder). The oldest job comes first."""
-        self._cooling_down: set[tuple[str, bytes, bool]] = set()
+        self._jobs: dict[Subject, Job] = {}
+        """The oldest job comes first."""
+        self._cooling_down: set[Subject] = set()
         self._peers: dict[str, _PeerJobs] = {}
         self._holds_by_round: Counter[int] = Counter()
         self._failures: dict[Job, Failure] = {}
@@ -204,14 +205,14 @@ class Backlog:
         """Have a key copied as it is now or later. Return False if the backlog is full.
 
         An order with `noted` rows comes from a journal, and is urgent. An order with a `watcher` is never refused."""
-        job, self._latest_round = self._jobs.get(order[:3]), max(self._latest_round, round)
+        job, self._latest_round = self._jobs.get(order.subject), max(self._latest_round, round)
         first_change_us = counter_of(min(noted.values())) if noted else 0  # a ballot's counter is a timestamp
         # A time in the future comes from a wrong clock, so the real time is unknown.
         first_change_us = first_change_us if first_change_us <= self._env.wall_us() else 0
         if job is None:
             if len(self._jobs) >= self._options.backlog and watcher is None:
                 return False
-            job = self._jobs[order[:3]] = Job(
+            job = self._jobs[order.subject] = Job(
                 order, partition, round, is_urgent=bool(noted), first_change_us=first_change_us
             )
             self.hold(round)
@@ -272,7 +273,7 @@ class Backlog:
 
     def _enqueue(self, job: Job) -> None:
         """Assign the job to a peer, if possible to one that is not backing off."""
-        if self._is_closed or job.order[:3] in self._cooling_down:
+        if self._is_closed or job.order.subject in self._cooling_down:
             return
         capable = self._peers_for(job.partition)
         start, now_s = job.peer_offset % len(capable), self._env.now()
@@ -385,7 +386,7 @@ class Backlog:
                 if not done.settled and job.rerun_round is None:  # the key kept changing during the copy
                     job.rerun_round = self._latest_round + 1
                 if done.wrote and done.listed is not None:
-                    self._start_cooldown(job.order[:3], file_count=done.listed)
+                    self._start_cooldown(job.order.subject, file_count=done.listed)
                 self._on_copied(job, done)
                 self._finish(job, done.wrote, done.witnesses or ())
                 continue
@@ -414,7 +415,7 @@ class Backlog:
         for job in (*abandoned, *waiting):
             self._enqueue(job)
 
-    def _start_cooldown(self, key: tuple[str, bytes, bool], file_count: int) -> None:
+    def _start_cooldown(self, key: Subject, file_count: int) -> None:
         def end_cooldown() -> None:
             self._cooling_down.remove(key)
             if key in self._jobs:
@@ -431,7 +432,7 @@ class Backlog:
         self._failures.pop(job, None)
         self._writes += wrote
         watchers, job.watchers = job.watchers[: job.sent_watchers], job.watchers[job.sent_watchers :]
-        del self._jobs[job.order[:3]]
+        del self._jobs[job.order.subject]
         if job.rerun_round is not None:
             for row, ballot in job.sent_rows:
                 if job.noted[row] == ballot:
@@ -443,7 +444,7 @@ class Backlog:
                 order, job.partition, job.rerun_round, job.noted, is_urgent=True, watchers=job.watchers
             )
             rerun.first_change_us = job.first_change_us
-            self._jobs[order[:3]] = rerun
+            self._jobs[order.subject] = rerun
             self.hold(rerun.round)
             self._enqueue(rerun)
         self.release(job.round)

@@ -41,7 +41,7 @@ from peer.objects.versions.history import GarbageSink
 from peer.replication.ballot import counter_of
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.garbage.attempts import place_of
-from peer.replication.keys import SYSTEM, Space
+from peer.replication.keys import SYSTEM, Space, bucket_in
 from peer.replication.messages import NO_GATE
 from peer.replication.ownrows import OwnRows
 from peer.replication.registers import judges
@@ -382,7 +382,7 @@ def made_us(row: bytes, payload: bytes) -> int | None:
 
 def chunk_in(row: bytes, payload: bytes) -> bytes | None:
     """Return the name of the chunk with the sealed key; None if this SYSTEM row is not a bucket key's."""
-    return KeyRecord.decode(payload).name if row[3:11] == KEYS_ID and not row.endswith(_POLICY) else None
+    return KeyRecord.decode(payload).name if bucket_in(row) == KEYS_ID and not row.endswith(_POLICY) else None
 
 
 def key_row(key: KeyId, partition_power: int) -> bytes:

@@ -26,7 +26,7 @@ from peer.replication.chunks.rows import (
     split_names,
 )
 from peer.replication.copying.digests import LEAVES, entry_of, leaf_of
-from peer.replication.keys import HISTORY, OBJECT, PART, PREFIX_BYTES, partition_in, unescaped
+from peer.replication.keys import HISTORY, OBJECT, PART, PREFIX_BYTES, bucket_in, partition_in, unescaped
 from peer.replication.registers.sums import Totals
 from peer.replication.value import BALLOT_SLICE, decode_row, is_tombstone, payload_of
 from peer.storage.records import TRAILER_BYTES, unpack_trailer
@@ -125,7 +125,7 @@ class Ending:
         known = await store.objects.buckets.find(bucket)
         found: dict[str, dict[bytes, Head]] = {}
         for row, head in sorted(self._heads().items(), reverse=True):  # the head hides its own row of history
-            if row[0] != PART and row[3:11] == known.id:
+            if row[0] != PART and bucket_in(row) == known.id:
                 column = row[PREFIX_BYTES:]
                 key = column if row[0] == OBJECT else unescaped(column)[0]
                 found.setdefault(key.decode(), {})[head.place] = head
@@ -263,7 +263,7 @@ class Ending:
         for row, head in self._heads().items():
             key = row[PREFIX_BYTES:] if row[0] == OBJECT else unescaped(row[PREFIX_BYTES:])[0]
             if not head.is_marker:
-                expected.setdefault(row[3:11], {})[key, head.place] = head.size, int(row[0] != PART)
+                expected.setdefault(bucket_in(row), {})[key, head.place] = head.size, int(row[0] != PART)
         try:
             found, complete = await store.usage.of(list(expected))
         except AtollError as error:
