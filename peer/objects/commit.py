@@ -281,21 +281,28 @@ class Commit:
     async def _finish(
         self, versions: History, result: Current, head: Head | None, kept: bytes | None
     ) -> CommitResult:
-        """Build the result. The replaced version becomes garbage, unless history or the new head still needs its chunks."""
         if self._announcement is not None and self._proposed:
             self._announcement.made(result.value)
         elif self._announcement is not None:
             self._announcement.done_before()
-        if result.payload != (None if head is None else head.encode()):
-            # done by an earlier request, or replaced while this request did not know the outcome
-            stored = None if self._proposed else decoded(result)
-            if isinstance(stored, Head) and head is not None and self._has_same_bytes(stored, head):
-                return CommitResult(stored, None)
-            if head is not None and not (self._proposed or head.is_null or head.upload):
-                # The proposed head was never stored, so look for the version that the earlier try created.
-                recent = [old for old in await versions.recent(MAX_SEARCHED) if not old.is_null]
-                head = next((old for old in recent if self._has_same_bytes(old, head)), head)
+        if result.payload == (None if head is None else head.encode()):
+            return self._accepted(result, head, kept)
+        if head is None or self._proposed:  # perhaps replaced while this request did not know the outcome
             return CommitResult(head, None, accepted=False)
+        return await self._done_earlier(versions, result, head)
+
+    async def _done_earlier(self, versions: History, result: Current, head: Head) -> CommitResult:
+        """Find the version that an earlier request for the same operation created. `head` itself was never stored."""
+        stored = decoded(result)
+        if isinstance(stored, Head) and self._has_same_bytes(stored, head):
+            return CommitResult(stored, None)
+        if not (head.is_null or head.upload):
+            recent = [old for old in await versions.recent(MAX_SEARCHED) if not old.is_null]
+            head = next((old for old in recent if self._has_same_bytes(old, head)), head)
+        return CommitResult(head, None, accepted=False)
+
+    def _accepted(self, result: Current, head: Head | None, kept: bytes | None) -> CommitResult:
+        """The replaced version becomes garbage, unless history or the new head still needs its chunks."""
         old = None if result.replaced is None else decode_head(result.replaced)
         if not isinstance(old, Head):
             return CommitResult(head, None)
