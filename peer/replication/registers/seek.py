@@ -21,6 +21,7 @@ SEEK-5  From format level 15 on, an owner packs each shard's tombstones into one
 from __future__ import annotations
 
 import sys
+from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -361,45 +362,61 @@ def judge(
 
     `groups` maps the two bytes of each shard's number to its prefix and its group, which has the answers of a majority.
     """
-    bound, shown = min((a.bound for a in answers if a.bound is not None), default=None), view.shown
+    bound = min((a.bound for a in answers if a.bound is not None), default=None)
     _unpack(answers, groups)
-    newest, shown_keys = _compare(answers, groups, shown)
-    ends = (
-        {key: view.folder_end(key) for key in shown_keys if bound is None or key <= bound}
-        if view.delimiter
-        else {}
-    )
-    folders = {
-        end: True for key, end in ends.items() if end and newest[key][KIND_AT] in shown
-    }  # True: not listed yet
-    first_in_doubt = min((key for key, end in ends.items() if end and end not in folders), default=None)
+    newest, shown_keys = _compare(answers, groups, view.shown)
+    ends, folders, first_in_doubt = _judge_folders(view, newest, shown_keys, bound)
     bound = first_in_doubt or bound
     rows = {(key, row[BALLOT_SLICE]): row for answer in answers for key, row in answer.rows.items()}
     entries: list[tuple[bytes, bytes]] = []
     unsure: list[bytes] = []
-    relevant = (*shown, UNCLEAR)
-    for key in sorted([key for key, entry in newest.items() if entry[KIND_AT] in relevant]):
-        if bound is not None and key > bound:
-            break
+    unlisted = set(folders)
+    for key in _candidates(view, newest, bound):
         entry, column = newest[key], key[SPACE_BYTES:]
-        if folders and (end := ends[key] if key in ends else view.folder_end(key)) in folders:
-            if not folders[end] or entry[KIND_AT] == UNCLEAR:
-                continue
-            folders[end] = False
-            entries.append((column, FOLDER))
+        if folders and (end := ends.get(key) or view.folder_end(key)) in folders:
+            if end in unlisted and entry[KIND_AT] != UNCLEAR:
+                unlisted.remove(end)
+                entries.append((column, FOLDER))
         else:
             row_key = groups[entry[SHARD_IN_ENTRY]][0] + column
-            try:
-                payload = payload_in(row_key, rows[key, entry[BALLOT_IN_ENTRY]])
-            except (KeyError, Corrupt):
-                payload = None
-            entries.append((column, payload)) if payload else unsure.append(row_key)
+            if payload := _intact_payload(row_key, rows.get((key, entry[BALLOT_IN_ENTRY]))):
+                entries.append((column, payload))
+            else:
+                unsure.append(row_key)
         if len(entries) >= limit or len(unsure) >= MAX_UNSURE:
             bound = key
             break
     if first_in_doubt and not entries:
         return None
     return Merged(entries, unsure, None if bound is None else bound[SPACE_BYTES:])
+
+
+def _judge_folders(
+    view: View, newest: Mapping[bytes, bytes], shown_keys: Iterable[bytes], bound: bytes | None
+) -> tuple[dict[bytes, bytes], set[bytes], bytes | None]:
+    """Return the end of each witness's folder, the ends of the folders that are proven to exist, and the first witness
+    of a folder in doubt (SEEK-3)."""
+    if not view.delimiter:
+        return {}, set(), None
+    ends = {
+        key: end for key in shown_keys if (bound is None or key <= bound) and (end := view.folder_end(key))
+    }
+    proven = {end for key, end in ends.items() if newest[key][KIND_AT] in view.shown}
+    return ends, proven, min((key for key, end in ends.items() if end not in proven), default=None)
+
+
+def _candidates(view: View, newest: Mapping[bytes, bytes], bound: bytes | None) -> list[bytes]:
+    """The keys up to `bound` that are listed or unclear, in order."""
+    kinds = (*view.shown, UNCLEAR)
+    keys = sorted([key for key, entry in newest.items() if entry[KIND_AT] in kinds])
+    return keys if bound is None else keys[: bisect_right(keys, bound)]
+
+
+def _intact_payload(row_key: bytes, row: bytes | None) -> bytes | None:
+    try:
+        return None if row is None else payload_in(row_key, row)
+    except Corrupt:
+        return None
 
 
 def _unpack(answers: Sequence[Answer], groups: Mapping[bytes, tuple[bytes, Group]]) -> None:
