@@ -382,7 +382,10 @@ def _drawbacks(base: Epoch, wanted: Epoch, before: Terms, after: Terms) -> Itera
     if any(after[field] < before[field] for field in _SURVIVAL_FIELDS):
         yield f"The data then survives fewer losses than now: {after['survives']}."
     elif (losses_after := recoverable(wanted).peers) < (losses_before := recoverable(base).peers):
-        yield f"The loss of {losses_after + 1} disks can then destroy stored objects; now that takes {losses_before + 1}."
+        yield (
+            f"The loss of {losses_after + 1} disks can then destroy stored objects."
+            f" Now it can stop requests, but it takes {losses_before + 1} to destroy any."
+        )
     if wanted.code != base.code and (lost_bytes := before["usable_bytes"] - after["usable_bytes"]) > 0:
         yield f"Usable space shrinks by {percent(lost_bytes / before['usable_bytes']).lower()}."
 
