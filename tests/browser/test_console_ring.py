@@ -14,6 +14,7 @@ SHOW = """async (told) => {
   (await import("/link/events.js")).states.value = JSON.parse(told);
   document.body.replaceChildren((await import("/control/ring/map.js")).ringPage());
 }"""
+BADGE = "async () => (await import('/control/control.js')).alarms()"
 
 
 def test_a_join_among_peers_that_catch_up_is_drawn_as_a_move_unless_data_is_damaged() -> None:
@@ -26,14 +27,16 @@ def test_a_join_among_peers_that_catch_up_is_drawn_as_a_move_unless_data_is_dama
         assert "are not confirmed yet" in until(page, "nas-1-disk2 (hangs at times): its copies", ".reasons")
         assert (page.locator(".cells.moving").count(), page.locator(".cells.degraded").count()) == (1, 0)
 
-        cluster["redundancy"] = {"moving": True}
+        cluster["verdict"], cluster["redundancy"] = "degraded", {"moving": True}
         page.evaluate(SHOW, json.dumps({"cluster": cluster, "ring": ring}))
         assert "unconfirmed" not in until(page, "3,072 moving to new owners", ".legend")
         until(page, "People go on working", ".changing")
+        assert page.evaluate(BADGE) == ""
 
         cluster["reasons"] = [{"code": "chunks_damaged", "message": ""}]
         page.evaluate(SHOW, json.dumps({"cluster": cluster, "ring": ring}))
         until(page, "degraded", ".close-up")
+        assert page.evaluate(BADGE) == "1"
         until(page, "unconfirmed", ".legend")
 
         cluster["nodes"][0] = dead = with_standing(busy_join()[0]["nodes"][0] | {"state": "dead"})

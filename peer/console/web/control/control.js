@@ -82,7 +82,7 @@ addCommands(() =>
 );
 
 /** The number of problems, shown beside the overview; "" if there are none. */
-function alarms() {
+export function alarms() {
   const cluster = states.value.cluster;
   const isCalm = !cluster || cluster.verdict === "healthy" || isOnlyMoving(cluster);
   return isCalm ? "" : String(cluster.reasons.length || "");
