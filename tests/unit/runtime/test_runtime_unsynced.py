@@ -213,7 +213,7 @@ def test_a_failed_sync_or_a_shutdown_commits_nothing(tmp_path: Path, failure: st
         if failure == "disk":
             owner.disk.close()
         with (
-            patch.object(owner.rows, "_dead", True)
+            patch.object(owner.rows._failures, "dead", True)
             if failure == "rows"
             else patch.object(os, "fdatasync", side_effect=OSError(errno.EIO, "I/O error"))
         ):
