@@ -145,10 +145,11 @@ class Log:
         elif wal_bytes > soft_bytes and self.checkpointer.idle and not has_queue():
             self._finish()  # no commit waits for this
 
-    # --- on the checkpointer's thread ---
-
     def sync_copied(self) -> None:
-        """Sync what the checkpoint copied, unless `synchronous` is OFF. An error ends the process."""
+        """Sync what the checkpoint copied, unless `synchronous` is OFF. An error ends the process.
+
+        The checkpointer's thread calls it, too.
+        """
         if self._options.synchronous == "OFF":
             return
         try:
@@ -157,7 +158,7 @@ class Log:
             self._failures.end_process(f"fdatasync of {self._path} failed: {error}")
 
     def _checkpoint_ended(self) -> None:
-        """Wake the writer thread, which copies the rest of the log or starts another checkpoint."""
+        """Runs on the checkpointer's thread. Wakes the writer, which copies the rest or starts another checkpoint."""
         with self._work:
             self.copied = True
             self._work.notify()

@@ -8,13 +8,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from peer.backup.target.control import (
-    MAX_MARK_BYTES,
-    ROOT,
-    decode_mark,
-    delete_all,
-    list_timed,
-)
+from peer.backup.target.control import MAX_MARK_BYTES, ROOT, decode_mark, delete_all, list_timed
 from peer.backup.target.names import time_to_name
 from peer.backup.target.records import FORMAT, HasFormat
 from peer.backup.target.store import Store, TargetError

@@ -12,10 +12,7 @@ from typing import Final
 import msgspec
 
 from peer.backup.target.ciphers import Cipher
-from peer.backup.target.control import (
-    MAX_MARK_BYTES,
-    ROOT,
-)
+from peer.backup.target.control import MAX_MARK_BYTES, ROOT
 from peer.backup.target.marks import (
     MARKER,
     SALTS,

@@ -4,8 +4,8 @@ backup.json  the marker, which identifies the backup and its encryption key
 writers/     which cluster may write the backup
 salts/       the secret salt for the hashes of metadata that appear in file names
 keep/        the keep period: for how long replaced and deleted data is retained, before pruning deletes it
-complete/    the claims (BACKUP-1)
-pruned/      the time before which pruning may have deleted old data
+complete/    the claims (BACKUP-1); see `claims`
+pruned/      the time before which pruning may have deleted old data; see `pruning`
 
 Marks are stored at the target, and not in the cluster, so that an intruder in the cluster cannot reset them by removing
 the backup and adding it again, for example to shorten the keep period (BACKUP-2, BACKUP-3). Like all files at the target,
@@ -22,20 +22,10 @@ import msgspec
 from blake3 import blake3
 
 from peer.backup.target.ciphers import Cipher
-from peer.backup.target.control import (
-    MAX_MARK_BYTES,
-    ROOT,
-    decode_mark,
-    list_matching,
-    list_timed,
-)
+from peer.backup.target.control import MAX_MARK_BYTES, ROOT, decode_mark, list_matching, list_timed
 from peer.backup.target.folders import Horizon
 from peer.backup.target.names import time_to_name
-from peer.backup.target.pruning import (
-    Pruning,
-    read_pruned_us,
-    suspect_time_us,
-)
+from peer.backup.target.pruning import Pruning, read_pruned_us, suspect_time_us
 from peer.backup.target.records import HasFormat
 from peer.backup.target.store import Store, TargetError
 from peer.base.times import SECOND_US

@@ -9,15 +9,8 @@ from typing import Final, TypeVar
 
 from blake3 import blake3
 
-from peer.backup.target.claims import (
-    CLAIMS,
-)
-from peer.backup.target.control import (
-    ROOT,
-    delete_all,
-    list_timed,
-    try_delete,
-)
+from peer.backup.target.claims import CLAIMS
+from peer.backup.target.control import ROOT, delete_all, list_timed, try_delete
 from peer.backup.target.folders import Horizon
 from peer.backup.target.names import time_to_name
 from peer.backup.target.store import Store, TargetError
