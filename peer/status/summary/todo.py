@@ -43,11 +43,11 @@ def advice_lines(
 
     `paused` says that an operator has paused repair.
     """
+    if facts.is_starting(cluster):
+        return [STARTING]
     lines = list(dict.fromkeys(entry["remedy"] for entry in todo))
     if "room" in cluster and (for_space := cluster["room"].get("remedy")) and for_space not in lines:
         lines.append(for_space)
-    if facts.is_starting(cluster):
-        return [STARTING]
     if paused:
         return [*lines, PAUSED]
     return [BY_ITSELF, *lines] if _heals_by_itself(cluster, todo, hangs) else lines
