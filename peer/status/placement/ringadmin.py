@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
-from peer.base.words import names
+from peer.base.words import counted, names
 from peer.errors import NotFound, invalid_argument
 from peer.replication.agreement.proposals import RingRefused
 from peer.replication.agreement.removal import remove_dead, without_dead
@@ -383,8 +383,8 @@ def _drawbacks(base: Epoch, wanted: Epoch, before: Terms, after: Terms) -> Itera
         yield f"The data then survives fewer losses than now: {after['survives']}."
     elif (losses_after := recoverable(wanted).peers) < (losses_before := recoverable(base).peers):
         yield (
-            f"The loss of {losses_after + 1} disks can then destroy stored objects."
-            f" Now it can stop requests, but it takes {losses_before + 1} to destroy any."
+            f"The loss of {counted(losses_after + 1, 'disk')} can then destroy stored objects."
+            f" Now that loss can stop requests, but objects are destroyed only if {losses_before + 1} disks are lost."
         )
     if wanted.code != base.code and (lost_bytes := before["usable_bytes"] - after["usable_bytes"]) > 0:
         yield f"Usable space shrinks by {percent(lost_bytes / before['usable_bytes']).lower()}."

@@ -409,7 +409,7 @@ def test_a_code_is_planned_then_set_and_a_refused_one_changes_nothing(large_chun
         )
         assert outlook["after"]["usable_bytes"] == 2 * outlook["before"]["usable_bytes"]
         assert "loss of 2 disks can then destroy stored objects" in outlook["afterwards"]
-        assert "it takes 3 to destroy any" in outlook["afterwards"]
+        assert "destroyed only if 3 disks are lost" in outlook["afterwards"]
         assert "Recoding cannot end without p3" in outlook["afterwards"]
         for code, refusal in (("4+2", "TooFewPeers"), ("EC:2", "InvalidArgument")):
             assert (await error_of(admin.set_code(code, plan=False))).code == refusal
