@@ -92,7 +92,7 @@ SETTINGS = {
 _FORMS = {form.setting.name: form for form in FORMS if form.setting.name in SETTINGS}
 _CHANGE: Any = SimpleNamespace(bucket=SimpleNamespace(versioning=heads.ENABLED))
 _LISTS = {
-    "Delete": ("Object", bulk._unwanted, '<Key>k</Key><VersionId>null</VersionId><ETag>"e"</ETag>'),
+    "Delete": ("Object", bulk._parse_deletion, '<Key>k</Key><VersionId>null</VersionId><ETag>"e"</ETag>'),
     "Complete": (
         "Part",
         multipart._wanted,

@@ -20,6 +20,7 @@ from peer.objects.lifecycle import upkeep
 from peer.replication.copying import digests
 from peer.replication.garbage import audit, garbage, purge
 from peer.replication.healing.coder import misplaced
+from peer.replication.keys import bucket_in
 from peer.replication.registers.sums import Sums
 from peer.runtime import summary
 from peer.storage import segments
@@ -39,7 +40,7 @@ CODE: dict[str, list[Any]] = {
         audit._Note,
     ],
     "registers": DIGESTS,
-    "sums": [Sums.summary, Sums.resume, weights],
+    "sums": [Sums.summary, Sums.resume, weights, bucket_in],
     "purge": [purge.Purge.summary, purge.Purge.resume],
     "upkeep": [upkeep.Upkeep.summary, upkeep.Upkeep.resume, upkeep.Visited, upkeep.Changed],
     "misplaced": [misplaced.Misplaced.summary, misplaced.Misplaced.resume, misplaced.run_of],
@@ -50,22 +51,23 @@ CODE: dict[str, list[Any]] = {
         journal.split_entry,
         service.Backups._on_row,
         areas.key_of_row,
+        bucket_in,
     ],
 }
 """By field of the summary, and for the journal: the code that decides its shape and meaning."""
 RECORDED_FORMAT = 1
 RECORDED = {
-    "held": "ceee08e3",
+    "held": "b71b19c3",
     "segments": "87742928",
     "references": "142e8099",
     "fragments": "142e8099",
     "garbage": "994c1551",
     "registers": "142e8099",
-    "sums": "c0ecb7bd",
-    "purge": "102b02af",
+    "sums": "8289d1ed",
+    "purge": "d9e92322",
     "upkeep": "f729bcb3",
     "misplaced": "b878f216",
-    "journal": "f0df57ec",
+    "journal": "57c4da7c",
 }
 
 
