@@ -340,6 +340,8 @@ GATE = {
 
 IMPORT = re.compile(r"\n *(import [\w.]+|from [\w.]+ import (?:\([^)]*\)|[\w, ]+))")
 """Ruff keeps each import absolute and on its own line. Parsing whole files takes several times as long."""
+TRIPLE_QUOTED = re.compile(r'(?P<docstring>\n *)?""".*?"""', re.DOTALL)
+"""The example in a docstring imports nothing."""
 
 
 @cache
@@ -350,7 +352,8 @@ def imports() -> list[tuple[str, str]]:
     }
     pairs = set()
     for module, text in modules.items():
-        for node in ast.parse("\n".join(IMPORT.findall("\n" + text))).body:
+        code = TRIPLE_QUOTED.sub(lambda match: "" if match["docstring"] else match[0], "\n" + text)
+        for node in ast.parse("\n".join(IMPORT.findall(code))).body:
             if isinstance(node, ast.Import):
                 pairs |= {(module, alias.name) for alias in node.names}
             elif isinstance(node, ast.ImportFrom):
