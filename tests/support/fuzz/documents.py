@@ -95,10 +95,10 @@ _LISTS = {
     "Delete": ("Object", bulk._parse_deletion, '<Key>k</Key><VersionId>null</VersionId><ETag>"e"</ETag>'),
     "Complete": (
         "Part",
-        multipart._wanted,
+        multipart._parse_part,
         "<PartNumber>1</PartNumber><ETag>e</ETag><ChecksumCRC32>c</ChecksumCRC32>",
     ),
-    "List": ("Grant", acls._grant, "<Grantee><URI>u</URI></Grantee><Permission>READ</Permission>"),
+    "List": ("Grant", acls._parse_grant, "<Grantee><URI>u</URI></Grantee><Permission>READ</Permission>"),
 }
 _REPEATABLE = re.compile(r"\w*Rule|Tag|Allowed\w+|ExposeHeader|Event|\w+Configuration")
 
