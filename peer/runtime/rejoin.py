@@ -137,7 +137,9 @@ async def come_back(
             " If there was no other peer, the cluster's data is lost unless you can restore the database"
         )
     log.warning(
-        "%s. This peer keeps its chunks, and comes back under the new id %s, in the place of %s, once the others admit it",
+        "%s. This peer keeps its chunks, and comes back under the new id %s, in the place of %s, once the others admit it."
+        " They cannot if most have lost their databases: then stop Atoll and put the complete databases back, or see"
+        ' "A lost majority" in docs/troubleshoot.md',
         why, back.id, back.former,
     )  # fmt: skip
     member = member_of(asked, back.id, directory.total_bytes)

@@ -123,6 +123,7 @@ OBJECTS_DAMAGED = _code(
 ORIGINAL_DISKS: Final = (
     "If the data disks are copies or were rolled back, stop Atoll, put the original disks back, and start it again."
     " Keep the present disks: files stored meanwhile are only on them, so download those first."
+    " After the start, a file still counts as damaged until Atoll has checked it again."
 )
 STARTING: Final = "starting"
 """The `case` of the comparisons that every peer makes after its start."""

@@ -144,7 +144,7 @@ def test_a_peer_that_lost_its_database_rejoins_under_a_new_id_with_its_chunks(
         assert writer.check(client)
     fetched = stored(world, 1)["append_bytes"]
     assert fetched < held / 4
-    assert "under the new id" in said() and old in said()
+    assert "under the new id" in said() and old in said() and "put the complete databases back" in said()
     world.restart(1)  # it now starts like any other peer
     wait_settled(world, [0, 1, 2], 3)
     record_property("bytes held", held)
