@@ -148,7 +148,7 @@ def is_starting(cluster: ClusterFacts) -> bool:
     return (
         cluster.get("verdict") == "unavailable"
         and may_be_starting(cluster)
-        and not cluster.get("joining")
+        and cluster["epoch"]["kind"] != "joint"  # a join has advice of its own
         and cluster["peer"].get("uptime_s", START_S) < START_S
         and codes_of(cluster["reasons"]) <= START_CODES
     )
