@@ -258,9 +258,7 @@ class Multipart:
                     stored.size, sealed.etag or stored.etag, self._env.wall_us(), attempt, stored.kind, stored.names,
                     stored_by(user, more),
                 )  # fmt: skip
-                await self._in_upload(
-                    bucket, key, place, lambda rows: self._commit_part(rows, known, number, record)
-                )
+                await self._commit_part(known, key, place, number, record)
                 committed = True
             finally:
                 if not committed:
@@ -279,15 +277,24 @@ class Multipart:
         check(envelope_in(record.more), customer)
         return rows.known, record.payer
 
-    @staticmethod
-    async def _commit_part(rows: UploadRows, stored_for: Bucket, number: int, record: PartRecord) -> None:
+    async def _commit_part(
+        self, stored_for: Bucket, key: bytes, upload: bytes, number: int, record: PartRecord
+    ) -> None:
         """Write a part's row, and remove it again if the upload is gone (UPLOAD-1)."""
-        if rows.known.id != stored_for.id:
-            raise no_such_upload()  # the bucket was deleted and created again meanwhile
-        await rows.put_part(number, record)
-        if await rows.read() is None:
-            await rows.put_part(number, None)
-            raise no_such_upload()
+
+        async def write(rows: UploadRows) -> None:
+            if rows.known.id != stored_for.id:
+                raise no_such_upload()  # the bucket was deleted and created again meanwhile
+            await rows.put_part(number, record)
+
+        async def check(rows: UploadRows) -> None:
+            if await rows.read() is None:
+                await rows.put_part(number, None)
+                raise no_such_upload()
+
+        # A change of the bucket repeats only the refused step. A second write would turn the part's own chunks into garbage.
+        await self._in_upload(stored_for.name, key, upload, write)
+        await self._in_upload(stored_for.name, key, upload, check)
 
     async def find(self, bucket: str, key: bytes, upload: str) -> UploadRecord:
         record = await self._in_upload(bucket, key, upload_in(upload), UploadRows.read)

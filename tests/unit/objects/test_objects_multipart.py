@@ -8,6 +8,7 @@ import itertools
 from collections.abc import Awaitable, Callable, Coroutine
 from hashlib import md5
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -114,6 +115,34 @@ def test_a_part_that_is_sent_again_replaces_the_first() -> None:
         assert isinstance(await error_of(it.complete(first)), Invalid)
         await it.complete(second)
         assert await it.read() == b"second"
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("is_overtaken", [False, True])
+def test_a_part_keeps_its_bytes_if_the_bucket_changes_right_after_its_row_is_written(
+    monkeypatch: pytest.MonkeyPatch, is_overtaken: bool
+) -> None:
+    """The seed 7495506 of `sim objects --minority --disks 2`: the row was written again, and so replaced itself."""
+
+    async def scenario(it: Uploading) -> None:
+        write, garbage = UploadRows.put_part, []
+        for objects in it.all:
+            objects.multipart._writes.garbage = Mock(replaced=lambda attempt, *_: garbage.append(attempt))
+
+        async def write_and_change_bucket(rows: UploadRows, *arguments: Any) -> None:
+            monkeypatch.setattr(UploadRows, "put_part", write)
+            await write(rows, *arguments)
+            await it.b.buckets.set_versioning(BUCKET, ENABLED)
+            if is_overtaken:
+                await it.put(1, b"second", it.b)
+
+        monkeypatch.setattr(UploadRows, "put_part", write_and_change_bucket)
+        await it.put(1, b"first")
+        known = await it.c.buckets.find(BUCKET, fresh=True)
+        [(_, part)], _ = await it.c.multipart._rows(known, KEY, upload_in(it.upload)).parts(0, 9)
+        assert part.attempt not in garbage and len(garbage) == is_overtaken
+        assert part.size == len(b"second" if is_overtaken else b"first")
 
     simulate(scenario)
 
