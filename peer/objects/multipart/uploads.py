@@ -287,14 +287,14 @@ class Multipart:
                 raise no_such_upload()  # the bucket was deleted and created again meanwhile
             await rows.put_part(number, record)
 
-        async def check(rows: UploadRows) -> None:
+        async def remove_if_orphaned(rows: UploadRows) -> None:
             if await rows.read() is None:
                 await rows.put_part(number, None)
                 raise no_such_upload()
 
         # A change of the bucket repeats only the refused step. A second write would turn the part's own chunks into garbage.
         await self._in_upload(stored_for.name, key, upload, write)
-        await self._in_upload(stored_for.name, key, upload, check)
+        await self._in_upload(stored_for.name, key, upload, remove_if_orphaned)
 
     async def find(self, bucket: str, key: bytes, upload: str) -> UploadRecord:
         record = await self._in_upload(bucket, key, upload_in(upload), UploadRows.read)

@@ -148,7 +148,7 @@ def is_starting(cluster: ClusterFacts) -> bool:
     return (
         cluster.get("verdict") == "unavailable"
         and may_be_starting(cluster)
-        and cluster["epoch"]["kind"] != "joint"  # a join has advice of its own
+        and cluster["epoch"]["kind"] != "joint"  # an unheard member may be joining, which has its own advice
         and cluster["peer"].get("uptime_s", START_S) < START_S
         and codes_of(cluster["reasons"]) <= START_CODES
     )
