@@ -37,6 +37,13 @@ def test_no_request_for_an_object_fails(seed):
     assert result.problems == [] and result.operations > 100
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", ["7495506", "12406928"], ids=["part written twice", "join repeated"])
+def test_seeds_that_once_failed(seed):
+    result = CliRunner().invoke(sim, ["objects", "--minority", "--disks", "2", "--seed", seed, "--jobs", "1"])
+    assert result.exit_code == 0, result.output
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize(
     ("run", "options", "count"),

@@ -19,6 +19,7 @@ class Availability:
         self._struck: Sequence[SimPeer] = ()
         self._struck_until_s: dict[SimPeer, float] = {}
         self._no_majority_s = -math.inf
+        self._outside_ring_s: dict[SimPeer, float] = {}
 
     def strike(self, peers: Sequence[SimPeer]) -> None:
         """Note that from now on exactly these peers have a fault."""
@@ -34,8 +35,14 @@ class Availability:
         return all(2 * len(up.intersection(owners)) > len(owners) for owners in owner_sets)
 
     async def watch(self) -> None:
-        """A change of the ring can give a struck machine the majority of a partition. Nothing is promised then."""
+        """A change of the ring can give a struck machine the majority of a partition. Nothing is promised then.
+
+        Nor for a peer whose join is aborted and repeated: it must give up its open uploads (ATTEMPT-4).
+        """
         while True:
+            in_ring = {member.id for member in self._cluster.epoch.everybody}
+            outside = (peer for peer in self._cluster.peers if peer.id not in in_ring)
+            self._outside_ring_s |= dict.fromkeys(outside, self._cluster.loop.time())
             if self._struck and not self.has_majorities(self._struck):
                 self._no_majority_s = self._cluster.loop.time()
             await asyncio.sleep(LOOK_EVERY_S)
@@ -45,6 +52,7 @@ class Availability:
         cluster = self._cluster
         excused_until_s = max(self._no_majority_s, self._struck_until_s.get(peer, -math.inf))
         has_left = peer.replica is None or not peer.replica.is_member
+        has_left |= begun_s <= self._outside_ring_s.get(peer, -math.inf)
         if has_left or begun_s <= excused_until_s + LOOK_EVERY_S:
             return
         cluster.story.safeguards["served during an outage"] += bool(self._struck) and error is None
