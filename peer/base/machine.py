@@ -199,6 +199,8 @@ class Shared(NamedTuple):
     disks: int = 1
     """How many the machine was given. Their peers share its memory."""
     machine: str = ""
+    has_returned: bool = False
+    """Whether the disk's previous process ended just after it was admitted under a new id."""
 
 
 def is_service() -> bool:

@@ -52,6 +52,7 @@ from peer.rpc import resolver
 from peer.runtime import masterkeys, preflight, tls_options
 from peer.runtime.advertise import readdressed
 from peer.runtime.notify import Supervisor as ParentLink
+from peer.runtime.rejoin import NOT_ADMITTED
 from peer.runtime.run import run_peer
 from peer.runtime.settings import PeerConfig, is_wildcard
 from peer.runtime.twin import HANGS_S
@@ -141,6 +142,8 @@ class MachineSupervisor:
         self._launches: dict[Path, Launch] = {}
         self._resignations: dict[Path, bool] = {}
         """For each path whose last peer resigned: True if the disk hung, False if it became read-only."""
+        self._returned: set[Path] = set()
+        """The paths whose last peer ended just after it was admitted under a new id."""
         self._enrollment, self._apply_task = Task(), Task()
         self._serving: set[Child] = set()
         self._enrolling: list[Path] = []
@@ -287,9 +290,11 @@ class MachineSupervisor:
                 listen(options.host, options.api_port),
             )
         s3, api = self._client_sockets
+        disk_count, zone = len(self._plan.disks), self._plan.peer.zone
         shared = Shared(
-            s3, api, self._board, slot, self._inboxes, len(self._plan.disks), self._plan.peer.zone
+            s3, api, self._board, slot, self._inboxes, disk_count, zone, disk.path in self._returned
         )
+        self._returned.discard(disk.path)
         self._peers[disk.path].start(
             self._children.fork(partial(_run_peer_in_child, disk, options, self._plan, shared))
         )
@@ -404,6 +409,8 @@ class MachineSupervisor:
         if self._has_resigned(path):
             self._resignations[path] = bool(self._board.hangs[slot])
         self._board.release(slot)
+        if child.code == 0 and _status_of(child).startswith(NOT_ADMITTED):
+            self._returned.add(path)
         if child.code == EXIT_IO_ERROR and scan is not None:
             self._planner.failed[path] = scan
         # A peer that ends at once always gets a pause. Otherwise it would restart in a tight loop.
@@ -479,15 +486,19 @@ class MachineSupervisor:
         other_machines_alert = bool(self._board.others_alert[0])
         if other_machines_alert or self._may_serve():
             return []
-        return [disk.message for disk in self._disks() if disk.state in DISK_CODES]
+        unusable = [disk.message for disk in self._disks() if disk.state in DISK_CODES]
+        statuses = ((path, _status_of(peer.child)) for path, peer in self._peers.items())
+        return unusable + [
+            f"{path}: {status}" for path, status in statuses if status.startswith(NOT_ADMITTED)
+        ]
 
     def _may_serve(self) -> bool:
-        """Whether any peer runs, apart from those that only wait because their database is older than their disk."""
-        return not all(map(self._has_older_database, self._running_paths()))
+        """Whether any peer runs, apart from those that only wait because their database is old or lost."""
+        statuses = (_status_of(self._peers[path].child) for path in self._running_paths())
+        return not all(status.startswith((DATABASE_IS_OLDER, NOT_ADMITTED)) for status in statuses)
 
     def _has_older_database(self, path: Path) -> bool:
-        child = self._peers.get(path, Task()).child
-        return child is not None and child.reported.get("STATUS", "").startswith(DATABASE_IS_OLDER)
+        return _status_of(self._peers.get(path, Task()).child).startswith(DATABASE_IS_OLDER)
 
     def _disks(self) -> list[DiskPlan]:
         """The planned disks, with the problem that only a disk's peer can find."""
@@ -586,6 +597,10 @@ class MachineSupervisor:
                 if peer.pop_ended_child():  # if it has crashed, its siblings would wait for it
                     self._board.release(self._launches[path].slot)
             self._systemd.report()
+
+
+def _status_of(peer: Child | None) -> str:
+    return "" if peer is None else peer.reported.get("STATUS", "")
 
 
 def _is_stuck_in_disk(peer: Child) -> bool:

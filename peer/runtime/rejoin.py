@@ -52,6 +52,11 @@ NO_MAJORITY = (
     " has no majority, only an operator can decide to go on without them: `atoll recover epoch`"
     " (docs/troubleshoot.md, A lost majority)"
 )
+NOT_ADMITTED = "it waits to be admitted under a new id"
+IF_MOST_ARE_LOST = (
+    "If most peers have lost their databases, none can admit it: stop Atoll and put the complete databases back, or see"
+    ' "A lost majority" in docs/troubleshoot.md'
+)
 
 
 class Forgot(AtollError):
@@ -138,9 +143,8 @@ async def come_back(
         )
     log.warning(
         "%s. This peer keeps its chunks, and comes back under the new id %s, in the place of %s, once the others admit it."
-        " They cannot if most have lost their databases: then stop Atoll and put the complete databases back, or see"
-        ' "A lost majority" in docs/troubleshoot.md',
-        why, back.id, back.former,
+        " %s",
+        why, back.id, back.former, IF_MOST_ARE_LOST,
     )  # fmt: skip
     member = member_of(asked, back.id, directory.total_bytes)
     if known.weight:

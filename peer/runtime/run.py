@@ -13,7 +13,7 @@ import gc
 import logging
 import os
 import signal
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
 from typing import Any
 
@@ -56,7 +56,8 @@ _COMES_BACK = (Forgot, LeftOut, Evicted, Overruled, Amnesia)
 RETURNS_EVERY_S = 60.0
 """The least time between two returns under a new id. Each return changes the ring, so a disk that keeps losing its data
 must not cause them continuously."""
-
+SLOW_RETURN_S = 2.0
+"""A return that takes longer is reported to the supervisor."""
 
 GARBAGE_AFTER = 20_000
 """How many more containers than before exist when Python next looks for cycles. Requests leave none behind, but with the
@@ -180,7 +181,7 @@ async def _run_until_signal(
     code is 0 and no supervisor restarts it. Raises any other error.
     """
     loop = asyncio.get_running_loop()
-    returns_s = loop.time()
+    returns_s = loop.time() + (RETURNS_EVERY_S if shared is not None and shared.has_returned else 0.0)
     while not stop.is_set():
         present = config
         if shared is None:
@@ -204,10 +205,29 @@ async def _run_until_signal(
                     "if `atoll peer` is started again on this directory, it joins again, under a new id"
                 )
             return
-        await _pause(returns_s - loop.time(), stop)
-        returns_s = loop.time() + RETURNS_EVERY_S
-        if not await _come_back(present, directory, why, stop):
-            return
+        with _report_if_slow(supervisor, why) as is_slow:
+            await _pause(returns_s - loop.time(), stop)
+            returns_s = loop.time() + RETURNS_EVERY_S
+            is_admitted = await _come_back(present, directory, why, stop)
+        if not is_admitted or (shared is not None and is_slow.is_set()):
+            return  # as above: `serve` may have closed the clients' ports
+
+
+@contextlib.contextmanager
+def _report_if_slow(supervisor: Supervisor, why: AtollError) -> Iterator[asyncio.Event]:
+    """After SLOW_RETURN_S, tell the supervisor why this peer waits, and set the event."""
+
+    def report() -> None:
+        is_slow.set()
+        supervisor.set_peer(lambda: [f"{rejoin.NOT_ADMITTED}, because {why}. {rejoin.IF_MOST_ARE_LOST}"])
+        supervisor.report()
+
+    is_slow = asyncio.Event()
+    timer = asyncio.get_running_loop().call_later(SLOW_RETURN_S, report)
+    try:
+        yield is_slow
+    finally:
+        timer.cancel()
 
 
 async def _settle_older_database(

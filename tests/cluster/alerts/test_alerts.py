@@ -109,6 +109,17 @@ def test_a_machine_tells_that_its_only_disk_is_full_has_died_or_is_not_mounted(t
 
 
 @pytest.mark.slow
+def test_a_machine_whose_peers_cannot_be_admitted_tells_it(tmp_path: Path) -> None:
+    with Hook() as hook, hasty(tmp_path, 3) as world:
+        first = world.machines[0]
+        start(world)
+        assert [machine.stop() for machine in world.machines] == [0, 0, 0]
+        shutil.rmtree(first.disks[0] / "rows")
+        first.start("--alert", hook.url)
+        assert "put the complete databases back" in told(hook, "no_disk")["message"]
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("others", [True, False])
 def test_a_machine_whose_only_disk_dies_tells_it_unless_another_does(tmp_path: Path, others: bool) -> None:
     with Shelf(tmp_path) as shelf, Hook() as hook, hasty(tmp_path, 3) as world:

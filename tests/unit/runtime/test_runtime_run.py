@@ -64,12 +64,12 @@ class _Doomed:
         self.world.story.append("stop")
 
 
-async def lives(world: Fates, tmp_path: Path, stop: asyncio.Event) -> None:
+async def lives(world: Fates, tmp_path: Path, stop: asyncio.Event, shared: Any = None) -> None:
     config: Any = SimpleNamespace(drain_s=0.0, advertised_host="here", advertise="", api_port=1)
     directory = DataDir.open(tmp_path / "data")
     try:
         async with asyncio.timeout(ENDS_S):
-            await run._run_until_signal(config, directory, stop, Supervisor({}))
+            await run._run_until_signal(config, directory, stop, Supervisor({}), shared)
     finally:
         directory.close()
 
@@ -139,6 +139,27 @@ def test_a_second_rejoin_soon_after_the_first_waits(tmp_path: Path, monkeypatch:
         assert pauses[0] <= 0 < pauses[1] <= run.RETURNS_EVERY_S
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("has_returned", [False, True])
+def test_a_slow_rejoin_ends_the_process_of_a_machine_and_delays_the_next(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_returned: bool
+) -> None:
+    """Goal: the supervisor may have closed the ports meanwhile. The new process keeps the pause between two returns."""
+    pauses: list[float] = []
+    reported = asyncio.Event()
+
+    async def pause(delay_s: float, _: asyncio.Event) -> None:
+        pauses.append(delay_s)
+        reported.clear()
+        await reported.wait()
+
+    monkeypatch.setattr(run, "_pause", pause)
+    monkeypatch.setattr(run, "SLOW_RETURN_S", 0.01)
+    monkeypatch.setattr(Supervisor, "report", lambda _: reported.set())
+    world = Fates(monkeypatch, Forgot("gone"))
+    asyncio.run(lives(world, tmp_path, asyncio.Event(), SimpleNamespace(has_returned=has_returned)))
+    assert world.story == ["start", "stop", "Forgot"] and (pauses[0] > 0) == has_returned
 
 
 def test_a_signal_stops_a_peer_that_is_still_starting(
