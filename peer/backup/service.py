@@ -15,7 +15,7 @@ import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Final, cast
 
@@ -152,7 +152,7 @@ class Backups:
         """Members that run a version of Atoll without backups."""
         self._refresh_needed = asyncio.Event()
         self._refresh_lock = asyncio.Lock()
-        self._has_begun = False
+        self._has_begun = self._has_refreshed = False
         replica.acceptor.on_row = self._on_row
         replica.serve(messages.BackupPull, self._on_pull)
         # With `votes=False`, a message is accepted even if its sender has another version of the ring.
@@ -223,6 +223,16 @@ class Backups:
     def reports(self) -> list[BackupReport]:
         """Report on each backup from memory. Only the leader's report is complete."""
         return [self._report(backup, self._local[name]) for name, backup in self.known.items()]
+
+    def is_loading(self) -> bool:
+        """Whether `reports` may lack backups, because their rows have not been read since the start."""
+        return not self._has_refreshed and self._started_with_rows
+
+    @cached_property
+    def _started_with_rows(self) -> bool:
+        with suppress(AtollError):
+            return bool(self._rows.scan("rows", self.table.prefix, prefix_end(self.table.prefix), 1))
+        return False
 
     def covers(self, bucket: Bucket, but_not: Bucket | None = None) -> bool:
         """Whether there is a backup that copies `bucket` and does not copy `but_not`."""
@@ -381,11 +391,8 @@ class Backups:
     # --- following the stored settings
 
     async def _run(self) -> None:
-        prefix = self.table.prefix
-        with suppress(AtollError):
-            stores_backup_row = bool(self._rows.scan("rows", prefix, prefix_end(prefix), 1))
-            if stores_backup_row or self.journal.id:  # a resumed journal stops if no backup is left
-                self._refresh_needed.set()
+        if self._started_with_rows or self.journal.id:  # a resumed journal stops if no backup is left
+            self._refresh_needed.set()
         next_refresh_s = 0.0
         while True:
             if not self.known:
@@ -459,7 +466,7 @@ class Backups:
                 self._stop_backup(self._local.pop(name))
         if backups and not self.known:
             self._refresh_needed.set()  # `_run` waits for this while there is no backup
-        self.known = backups
+        self.known, self._has_refreshed = backups, True
         for name, backup in backups.items():
             local = self._local.setdefault(
                 name, _LocalState(progress[name], scope_of(backup), self._env.wall_us())

@@ -90,6 +90,8 @@ class Damage:
         """Whether every member answers, and knows what its disk holds (DAMAGE-2)."""
         self._reachable_until: tuple[int, float] = -1, 0.0
         self.on_listed: Callable[[Entry], None] = lambda entry: None
+        self.undecided = 0
+        """How often `page` could not decide whether an entry's bytes are there again."""
 
     async def _all_reachable(self) -> bool:
         """Cache a positive `all_answer` briefly: a lost disk causes many calls, and each get asks all peers anyway."""
@@ -275,10 +277,12 @@ class Damage:
         entries = dict.fromkeys(Entry.decode(payload) for _, payload in page.entries)
 
         async def check(entry: Entry) -> None:
-            with suppress(AtollError):
+            try:
                 if not await self._is_still_damaged(entry, bytes_too):
                     del entries[entry]
                     await self.forget(entry.bucket, entry.key, entry.place, entry.holder)
+            except AtollError:
+                self.undecided += bytes_too
 
         await self._replica.throttle.each(list(entries), check, CONCURRENCY, rests=bytes_too)
         return list(entries), None if page.bound is None else page.bound + b"\0"

@@ -55,6 +55,7 @@ TRIES: Final = 3
 PAUSE_FACTOR, MAX_PAUSE_S = 5, 600.0
 """After a run, a pass pauses for PAUSE_FACTOR times its duration."""
 START_S: Final = 5.0
+_LONG_AGO_S: Final = -1e9
 _WALKED = b"damage/walked"
 
 
@@ -134,6 +135,11 @@ class _EntryCounter:
         self.first: Entry | None = None
         self._fetching = False
 
+    @property
+    def is_empty(self) -> bool:
+        """False until the count has ended."""
+        return self.is_owner and not self.total and not self._start
+
     def advance(self) -> None:
         """Count the next page. If the rows are not cached, a thread fetches them first."""
         replica = self._replica
@@ -193,6 +199,8 @@ class DamageSearch(Worker):
         """The generation of the ring in which the last complete walk began."""
         self._walk_wanted = False
         self._listed = 0
+        self._checked_s = _LONG_AGO_S
+        """When the list was last empty, or a review began that decided all its entries."""
         make = partial(_Pass, self.env, each=replica.throttle.each)
         self._search = make(self._search_mark, self._search_jobs, urgent=lambda: self._scrub.detail["passes"])
         self._walk = make(self._walk_mark, self._walk_jobs)
@@ -217,7 +225,7 @@ class DamageSearch(Worker):
 
     def report(self) -> LossReport:
         """This also advances the count, so that status stays correct while the worker is paused."""
-        self._count.advance()
+        self._advance_count()
         self._unreadable.intersection_update(self._replica.acceptor.bad)
         report: LossReport = {
             "unsure": self._search.unsure + self._walk.unsure + len(self._unreadable),
@@ -225,11 +233,17 @@ class DamageSearch(Worker):
         }
         if self._count.is_owner:
             report["objects"] = self._count.total
+            report["checked_s"] = round(self.env.now() - self._checked_s, 3)
         if self._count.total and (first := self._count.first):
             report["first"] = {
                 "bucket": first.bucket, "key": first.key.decode(errors="replace"), "version": first.version,
             }  # fmt: skip
         return report
+
+    def _advance_count(self) -> None:
+        self._count.advance()
+        if self._count.is_empty:
+            self._checked_s = self.env.now()
 
     async def step(self) -> bool:
         if self._scrub.name not in self._workers.names:  # this peer still adopts its chunks
@@ -237,7 +251,7 @@ class DamageSearch(Worker):
         for pass_ in self._passes:
             if pass_.unsure and await self._damage.all_answer():
                 pass_.end_pause()
-        self._count.advance()
+        self._advance_count()
         if self._count.total < self._listed:  # peers count a chunk as missing until their next comparison
             self._start_everywhere(AntiEntropy.name)
         self._listed = self._count.total
@@ -370,10 +384,13 @@ class DamageSearch(Worker):
         return self.env.now() // RETRY_S if self._count.total else None
 
     async def _review_jobs(self) -> AsyncIterator[Iterable[Job]]:
+        began_s, undecided = self.env.now(), self._damage.undecided
         start: bytes | None = b""
         while start is not None:
             _, start = await self._damage.page(start, JOBS_PER_STEP, bytes_too=True)
             yield ()
+        if self._damage.undecided == undecided:
+            self._checked_s = began_s
 
 
 def _is_live(store: ChunkStore, key: bytes, row: bytes) -> bool:

@@ -313,8 +313,9 @@ class Reason(TypedDict):
     """Without `node`: the peer or disk that the reason is about, as the message names it."""
     case: NotRequired[str]
     """Distinguishes some forms of a fault: `all_files` or `encrypted_files` if no peer has the master key, `comparing` for
-    two mirrored disks that have yet to compare their data, `may_be_lost` for damage that may affect every copy, and
-    `starting` for the comparisons that follow a start."""
+    two mirrored disks that have yet to compare their data, `may_be_lost` for damage that may affect every copy,
+    `rechecking` for damaged objects that were last checked before a peer started, and `starting` for the comparisons
+    that follow a start."""
 
 
 class Partitions(TypedDict):

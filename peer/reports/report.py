@@ -93,6 +93,8 @@ class LossReport(TypedDict, total=False):
     objects: int
     """The entries in its copy of the list of damaged objects; absent unless it is an owner of that list."""
     first: Named
+    checked_s: float
+    """How long ago all these entries were known to apply. Versions before 0.33.1 do not say."""
     unsure: int
     """How much of its damage may be a loss, which it cannot decide now."""
     checking: bool
@@ -351,6 +353,8 @@ class Report(TypedDict, total=False):
     """An unfinished restore, if this peer watches it."""
     backups: list[BackupReport]
     """Absent if its version cannot take part in backups."""
+    loads_backups: bool
+    """Whether it has yet to read their settings after its start. Versions before 0.33.1 do not say."""
     damage: str
     """What is wrong with the structure of its database."""
     damage_found_s: list[int]

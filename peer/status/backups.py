@@ -156,6 +156,7 @@ class BackupHealth:
         # `problem` is in words, and `_cause` is a code, usually a key of CAUSES. Both are empty if nothing fails.
         self.problem, self._cause = report["problem"], report["cause"]
         self.same_disk = report.get("same_disk", False)  # whether the folder is on a data disk
+        self.is_unseen = report.get("unseen", False)  # whether no leader has checked the target yet
         self.used_part = report.get("used_part", 0.0)  # how full the folder's disk is, from 0 to 1
         machine = report["machine"]
         # The machine that has the backup's folder has left the cluster.
@@ -346,7 +347,7 @@ class BackupHealth:
     def state(self) -> BackupState:
         if self._faults:
             return next(iter(self._faults))
-        if not self.report["complete_us"] or self.behind_s > LATE_S or self.report.get("unseen"):
+        if not self.report["complete_us"] or self.behind_s > LATE_S or self.is_unseen:
             return "copying"
         return "partial" if self.report["left_out"] else "complete"
 
@@ -451,7 +452,7 @@ class BackupHealth:
         match state:
             case "complete":
                 return "changes are copied as they happen", f"complete {ago}"
-            case "copying" if self.report["complete_us"] and self.report.get("unseen"):
+            case "copying" if self.report["complete_us"] and self.is_unseen:
                 return "it has yet to look at its target", "copying: it has yet to look at its target"
             case "copying" if self.report["complete_us"]:
                 search = (
@@ -521,6 +522,8 @@ def evaluate_backups(
     for backup in chosen:  # each peer knows only its own disk
         backup.same_disk = any(other.same_disk for other in by_name[backup.name])
         backup.used_part = max(other.used_part for other in by_name[backup.name])
+        if not backup.report["leads"]:  # a new leader polls the others before it has checked the target
+            backup.is_unseen = any(other.is_unseen for other in by_name[backup.name])
         backup.covered_by = next((other.name for other in chosen if backup.is_covered_by(other)), None)
     return chosen
 

@@ -123,12 +123,13 @@ OBJECTS_DAMAGED = _code(
 ORIGINAL_DISKS: Final = (
     "If the data disks are copies or were rolled back, stop Atoll, put the original disks back, and start it again."
     " Keep the present disks: files stored meanwhile are only on them, so download those first."
-    " After the start, a file still counts as damaged until Atoll has checked it again."
 )
 STARTING: Final = "starting"
 """The `case` of the comparisons that every peer makes after its start."""
 MAY_BE_LOST: Final = "may_be_lost"
 """The `case` of damage on so many peers that no good copy may be left."""
+RECHECKING: Final = "rechecking"
+"""The `case` of damaged objects that were last checked before a peer started."""
 
 
 def objects_damaged(count: int) -> Reason:
@@ -137,6 +138,12 @@ def objects_damaged(count: int) -> Reason:
         f"{counted(count, 'object')} cannot be read: no peer has all of the bytes",
         **advice(step("run", purpose=purpose, command="atoll repair damaged")),
     )
+
+
+def objects_rechecked(count: int) -> Reason:
+    purpose = "Atoll has checked the damaged files again, for which all peers must answer"
+    message = f"{counted(count, 'object')} could not be read before the last start: the bytes may be back"
+    return OBJECTS_DAMAGED(message, **advice(step("wait", purpose=purpose))) | {"case": RECHECKING}
 
 
 LINK_DOWN = _code("link_down", "Check cables, routes and firewalls between the machines.", _serious(60))

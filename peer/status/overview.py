@@ -14,7 +14,7 @@ from peer.status.capacity import database_disks, explain, memory, room, shortage
 from peer.status.members import Snapshot
 from peer.status.placement.ringview import RingView, epoch_of
 from peer.status.reasons import hanging
-from peer.status.summary.facts import Refused, removable
+from peer.status.summary.facts import Refused, is_rechecking, removable
 from peer.status.timeline import growth
 from peer.status.tolerance.links import doubted_link
 from peer.status.tolerance.refused_writes import refused_writes
@@ -22,7 +22,7 @@ from peer.status.tolerance.spread import permanent_loss_remark
 from peer.status.verdict import answers, machines, peer_remedies
 from peer.status.verdict.assessment import Partitions
 from peer.status.verdict.keyless import Keyless
-from peer.status.verdict.losses import losses
+from peer.status.verdict.losses import backup_may_be_newer, losses
 from peer.status.verdict.redundancy import Redundancy
 
 
@@ -79,7 +79,11 @@ class Overview:
         }
         # While a member is dead, it may still have the data of the damaged objects.
         if facts["losses"]["objects"] and not snapshot.dead:
-            facts["redundancy"]["message"] = "Some objects are damaged, and no peer can repair them."
+            facts["redundancy"]["message"] = (
+                "Some objects were damaged, and are being checked again."
+                if is_rechecking(facts)
+                else "Some objects are damaged, and no peer can repair them."
+            )
         return facts
 
     def _machine_facts(self, nodes: list[records.Node]) -> records.Machines:
@@ -138,6 +142,8 @@ class Overview:
         )
         if overdue := self._overdue_and_needed():  # the summary must then not promise that clients can work
             cluster = answers.with_doubt(cluster, snapshot.display_names(overdue))
+        if backup_may_be_newer(snapshot):
+            cluster = answers.with_unseen_backup(cluster)
         if ends := doubted_link(snapshot):
             cluster = answers.with_doubted_link(cluster, ends)
         if snapshot.is_drill:  # the cluster only rehearses a restore from a backup, and the summary says so

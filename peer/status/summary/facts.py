@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final, Literal
 
 from peer.status import node_status
+from peer.status.health_texts import RECHECKING
 
 if TYPE_CHECKING:
     from peer.reports.records import ClusterFacts, Node, Reason
@@ -70,6 +71,10 @@ def repeats_tolerance(warning: Reason) -> bool:
 def message_of(cluster: ClusterFacts, code: str) -> str:
     """The message of the first reason with this code; "" if there is none. Warnings do not count."""
     return next((reason["message"] for reason in cluster["reasons"] if reason["code"] == code), "")
+
+
+def is_rechecking(cluster: ClusterFacts) -> bool:
+    return any(reason.get("case") == RECHECKING for reason in cluster["reasons"])
 
 
 def unfinished_restore(cluster: ClusterFacts) -> Reason | None:

@@ -106,7 +106,7 @@ def _is_lost(cluster: ClusterFacts) -> Reply:
     """Peers that are down lose nothing as long as there is a majority. Without one, a write may have reached only them."""
     redundancy = cluster["redundancy"]
     if damaged := _damaged_objects(cluster):
-        return "Yes", damaged, URGENT
+        return "Perhaps" if facts.is_rechecking(cluster) else "Yes", damaged, URGENT
     if "chunks_missing" in codes_of(cluster["reasons"]):
         return "Perhaps", "some data is on no disk that answers", URGENT
     if restore := facts.unfinished_restore(cluster):
@@ -154,7 +154,8 @@ def _copies_left(cluster: ClusterFacts) -> str:
 def _damaged_objects(cluster: ClusterFacts) -> str:
     if "losses" not in cluster or not (count := cluster["losses"]["objects"]):
         return ""
-    text = f"{counted(count, 'object')} cannot be read"
+    state = "could not be read before the last start" if facts.is_rechecking(cluster) else "cannot be read"
+    text = f"{counted(count, 'object')} {state}"
     if first := cluster["losses"].get("first"):
         text += f": {first['bucket']}/{first['key']}" + (f" and {count - 1:,} more" if count > 1 else "")
     return text
@@ -282,6 +283,8 @@ def _repair_done(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Reply:
 
 def _obstacle_to_repair(cluster: ClusterFacts, hangs: Sequence[Reason]) -> str:
     """What must happen before repair can finish, whatever its estimated time says; "" if nothing."""
+    if facts.is_rechecking(cluster):
+        return "Atoll has checked the damaged objects again"
     if _damaged_objects(cluster):
         return "the damaged objects are restored, replaced or deleted"
     if facts.message_of(cluster, "link_down"):

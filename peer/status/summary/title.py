@@ -75,7 +75,7 @@ def _outage_text(cluster: ClusterFacts, refused: Refused) -> str:
 def _for_faults(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Title | None:
     codes = codes_of(cluster["reasons"])
     if "objects_damaged" in codes:
-        return Title("Some data is lost", URGENT)
+        return Title("Some data may be lost" if facts.is_rechecking(cluster) else "Some data is lost", URGENT)
     if restore := facts.unfinished_restore(cluster):
         is_running = restore["code"] == "restoring"
         return (

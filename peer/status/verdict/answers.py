@@ -139,6 +139,24 @@ def with_doubt(cluster: Cluster, overdue: Sequence[str]) -> Cluster:
     }
 
 
+def with_unseen_backup(cluster: Cluster) -> Cluster:
+    """Withdraw a "No" to "Is anything lost?", because a backup may yet show that the disks are older than it is."""
+    summary = cluster["summary"]
+    if not summary["answers"] or summary["answers"][1]["look"] != FINE:
+        return cluster
+    can_work, is_lost, *others = summary["answers"]
+    doubt: Answer = {
+        "question": is_lost["question"],
+        "answer": "Not known",
+        "because": "Atoll checks whether a backup is newer than the disks",
+        "look": CAUTION,
+    }
+    summary = {**summary, "answers": [can_work, doubt, *others]}
+    if summary["look"] == FINE:
+        summary |= {"title": "Working, while backups are checked after a start", "look": CAUTION}
+    return {**cluster, "summary": summary}
+
+
 def with_doubted_link(cluster: Cluster, ends: tuple[str, str]) -> Cluster:
     """Withdraw an answer that lets something fail, while the link between these two machines or peers is in doubt."""
     summary = cluster["summary"]

@@ -5,6 +5,7 @@ A worker on each peer searches for such objects (`peer.objects.damage_search`), 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable
 
 from peer.base.times import iso_time
@@ -13,6 +14,7 @@ from peer.reports.records import Losses, Reason
 from peer.reports.report import LossReport, Report
 from peer.status import health_texts as texts
 from peer.status.members import Snapshot
+from peer.status.summary.facts import START_S
 from peer.status.tolerance.reach import cut_from
 from ring.members import Member
 
@@ -58,6 +60,26 @@ def _reports(snapshot: Snapshot, members: Iterable[Member]) -> list[LossReport]:
     return [snapshot.info(member.id).get("losses", {}) for member in members]
 
 
+def _since_last_start_s(snapshot: Snapshot) -> float:
+    """The time since any answering peer started, perhaps with other disks than before."""
+    reports = (snapshot.info(member.id) for member in snapshot.answering)
+    return min((report.get("process", {}).get("uptime_s", math.inf) for report in reports), default=math.inf)
+
+
+def _is_rechecking(snapshot: Snapshot) -> bool:
+    """Whether the list of lost objects was last checked before some peer started, which may have brought them back."""
+    since_start_s = _since_last_start_s(snapshot)
+    reports = _reports(snapshot, snapshot.answering)
+    return any(report.get("objects") and report.get("checked_s", 0.0) > since_start_s for report in reports)
+
+
+def backup_may_be_newer(snapshot: Snapshot) -> bool:
+    """Whether a backup has yet to check its target after a start. Only that reveals a snapshot of all disks (BACKUP-6)."""
+    is_loading = any(snapshot.info(member.id).get("loads_backups") for member in snapshot.answering)
+    is_unseen = any(backup.is_unseen and backup.state == "copying" for backup in snapshot.backups)
+    return (is_loading or is_unseen) and _since_last_start_s(snapshot) < START_S
+
+
 def may_lose_data(snapshot: Snapshot, members: Collection[str]) -> bool:
     """Whether so many members can hold all copies of a chunk, or more fragments than it can spare."""
     seats = snapshot.epoch.seats
@@ -69,7 +91,9 @@ def may_lose_data(snapshot: Snapshot, members: Collection[str]) -> bool:
 
 def _originals_first(reason: Reason, otherwise: str) -> Reason:
     remedy = f"{texts.ORIGINAL_DISKS} Otherwise {otherwise}."
-    return {"code": reason["code"], "message": reason["message"], "remedy": remedy}
+    changed = reason | {"remedy": remedy}
+    changed.pop("steps", None)
+    return changed
 
 
 def with_losses(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
@@ -78,7 +102,7 @@ def with_losses(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
     others = [reason for reason in reasons if reason["code"] != "chunks_missing"]
     may_be_copies = any(snapshot.info(one).get("losses", {}).get("lacked_chunks") for one in snapshot.damaged)
     if lost := losses(snapshot)["objects"]:
-        damaged = texts.objects_damaged(lost)
+        damaged = texts.objects_rechecked(lost) if _is_rechecking(snapshot) else texts.objects_damaged(lost)
         if may_be_copies:
             damaged = _originals_first(
                 damaged, "run `atoll repair damaged`, which says how to restore the files"

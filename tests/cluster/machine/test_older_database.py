@@ -67,9 +67,11 @@ def test_accepting_the_loss_ends_healthy_holds_the_backup_and_counts_once(tmp_pa
         made.stop()
         for command in set(re.findall("`(touch .*?)`", made.log)):
             subprocess.run(command, shell=True, check=True)
-        made.start()
-        made.machine.wait_ready()
-        wait_until(lambda: made.backup_state() == "held", "the backup is held")
+        with made.watching_status() as shown:
+            made.start()
+            made.machine.wait_ready()
+            wait_until(lambda: made.backup_state() == "held", "the backup is held")
+        assert {one.is_lost for one in shown} <= {"Not known", "Perhaps"}, shown
         made.run("rm", "kept/old/1")  # its bytes may have been freed
         made.world.wait_healthy()
         assert made.wrong_files() == [key for key in made.files if key.startswith("new/")]
@@ -263,9 +265,48 @@ def test_every_status_on_incomplete_disks_leads_to_the_originals(
                 )
             made.stop()
         made.put_back()
+        with made.watching_status() as shown:
+            made.start()
+            made.world.wait_healthy()
+        assert not made.wrong_files()
+        assert not [one for one in shown if one.is_lost == "Yes" or one.title == "Some data is lost"]
+
+
+def empty_databases(made: Site) -> None:
+    copy(made.ssd, made.machine.place / "complete")
+    for file in made.ssd.rglob("atoll.db*"):
+        file.write_bytes(b"")
+
+
+def test_a_machine_whose_databases_are_all_empty_refuses_clients(tmp_path: Path) -> None:
+    with site(tmp_path, 1, 3) as made:
+        empty_databases(made)
+        made.start()
+        made.wait_for_log("put the complete databases back", 3)
+        wait_until(lambda: is_closed(made.machine.port), "clients are sent elsewhere")
+        assert "if Atoll runs there, its log says" in made.world.atoll("--patience", "1", "status").stderr
+        made.stop()
+
+        shutil.rmtree(made.ssd)
+        (made.machine.place / "complete").rename(made.ssd)
         made.start()
         made.world.wait_healthy()
         assert not made.wrong_files()
+
+
+@pytest.mark.slow
+def test_a_machine_that_has_waited_for_its_admission_opens_its_ports_again(tmp_path: Path) -> None:
+    with site(tmp_path, 3, 1) as made:
+        others = made.world.machines[1:]
+        assert [machine.stop() for machine in others] == [0, 0]
+        empty_databases(made)
+        made.start()
+        made.wait_for_log("under the new id")
+        wait_until(lambda: is_closed(made.machine.port), "clients are sent elsewhere")
+        for machine in others:
+            machine.start()
+        made.world.wait_healthy()
+        assert not made.wrong_files() and made.log.count("comes back under the new id") == 1
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster.wrong_disks import IS_OLDER, STATES, Site, site
+from tests.support.cluster.wrong_disks import IS_OLDER, STATES, Shown, Site, site
 from tests.support.waiting import wait_until
 
 WAITS = (IS_OLDER, "its rows are missing", " is empty", "is missing", "under the new id", "starts again in")
@@ -46,12 +46,14 @@ def let_it_run(made: Site, *, may_heal: bool) -> bool:
     return not is_refused()
 
 
-def check_claims(made: Site, machine: int, *, is_snapshot: bool) -> None:
+def check_claims(made: Site, shown: list[Shown], *, is_snapshot: bool, target: str) -> None:
     """A snapshot of all disks cannot know what it lacks. Only the backup can, and then it is held."""
     expected = {key: body for key, body in made.files.items() if not is_snapshot or key.startswith("old/")}
-    if is_healthy(made, machine):
-        assert not set(made.wrong_files(machine)) & expected.keys()
-    waited = made.world.atoll("--patience", "3", "backup", "status", "--wait", machine=machine)
+    if is_healthy(made):
+        assert not set(made.wrong_files()) & expected.keys()
+    if any(one.is_lost == "No" or one.title == "All is well" for one in shown):
+        assert not set(made.wrong_files()) & (made.files if target == "current" else expected).keys(), shown
+    waited = made.world.atoll("--patience", "3", "backup", "status", "--wait")
     if waited.returncode == 0:
         assert expected.items() <= made.files_in_backup().items()
 
@@ -69,23 +71,30 @@ def serve_again(made: Site) -> None:
 
 @pytest.mark.parametrize(("machines", "rows", "disks", "target"), cases())
 def test_the_right_disks_bring_every_file_back(
-    tmp_path: Path, machines: int, rows: str, disks: str, target: str
+    tmp_path: Path, machines: int, rows: str, disks: str, target: str, record_property
 ) -> None:
     # Without any of its disks, only a service's state directory tells a machine from a new one.
     service = rows == disks == "missing"
     with site(tmp_path, machines, 3 if machines == 1 else 1, backup=True, service=service) as made:
         made.exchange(rows=rows, disks=disks, target=target)
-        made.start()
-        if let_it_run(made, may_heal=machines > 1):
-            check_claims(made, 0, is_snapshot=machines == 1 and rows == "older")
+        with made.watching_status() as shown:
+            made.start()
+            serves = let_it_run(made, may_heal=machines > 1)
+        record_property("wrong", shown)
+        if serves:
+            check_claims(made, shown, is_snapshot=machines == 1 and rows == "older", target=target)
         elif machines > 1:
             wait_until(lambda: not is_healthy(made, 1), "the others miss the machine")
             assert not made.wrong_files(1)
+        wait_until(made.answers_or_refuses, "no client is left waiting")
         made.stop()
 
         made.put_back()
-        serve_again(made)
+        with made.watching_status() as shown:
+            serve_again(made)
+        record_property("right", shown)
         assert not made.wrong_files()
+        assert not [one for one in shown if one.is_lost == "Yes" or one.title == "Some data is lost"]
         if made.world.atoll("backup", "status", "--wait").returncode:
             assert made.backup_state() == "held"  # the wrong disks have written to it
             made.run("backup", "add", "usb", "--confirm")

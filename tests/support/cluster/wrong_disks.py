@@ -9,9 +9,13 @@ import json
 import os
 import shutil
 import tempfile
+import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from http.client import HTTPException
 from pathlib import Path
+from typing import NamedTuple
 
 from tests.support.backup.drills import Target
 from tests.support.cluster.machine_world import MachineWorld
@@ -22,6 +26,13 @@ STATES = ("current", "older", "half", "missing")
 KEEN = {"ATOLL_SCRUB_EVERY": "1s", "ATOLL_SCRUB_RATE": "1GiB", "ATOLL_GARBAGE_AFTER": "1s"}
 """Makes the workers that free space run all the time."""
 IS_OLDER = "its database is older than the disk"
+
+
+class Shown(NamedTuple):
+    title: str
+    subtitle: str
+    is_lost: str
+    because: str
 
 
 def copy(source: Path, target: Path) -> None:
@@ -135,6 +146,37 @@ class Site:
             for key, body in self.files.items()
             if call("GET", f"/v1/buckets/kept/objects/{key.replace('/', '%2F')}").body != body
         ]
+
+    @contextmanager
+    def watching_status(self, machine: int = 0) -> Iterator[list[Shown]]:
+        """Collect what status shows, from the first moment at which the machine answers."""
+        shown: list[Shown] = []
+        stop = threading.Event()
+
+        def watch() -> None:
+            while not stop.wait(0.05):
+                with suppress(OSError, HTTPException):
+                    answer = self.world.machines[machine].call("GET", "/v1/cluster")
+                    if summary := json.loads(answer.body).get("summary"):
+                        is_lost = summary["answers"][1]
+                        now = Shown(summary["title"], summary["told"], is_lost["answer"], is_lost["because"])
+                        shown.extend([] if now in shown else [now])
+
+        with ThreadPoolExecutor(1) as thread:
+            watcher = thread.submit(watch)
+            try:
+                yield shown
+            finally:
+                stop.set()
+                watcher.result()
+
+    def answers_or_refuses(self) -> bool:
+        """False if a client is left waiting."""
+        try:
+            self.machine.call("GET", "/v1/cluster", timeout_s=2.0)
+        except OSError as error:
+            return isinstance(error, ConnectionRefusedError)
+        return True
 
     def scrub_passes(self) -> int:
         """The fewest that a running peer of the machine has completed since its start."""

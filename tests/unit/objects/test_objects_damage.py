@@ -10,7 +10,7 @@ import pytest
 
 from peer.jobs.workers import Job
 from peer.objects.damage import Unsure
-from peer.objects.damage_search import _Pass
+from peer.objects.damage_search import DamageSearch, _Pass
 from peer.objects.heads import Bucket, Head
 from peer.objects.store import Objects
 from tests.support.objects.world import objects_of, put
@@ -78,6 +78,28 @@ def test_an_entry_stays_while_a_peer_is_silent_and_goes_when_the_bytes_are_back(
         world.join_up()
         await put(objects, b"equal", CONTENT)
         assert await keys(objects) == []
+
+    simulate_stores(scenario)
+
+
+def test_the_list_counts_as_checked_only_after_a_review_that_has_decided_every_entry() -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
+        objects, known, head = await without_bytes(stores)
+        assert await objects.damage.examine(known, b"key", head)
+        peer, healing = stores[0].peer, Mock(scrub=Mock(knows_damage=False, detail={"passes": 0}))
+        search = DamageSearch(peer.replica, stores[0].rows, stores[0].chunks, healing, objects.damage)
+
+        async def checked_s_after_review() -> float:
+            async for _ in search._review_jobs():
+                pass
+            return search.report()["checked_s"]
+
+        await until(lambda: search.report()["objects"])
+        await peer.replica.env.sleep(300)
+        world.silence(stores[2].peer)
+        assert await checked_s_after_review() >= 300
+        world.join_up()
+        assert await checked_s_after_review() < 300
 
     simulate_stores(scenario)
 

@@ -15,7 +15,7 @@ from peer.base.words import listed, progress_text, rate_text, seconds_text
 from peer.client.model import parse_time
 from peer.client.sync import Client
 from peer.errors import Invalid
-from peer.status.health_texts import ORIGINAL_DISKS
+from peer.status.health_texts import ORIGINAL_DISKS, RECHECKING
 from tools.cli.cluster.text import coding, redundancy
 from tools.clikit.candidates import peers
 from tools.clikit.common_options import connects, current, lists
@@ -139,7 +139,10 @@ def _advice_without_damage(client: Client) -> Iterator[str]:
 
 
 def _repair_advice(client: Client) -> Iterator[str]:
-    if any(ORIGINAL_DISKS in reason.get("remedy", "") for reason in client.cluster().raw["reasons"]):
+    reasons = client.cluster().raw["reasons"]
+    if any(reason.get("case") == RECHECKING for reason in reasons):
+        yield "these could not be read before the last start; delete none until Atoll has checked them again"
+    if any(ORIGINAL_DISKS in reason.get("remedy", "") for reason in reasons):
         yield ORIGINAL_DISKS
     backups = client.backups()
     if backups:

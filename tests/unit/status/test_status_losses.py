@@ -1,0 +1,61 @@
+"""After a start, perhaps with other disks, status neither repeats an old loss nor denies a new one."""
+
+from __future__ import annotations
+
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from tests.support.status.backups import report
+from tests.support.status.machines import Machines
+from tools.cli.cluster.repair import _repair_advice
+
+
+def cluster_with(started_s: float, first: dict[str, Any], second: dict[str, Any] | None = None) -> Any:
+    """The third of three machines started so long ago. `first` and `second` are what the others report."""
+    world = Machines(1, 1, 1)
+    for name, uptime_s, more in ("m1-1", 9000, first), ("m2-1", 9000, second), ("m3-1", started_s, None):
+        world.more[name] = {"process": {"uptime_s": uptime_s}, "wall_us": world.wall_us()} | (more or {})
+    return world.told()
+
+
+@pytest.mark.parametrize(
+    ("losses", "is_certain"),
+    [({"checked_s": 2.0}, True), ({"checked_s": 6.0}, False), ({}, True)],
+    ids=["checked since", "checked before", "older version"],
+)
+def test_damage_is_certain_only_if_it_was_checked_since_the_last_start(
+    losses: dict[str, float], is_certain: bool
+) -> None:
+    cluster = cluster_with(5, {"losses": {"objects": 4} | losses})
+    summary = cluster["summary"]
+    expected = ("Some data is lost", "Yes") if is_certain else ("Some data may be lost", "Perhaps")
+    assert (summary["title"], summary["answers"][1]["answer"]) == expected
+    assert ("cannot be read" in str(cluster)) == ("no peer can repair" in str(cluster)) == is_certain
+    assert [reason["code"] for reason in cluster["reasons"]] == ["objects_damaged"], "the alert stays"
+    client = Mock(cluster=lambda: Mock(raw=cluster), backups=list)
+    assert ("delete none" in next(_repair_advice(client))) != is_certain
+
+
+FOLLOWER = report(leads=False)
+
+
+@pytest.mark.parametrize(
+    ("started_s", "first", "second", "answer"),
+    [
+        (5, {"backups": [report()]}, {"backups": [FOLLOWER | {"unseen": True}]}, "No"),
+        (5, {"backups": [report(unseen=True)]}, {"backups": [FOLLOWER]}, "Not known"),
+        (5, {"backups": [FOLLOWER]}, {"backups": [FOLLOWER | {"unseen": True}]}, "Not known"),
+        (5, {"loads_backups": True}, {}, "Not known"),
+        (5, {"backups": [report(unseen=True, problem="newer", cause="newer", held=True)]}, {}, "Perhaps"),
+        (5, {"backups": [report(unseen=True, problem="unplugged", cause="marker")]}, {}, "No"),
+        (9000, {"backups": [report(unseen=True)]}, {}, "No"),
+    ],
+)
+def test_nothing_is_called_well_before_a_backup_has_checked_its_target(
+    started_s: float, first: dict[str, Any], second: dict[str, Any], answer: str
+) -> None:
+    cluster = cluster_with(started_s, first, second)
+    assert cluster["summary"]["answers"][1]["answer"] == answer
+    assert answer == "No" or cluster["summary"]["title"] != "All is well"
