@@ -187,6 +187,7 @@ class Restoring:
                     known = await self.writes.buckets.find(bucket, fresh=True)
                     if destination != destination_of(known):
                         raise destination_changed(bucket)
+                await restore.finish_swap(known)
                 return await (restore.mend if only_mend else restore.run)(known)
 
             return await self.writes.in_bucket(bucket, act)
@@ -210,6 +211,17 @@ class _Restore:
         self._stored: tuple[tuple[KeyId, bytes], Version] | None = None
         """The uncommitted version, with the encryption key and the row for which its bytes were stored."""
         self._accepted = False
+        self._swapping: Head | None = None
+        """The damaged version, while it is not known whether it has the new bytes."""
+
+    async def finish_swap(self, known: Bucket) -> None:
+        """Complete a mend that had stored the new bytes when a change of the bucket's settings interrupted it."""
+        if (old := self._swapping) is not None:
+            versions = self._writes.history(known, self._key)
+            stored = await versions.find(old.version)
+            if stored is not None and stored.head.holder == self._holder:
+                await versions.renew(stored.head)
+                await self._note_mended(known, old)
 
     async def run(self, known: Bucket) -> Result:
         """Look at the key and make the next change, until none is left."""
@@ -273,6 +285,8 @@ class _Restore:
 
     async def mend(self, known: Bucket) -> Result:
         """Store the bytes of the saved version again, if the key has it."""
+        if self._result.wrote:
+            return self._result
         versions, saved = self._writes.history(known, self._key), self._saved.head
         for version in (version_at(saved.place), NULL):
             stored = await versions.find(version)
@@ -302,17 +316,20 @@ class _Restore:
         new, side = await self._store(known, versions, same, read_back=True)
         for _ in range(TRIES):
             # This stays set if the outcome is unknown; the garbage collector's walk decides then.
-            self._accepted = True
+            self._accepted, self._swapping = True, same
             if await versions.swap(same, _with_bytes_of(new, same), side):
-                await self._damage.forget(known.name, self._key, same.place, same.holder)
-                self._result.wrote, self._result.why, self._stored = True, MENDED, None
+                await self._note_mended(known, same)
                 return self._result
-            self._accepted = False
+            self._accepted, self._swapping = False, None
             stored = await versions.find(same.version)  # its tags or its lock have changed
             if stored is None or stored.head.holder != same.holder:
                 return self._result
             same = stored.head
         raise contended()
+
+    async def _note_mended(self, known: Bucket, old: Head) -> None:
+        await self._damage.forget(known.name, self._key, old.place, old.holder)
+        self._result.wrote, self._result.why, self._stored, self._swapping = True, MENDED, None, None
 
     def _note_accepted(self) -> None:
         self._accepted, self._stored, self._result.wrote = True, None, True

@@ -825,6 +825,22 @@ def test_mending_changes_only_the_bytes_and_a_dry_run_nothing(
     simulate(scenario)
 
 
+@pytest.mark.parametrize("only_mend", [False, True])
+def test_mending_is_reported_although_the_bucket_changes_right_after_the_swap(
+    only_mend: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(it: GcPeers) -> None:
+        await it.store(large("saved"))
+        (saved,) = await it.backup()
+        await rot_chunks(it)
+        just_before(monkeypatch, "renew", lambda: configure(it.a, table.LOCK, table.Retention()))
+        result = await it.restore_one(saved, only_mend=only_mend)
+        assert (result.wrote, result.is_due) == (True, False)
+        assert await it.contents() == [saved.content]
+
+    simulate(scenario)
+
+
 @pytest.mark.parametrize("meanwhile", [False, True])
 def test_mending_leaves_a_newer_null_version_alone(meanwhile: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: RESTORE-5."""
