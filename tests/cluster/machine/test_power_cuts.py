@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.recovery import watermark
 from tests.support.backup.drills import Target, site
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import FEW
@@ -196,6 +197,8 @@ def test_peers_that_do_not_sync_lose_writes(tmp_path: Path, file_system: str) ->
             disk.sync()
         with clients.until_power_cut():
             clients.wait_for(20)
+        for disk in machine.disks:  # otherwise a peer may notice that commits are missing, and wait
+            (disk / "segments" / watermark.FILE).unlink(missing_ok=True)
         machine.start().wait_ready()
         assert lost(box.account, clients.acknowledged)
 
