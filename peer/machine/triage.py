@@ -64,6 +64,7 @@ class Triage:
             elif path not in check.running:
                 self._check_member(path, scan, failed.get(path))
         self._exclude_split_brain()
+        self._exclude_if_rows_were_used()  # first, because bare mount points also share a disk
         self._check_shared_disks()
         self._check_whole_machine()
         if self._fatal and not check.running:  # running peers are never stopped for bad input
@@ -274,16 +275,17 @@ class Triage:
 
     # --- the machine as a whole
 
+    @property
+    def _is_new_machine(self) -> bool:
+        return self._state_file is None and not self._check.previous.disks and not self._check.present
+
     def _check_whole_machine(self) -> None:
         """Decide whether the machine may create a cluster, and whether it should exit rather than wait for its disks."""
-        check = self._check
-        is_new_machine = self._state_file is None and not check.previous.disks and not check.present
-        if is_new_machine:
-            self._exclude_if_rows_were_used()
+        if self._is_new_machine:
             self.may_bootstrap = not self.excluded  # an excluded path might hold an existing cluster (DISK-3)
             self.mount_warning = self._find_mount_warning()
         self._exclude_if_no_cluster()
-        if is_new_machine:
+        if self._is_new_machine:
             # It has no data to serve yet, so the operator should first mount all its disks.
             self._fatal += self._paths_in_state("not_mounted")
         elif not self.served:
@@ -297,7 +299,7 @@ class Triage:
         """Databases in `--rows` show that this machine had disks, which may just not be mounted (DISK-3)."""
         rows, scans = self._machine.rows, self._check.scans.values()
         is_intended = self._machine.join or any(scan.approved or scan.pending_join for scan in scans)
-        if rows and not is_intended and any(scan.rows_were_used for scan in scans):
+        if self._is_new_machine and rows and not is_intended and any(scan.rows_were_used for scan in scans):
             for path, scan in list(self.served.items()):
                 self._exclude(path, exclusions.rows_were_used(path, scan, rows))
 

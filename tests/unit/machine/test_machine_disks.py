@@ -34,7 +34,7 @@ JOIN = (("nas-2", 7402),)
 
 
 def planned(*paths: Path, failed: dict[Path, DiskScan] | None = None, **more: Any) -> MachinePlan:
-    machine = MachineConfig(paths=paths, trial=True, **more)
+    machine = MachineConfig(paths=paths, **{"trial": True} | more)
     seen = {path: pickle.loads(pickle.dumps(disks.scan_disk(path, machine))) for path in paths}
     return disks.make_plan(machine, NOWHERE, seen, failed or {})
 
@@ -288,7 +288,7 @@ def test_databases_without_their_disks_keep_a_new_cluster_from_being_founded(tmp
     for path in paths:
         shutil.rmtree(path)
     with pytest.raises(StartupError, match="holds the databases of earlier disks") as refusal:
-        planned(*paths, rows=fast)
+        planned(*paths, rows=fast, trial=False)  # the bare mount points also share a disk
     assert f"`mkdir -p {paths[0]} && touch {paths[0]}/use-this-disk`" in str(refusal.value)
     paths[0].mkdir()
     (paths[0] / "use-this-disk").touch()
