@@ -261,6 +261,7 @@ def _scan_non_member(scan: DiskScan, path: Path, machine: MachineConfig) -> Disk
         )
     if scan.exists and exists(path / datadir.CLUSTER_FILE) and not scan.pending_join:
         remedy = _remedy_for_lost_peer_file(path, scan.record)
+        remedy = f"if this is an unfinished copy, mount the original. Otherwise {remedy}"
         return replace(scan, damage=f"a peer has run in {path}, but {datadir.PEER_FILE} is missing; {remedy}")
     # A missing `--rows` is created later, but not with `--join`, where it more likely means that a disk is not mounted.
     if machine.rows is not None and not is_dir(machine.rows) and (machine.join or exists(machine.rows)):

@@ -22,6 +22,7 @@ from peer.reports.records import BackupState, BackupSummary, Reason, Severity
 from peer.reports.report import MachineReport, Report
 from peer.status.health_texts import remedy as standard_remedy
 from peer.status.node_status import CAUTION, FINE, URGENT
+from peer.status.summary.facts import START_S
 
 FAILURE_GRACE_S: Final = 60
 """A failing backup causes a warning only after this long, as its target may just be restarting; at once if it is late, too,
@@ -135,6 +136,7 @@ class BackupHealth:
 
     `now_us` is the time by that peer's clock, and `by_setup` is true if `atoll setup` installed that peer. `machines` has
     the names of the ring's machines, if known. `unwritable` is a phrase naming the disks and machines that accept no writes.
+    `is_starting` says that all peers have just started, so that the backup may have no leader yet.
     """
 
     def __init__(
@@ -145,6 +147,7 @@ class BackupHealth:
         unwritable: str = "",
         by_setup: bool = False,
         moved: MovedDisks | None = None,
+        is_starting: bool = False,
     ) -> None:
         self.report, self.now_us, self.name = report, now_us, report["name"]
         self._by_setup, self._moved = by_setup, moved
@@ -159,11 +162,12 @@ class BackupHealth:
         self.is_unseen = report.get("unseen", False)  # whether no leader has checked the target yet
         self.used_part = report.get("used_part", 0.0)  # how full the folder's disk is, from 0 to 1
         machine = report["machine"]
+        has_not_begun = is_starting and self.is_unseen  # the claim is old because Atoll was stopped
         # The machine that has the backup's folder has left the cluster.
         self._is_orphaned = bool(machine and machines) and machine not in machines
         if self._is_orphaned:
             self.problem, self._cause = f"the ring has no peer of the machine {machine}", "machine-gone"
-        elif not report["leads"] and self.behind_s > FAILURE_GRACE_S:
+        elif not report["leads"] and self.behind_s > FAILURE_GRACE_S and not has_not_begun:
             where = f" of the machine {machine}" if machine else ""
             self.problem = f"no peer{where} is copying now"
             self._cause = "machine" if machine else "peers"
@@ -174,7 +178,7 @@ class BackupHealth:
         comparing = report.get("comparing")
         self._filling = comparing if comparing and comparing["why"] in ("first", "gap") else None
         """The comparison that the next claim waits for."""
-        self._is_late = self.behind_s > self._allowed_lag_s()
+        self._is_late = self.behind_s > self._allowed_lag_s() and (bool(self.problem) or not has_not_begun)
         self._faults = self._find_faults()
 
     def _allowed_lag_s(self) -> float:
@@ -511,12 +515,13 @@ def evaluate_backups(
     by_name: dict[str, list[BackupHealth]] = {}
     infos = list(infos)
     names_by_host = {part["host_name"]: part["name"] for info in infos if (part := info.get("machine"))}
+    is_starting = all(info.get("process", {}).get("uptime_s", START_S) < START_S for info in infos)
     for info in infos:
         # `atoll setup` is what installs Atoll as a system service.
         by_setup = bool((machine := info.get("machine")) and machine.get("service"))
         for report in info.get("backups", ()):
             moved = _moved_disks(report["machine"], machine, names_by_host)
-            backup = BackupHealth(report, info["wall_us"], machines, unwritable, by_setup, moved)
+            backup = BackupHealth(report, info["wall_us"], machines, unwritable, by_setup, moved, is_starting)
             by_name.setdefault(report["name"], []).append(backup)
     chosen = [max(by_name[name], key=_report_priority) for name in sorted(by_name)]
     for backup in chosen:  # each peer knows only its own disk

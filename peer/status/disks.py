@@ -20,13 +20,12 @@ from peer.reports.disk_fault import DiskFault
 from peer.reports.records import Disk, Reason, Severity
 from peer.reports.report import DiskReport, Report
 from peer.status import health_texts as texts
-from peer.status.node_status import CAUTION, DISK_CODES, DISK_WORDS, FINE, URGENT
+from peer.status.node_status import CAUTION, DISK_CODES, DISK_WORDS, FINE, NO_DATABASE, URGENT
 from peer.storage.datadir import USE_FILE
 from ring.members import Member
 
 UNPLUG_REMARK = "if it cannot be unmounted, unplug it or restart the machine"
 FORMER_DISK_REMARK = "the disk that was there before"
-NO_DATABASE = "no database"
 
 
 class Disks:

@@ -22,6 +22,8 @@ LIVING: Final = ("alive", "suspect")
 """The gossip states of a peer that has not been given up."""
 DOWN_WORDS: Final[Mapping[str, str]] = {"dead": "dead", "left": "stopped"}
 CATCHING_UP: Final = "catching up"
+NO_DATABASE: Final = "no database"
+ROLLED_BACK: Final = "rolled back"
 FLAG_WORDS: Final = {
     "full": "disk full",
     "read-only": "disk read-only",

@@ -31,11 +31,13 @@ def list_nodes(
 
 
 def _with_standing(facts: records.NodeFacts, snapshot: Snapshot) -> records.Node:
-    """Add the "standing", which sums the member up in a word. Three words need more than the member's own facts."""
+    """Add the "standing", which sums the member up in a word. Some words need more than the member's own facts."""
     node = node_status.with_standing(facts)
     # A member that is rolled back was started from an old copy of its data.
     if node["id"] in snapshot.rolled_back & snapshot.dead and not node_status.has_unusable_disk(node):
-        node["standing"]["word"] = "rolled back"
+        node["standing"]["word"] = node_status.ROLLED_BACK
+    elif any(member.id == node["id"] for member in snapshot.without_database):
+        node["standing"]["word"] = node_status.NO_DATABASE
     elif node["id"] in snapshot.awaited:
         node["standing"]["word"], node["standing"]["look"] = "joining", node_status.CAUTION
     elif node["id"] in snapshot.silent and node["standing"]["word"] == node_status.CATCHING_UP:

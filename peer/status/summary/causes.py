@@ -9,7 +9,14 @@ from peer.base.uncoded import DISK_ROWS_MISSING
 from peer.base.words import names
 from peer.status.health_texts import CODES, DATABASE_MISSING, DISK_HANGING, Headline
 from peer.status.node_status import full_database_disk
-from peer.status.summary.facts import UNUSABLE_DISK_CODES, disk_name, is_by_machine, unwritable_peers
+from peer.status.summary.facts import (
+    UNUSABLE_DISK_CODES,
+    disk_name,
+    has_just_started,
+    is_by_machine,
+    is_unheard_of,
+    unwritable_peers,
+)
 
 if TYPE_CHECKING:
     from peer.reports.records import ClusterFacts, Reason
@@ -48,6 +55,8 @@ def _cause(cluster: ClusterFacts, headline: Headline, faults: list[Reason]) -> C
     if not (template := headline.phrase):
         return Cause(beginning, explanation, headline.is_serious)
     peers = [peer for fault in faults for peer in _peers(cluster, fault)]
+    if faults[0]["code"] == "peer_down" and _may_be_starting(cluster, peers):
+        template = "{place} {is} starting or down"
     if "{disk}" in template:
         placeholder, subjects = "disk", disks(cluster, peers)
     elif "{machine}" in template:
@@ -57,6 +66,11 @@ def _cause(cluster: ClusterFacts, headline: Headline, faults: list[Reason]) -> C
     verbs = {"is": "are", "has": "have"} if len(subjects) > 1 else {"is": "is", "has": "has"}
     phrase = template.format_map({placeholder: names(subjects), **verbs})
     return Cause(phrase, explanation if headline.explained else "", headline.is_serious)
+
+
+def _may_be_starting(cluster: ClusterFacts, peers: Collection[str]) -> bool:
+    nodes = (node for node in cluster["nodes"] if node["name"] in peers)
+    return all(map(is_unheard_of, nodes)) and has_just_started(cluster)
 
 
 def _peers(cluster: ClusterFacts, fault: Reason) -> list[str]:

@@ -143,20 +143,28 @@ def down_names(cluster: ClusterFacts) -> list[str]:
 def may_be_starting(cluster: ClusterFacts) -> bool:
     """Whether members are missing, but gossip has never heard of any of them, as just after this peer has joined."""
     missing = [node for node in cluster["nodes"] if is_down(node)]
-    return bool(missing) and all(
-        node["state"] == "unknown" and not node_status.has_unusable_disk(node) for node in missing
-    )
+    return bool(missing) and all(map(is_unheard_of, missing))
+
+
+def is_unheard_of(node: Node) -> bool:
+    """Whether nothing is known of a member, not even why it cannot run."""
+    word = node_status.with_standing(node)["standing"]["word"]
+    is_explained = word in (node_status.NO_DATABASE, node_status.ROLLED_BACK)
+    return node["state"] == "unknown" and not (is_explained or node_status.has_unusable_disk(node))
+
+
+def has_just_started(cluster: ClusterFacts) -> bool:
+    return "peer" in cluster and cluster["peer"].get("uptime_s", START_S) < START_S
 
 
 def is_starting(cluster: ClusterFacts) -> bool:
     """Whether data is unavailable only because this peer has just started, and has not heard of enough others."""
-    return (
-        cluster.get("verdict") == "unavailable"
-        and may_be_starting(cluster)
-        and cluster["epoch"]["kind"] != "joint"  # an unheard member may be joining, which has its own advice
-        and cluster["peer"].get("uptime_s", START_S) < START_S
-        and codes_of(cluster["reasons"]) <= START_CODES
-    )
+    if cluster.get("verdict") != "unavailable" or not may_be_starting(cluster):
+        return False
+    own_names = {name for node in cluster["nodes"] if node["self"] for name in (node["name"], node["zone"])}
+    # The join of another member, which may be the one that is not heard of, has its own advice.
+    other_joins = cluster["epoch"]["kind"] == "joint" and own_names.isdisjoint(cluster.get("joining", ()))
+    return not other_joins and has_just_started(cluster) and codes_of(cluster["reasons"]) <= START_CODES
 
 
 def removable(reasons: list[Reason]) -> bool:

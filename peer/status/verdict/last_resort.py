@@ -95,7 +95,7 @@ def _step_to_force_ring(snapshot: Snapshot, survivor: Member, outages: list[Outa
         # Suppose that disk A failed, and B went on for a week. Now B is missing, and A is back, but a week behind.
         # The step then reads "... the latest changes may be lost (PURPOSE)".
         recover["purpose"] = "if the missing disk ran alone, all that was written meanwhile"
-    elif snapshot.rolled_back:  # their disks may be as old as their databases
+    elif snapshot.rolled_back or snapshot.damaged:  # the disks, too, may be old or incomplete
         recover["purpose"] = "restore from your backup what is missing or damaged then"
     return recover
 

@@ -76,17 +76,18 @@ def _is_rechecking(snapshot: Snapshot) -> bool:
 def backup_may_be_newer(snapshot: Snapshot) -> bool:
     """Whether a backup has yet to check its target after a start. Only that reveals a snapshot of all disks (BACKUP-6)."""
     is_loading = any(snapshot.info(member.id).get("loads_backups") for member in snapshot.answering)
-    is_unseen = any(backup.is_unseen and backup.state == "copying" for backup in snapshot.backups)
+    is_unseen = any(backup.is_unseen and not backup.report["problem"] for backup in snapshot.backups)
     return (is_loading or is_unseen) and _since_last_start_s(snapshot) < START_S
 
 
 def may_lose_data(snapshot: Snapshot, members: Collection[str]) -> bool:
     """Whether so many members can hold all copies of a chunk, or more fragments than it can spare."""
-    seats = snapshot.epoch.seats
+    # A write may have skipped a further member, and only a dead one may have the hint.
+    count, seats = len(members) + bool(snapshot.dead), snapshot.epoch.seats
     is_beyond_code = (
-        seats is not None and len(members) > min(len(seats.member_ids), seats.code.width) - seats.code.k >= 0
+        seats is not None and count > min(len(seats.member_ids), seats.code.width) - seats.code.k >= 0
     )
-    return is_beyond_code or len(members) >= snapshot.epoch.table.width
+    return is_beyond_code or count >= snapshot.epoch.table.width
 
 
 def _originals_first(reason: Reason, otherwise: str) -> Reason:

@@ -52,6 +52,8 @@ def _plan_to_regain_data(snapshot: Snapshot, outages: list[Outage], codes: set[s
     with_data = [outage for outage in outages if _may_have_data(snapshot, outage)]
     steps = _steps_if_cut_off(snapshot)
     remedies = [outage.steps_to_bring_back() for outage in with_data]
+    if "no_quorum" in codes:
+        remedies += [outage.steps_to_put_database_back() for outage in outages if outage not in with_data]
     for index, remedy in enumerate(remedies):  # any one may be enough, so the operator should try each
         if remedy not in remedies[:index]:
             steps = with_alternative(steps, "that fails or is not enough", remedy)
@@ -85,8 +87,10 @@ def _may_have_data(snapshot: Snapshot, outage: Outage) -> bool:
 def _steps_if_cut_off(snapshot: Snapshot) -> list[Step]:
     """If only this peer's machine answers, the others may be fine. Then its own network is the first thing to check."""
     answering_machines = {member.zone for member in snapshot.answering}
-    # It has heard from those that were rolled back, so its network is an unlikely cause.
-    if len(answering_machines) == 1 and len(snapshot.machines) > 1 and not snapshot.rolled_back:
+    has_heard_others = (
+        snapshot.rolled_back or snapshot.without_database
+    )  # so its network is an unlikely cause
+    if len(answering_machines) == 1 and len(snapshot.machines) > 1 and not has_heard_others:
         check = step_to_check_network(snapshot, answering_machines.pop())
         return [check | {"purpose": "it reaches no other machine"}]  # shown as a remark in parentheses
     return []

@@ -71,6 +71,11 @@ class Outage:
                 return [step("mount", machine=machine, path=disk["path"], purpose=FORMER_DISK_REMARK)]
         return [step("restart", machine=machine, purpose="with all its disks")]
 
+    def steps_to_put_database_back(self) -> list[Step]:
+        """For a member that has started without its database. That may have been a copy that broke off."""
+        remark = "first put its complete databases back, if you still have them"
+        return [step("restart", machine=self._machine, purpose=remark)]
+
     def steps_to_repair_or_replace(self) -> list[Step]:
         """The steps if the other members have all data: bring it back, or else replace it, or else remove it.
 
@@ -103,7 +108,7 @@ class Outage:
         disk = disks.of_member[self._first.id]
         steps = self._supervisor_steps()[:1]  # an empty disk would not bring the data back
         if not steps:
-            steps = [step("mount", machine=machine, path=disk["path"], purpose=disk["problem"])]
+            steps = [step("restart", machine=machine, purpose=f"first mend {disk['path']}: {disk['remedy']}")]
         if self._first.id in disks.readable:  # it has only become read-only, so it can be copied
             steps.append(step("clone", machine=machine, path=disk["path"], otherwise="it stays read-only"))
         return steps

@@ -192,7 +192,7 @@ def _members_behind(snapshot: Snapshot) -> Iterator[Reason]:
 
 def _damage(snapshot: Snapshot) -> Iterator[Reason]:
     is_repairable = not losses(snapshot)["objects"] and len(snapshot.epoch.members) > 1
-    doubtful = snapshot.damaged | snapshot.behind | snapshot.dead
+    doubtful = snapshot.damaged | snapshot.behind | snapshot.dead | snapshot.with_missed_writes
     for member in snapshot.living:
         if count := snapshot.healing(member.id).get("damaged"):
             reason = texts.chunks_damaged(

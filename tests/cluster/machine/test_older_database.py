@@ -310,6 +310,24 @@ def test_a_machine_that_has_waited_for_its_admission_opens_its_ports_again(tmp_p
 
 
 @pytest.mark.slow
+def test_files_that_are_only_on_a_stopped_machine_are_not_called_readable(tmp_path: Path) -> None:
+    with site(tmp_path, 3, 1) as made:
+        _, second, third = made.world.machines
+        made.start()
+        made.world.wait_healthy()
+        assert third.stop() == 0
+        made.store("missed")
+        made.stop()
+        assert second.stop() == 0
+        made.exchange(disks="older")
+        with made.watching_status() as shown, made.watching_status(2) as shown_on_third:
+            made.start()
+            third.start()
+            wait_until(lambda: shown_on_third and shown_on_third[-1].is_lost == "Perhaps", "the search ends")
+        assert {one.is_lost for one in shown + shown_on_third} == {"Not known", "Perhaps"}, shown
+
+
+@pytest.mark.slow
 def test_a_mounted_twin_with_an_older_database_is_not_called_missing(tmp_path: Path) -> None:
     with site(tmp_path, 1, 2) as made:
         made.places["disks"] = made.machine.disks[:1]

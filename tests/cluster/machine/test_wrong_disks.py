@@ -7,6 +7,7 @@ the end, and no state in between may be called healthy or complete unless it is.
 from __future__ import annotations
 
 import itertools
+import json
 from pathlib import Path
 
 import pytest
@@ -80,7 +81,7 @@ def test_the_right_disks_bring_every_file_back(
         with made.watching_status() as shown:
             made.start()
             serves = let_it_run(made, may_heal=machines > 1)
-        record_property("wrong", shown)
+        record_property("wrong", json.dumps(shown))
         if serves:
             check_claims(made, shown, is_snapshot=machines == 1 and rows == "older", target=target)
         elif machines > 1:
@@ -92,7 +93,7 @@ def test_the_right_disks_bring_every_file_back(
         made.put_back()
         with made.watching_status() as shown:
             serve_again(made)
-        record_property("right", shown)
+        record_property("right", json.dumps(shown))
         assert not made.wrong_files()
         assert not [one for one in shown if one.is_lost == "Yes" or one.title == "Some data is lost"]
         if made.world.atoll("backup", "status", "--wait").returncode:

@@ -145,3 +145,14 @@ def test_one_command_rebuilds_the_databases_of_an_ssd() -> None:
     touch = "touch /mnt/disk2/use-this-disk /mnt/disk3/use-this-disk"
     assert [one.get("command", one["do"]) for one in steps(world)] == ["mount", touch]
     assert len(world.told()["summary"]["advice"]) == 1
+
+
+def test_a_needed_disk_with_a_rare_problem_gets_the_remedy_of_its_supervisor() -> None:
+    world = Machines(3)
+    for number in (2, 3):
+        world.dead.add(name := f"m1-{number}")
+        world.disk(
+            "m1", f"/mnt/disk{number}", "failed", world.member(name).id, "a file is missing", "write it"
+        )
+    remedy = world.told()["summary"]["todo"]["remedy"]
+    assert "first mend /mnt/disk2: write it" in remedy and "Mount" not in remedy

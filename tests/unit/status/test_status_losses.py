@@ -7,8 +7,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests.support.status.backups import report
+from tests.support.status.backups import NOW, S, report
 from tests.support.status.machines import Machines
+from tools.cli.cluster import checkup
 from tools.cli.cluster.repair import _repair_advice
 
 
@@ -59,3 +60,26 @@ def test_nothing_is_called_well_before_a_backup_has_checked_its_target(
     cluster = cluster_with(started_s, first, second)
     assert cluster["summary"]["answers"][1]["answer"] == answer
     assert answer == "No" or cluster["summary"]["title"] != "All is well"
+
+
+@pytest.mark.parametrize(("uptime_s", "state"), [(5, "copying"), (9000, "failing")])
+def test_a_backup_without_a_leader_is_not_blamed_for_the_time_in_which_atoll_was_stopped(
+    uptime_s: float, state: str
+) -> None:
+    world = Machines(3)
+    old = report(leads=False, unseen=True, machine="m1", complete_us=NOW - 86_400 * S)
+    for member in world.epoch.members:
+        world.more[member.name] = {"process": {"uptime_s": uptime_s}, "wall_us": NOW, "backups": [old]}
+    cluster = world.told()
+    assert cluster["backups"][0]["state"] == state
+    assert (cluster["summary"]["answers"][1]["answer"] == "Not known") == (state == "copying")
+
+
+def test_damage_beside_a_dead_peer_may_be_a_loss_as_the_third_may_have_missed_writes() -> None:
+    world = Machines(1, 1, 1)
+    world.kill("m2")
+    world.healing = {"m1-1": {"damaged": 6}}
+    cluster = world.told()
+    assert cluster["summary"]["answers"][1]["answer"] == "Not known"
+    (finding,) = (one for one in checkup.health(cluster) if "has lost" in str(one))
+    assert "by itself" not in str(finding)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable
 from dataclasses import replace
 from itertools import product
@@ -199,3 +200,32 @@ def test_a_removal_stays_a_move_between_the_departure_and_the_last_confirmation(
     world = at_stage("leave", "ending", "2+1")
     world.install(removed(world.epoch, world.member("m3-1").id))
     assert is_only_moving(world.told())
+
+
+def test_a_start_is_not_awaited_from_peers_that_have_lost_their_databases() -> None:
+    world = Changing()
+    world.unheard = {"m2-1", "m3-1", "m4-1"}
+    world.more["m1-1"] = {"forgetful": [world.member("m2-1").id]}
+    summary = world.told()["summary"]
+    assert summary["title"] == "Storage is offline"
+    advice = " ".join(summary["advice"])
+    assert "network" not in advice.partition("Start m3")[0], "it has heard from m2"
+    assert re.search("Start m3.*on m2 .first put its complete databases back.*lost for good", advice), advice
+
+
+def test_a_peer_that_joins_shows_its_own_start_as_a_start() -> None:
+    world = at_stage("join", "begun")
+    world.me, world.unheard = NEW, {"m1-1", "m2-1", "m3-1", "m4-1"}
+    assert world.told()["summary"]["title"] == "Starting, and not yet available"
+
+
+def test_a_starting_peer_is_not_called_down_because_another_disk_has_failed() -> None:
+    world = Changing()
+    world.unheard = {"m2-1", "m3-1"}
+    world.disk("m1", "/mnt/disk1", "member", world.member("m1-1").id)
+    world.disk("m1", "/mnt/disk9", "failed", world.member("m3-1").id, "it has failed")
+    world.epoch = world.epochs.current = replace(
+        world.epoch,
+        members=tuple(replace(m, zone="m1") if m.name == "m3-1" else m for m in world.epoch.members),
+    )
+    assert "m2 is starting or down" in world.told()["summary"]["told"]

@@ -14,6 +14,7 @@ from peer.client.sync import Client
 from peer.client.trust import FOR_OTHER_NAMES
 from peer.errors import AtollError, Denied, Unavailable
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding, certificate_names
+from peer.status.health_texts import MAY_BE_LOST
 from peer.status.health_texts import remedy as remedy_of
 from peer.status.node_status import FINE, MAX_SKEW_S, URGENT, free_bytes, used_part
 from peer.status.summary.todo import BY_ITSELF, PAUSED
@@ -32,6 +33,7 @@ MAX_PARALLEL_REQUESTS = 16
 SOON = timedelta(days=14)
 """How long before an access key expires a warning is shown."""
 MAX_NAMED = 10
+MAY_HAVE_NO_COPY = "Atoll looks for good copies. `atoll repair damaged` lists the files that have none."
 
 
 def of_cluster(
@@ -94,7 +96,8 @@ def health(cluster: Cluster) -> Iterator[Finding]:
     otherwise = PAUSED + "; atoll repair resume".join(workers) if workers else BY_ITSELF
     for fault in (*cluster["reasons"], *cluster["warnings"]):
         code = fault["code"]
-        todo = fault.get("remedy") or remedies.get(code) or remedy_of(code) or otherwise
+        todo = fault.get("remedy") or remedies.get(code) or remedy_of(code)
+        todo = todo or (MAY_HAVE_NO_COPY if fault.get("case") == MAY_BE_LOST else otherwise)
         yield Finding(CHECKS.get(code, "health"), state if state != OK else WARNING, text.coded(fault), todo)
     yield from (Finding("note", OK, note["message"]) for note in cluster.get("notes", ()))
 
