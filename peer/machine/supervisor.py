@@ -52,7 +52,7 @@ from peer.rpc import resolver
 from peer.runtime import masterkeys, preflight, tls_options
 from peer.runtime.advertise import readdressed
 from peer.runtime.notify import Supervisor as ParentLink
-from peer.runtime.rejoin import NOT_ADMITTED
+from peer.runtime.rejoin import ADMITTED, NOT_ADMITTED
 from peer.runtime.run import run_peer
 from peer.runtime.settings import PeerConfig, is_wildcard
 from peer.runtime.twin import HANGS_S
@@ -236,7 +236,7 @@ class MachineSupervisor:
         return [path for path, peer in self._peers.items() if peer.child is not None]
 
     def _ready_peers(self) -> list[PeerConfig]:
-        return [self._launches[path].options for path, peer in self._peers.items() if peer.is_ready]
+        return [self._launches[path].options for path, peer in self._peers.items() if _is_serving(peer)]
 
     def _reload(self) -> None:
         """Handle SIGHUP: reread certificates, the list of directories and the file of `--apply`, and end all pauses."""
@@ -409,7 +409,7 @@ class MachineSupervisor:
         if self._has_resigned(path):
             self._resignations[path] = bool(self._board.hangs[slot])
         self._board.release(slot)
-        if child.code == 0 and _status_of(child).startswith(NOT_ADMITTED):
+        if _status_of(child) == ADMITTED:
             self._returned.add(path)
         if child.code == EXIT_IO_ERROR and scan is not None:
             self._planner.failed[path] = scan
@@ -519,7 +519,7 @@ class MachineSupervisor:
         starting = [
             f"{label}{task.child.reported.get('STATUS', 'starting')}"
             for label, task in tasks.items()
-            if task.child is not None and not task.is_ready
+            if task.child is not None and not _is_serving(task)
         ]
         if self._first_ready_s is None or not self._ready_peers():
             return starting or [disk.message for disk in self._plan.disks if disk.problem] or ["starting"]
@@ -601,6 +601,11 @@ class MachineSupervisor:
 
 def _status_of(peer: Child | None) -> str:
     return "" if peer is None else peer.reported.get("STATUS", "")
+
+
+def _is_serving(peer: Task) -> bool:
+    """A peer reports READY only once, and may have lost its place in the ring since."""
+    return peer.is_ready and not _status_of(peer.child).startswith(NOT_ADMITTED)
 
 
 def _is_stuck_in_disk(peer: Child) -> bool:

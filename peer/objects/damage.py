@@ -282,7 +282,8 @@ class Damage:
                     del entries[entry]
                     await self.forget(entry.bucket, entry.key, entry.place, entry.holder)
             except AtollError:
-                self.undecided += bytes_too
+                if bytes_too:
+                    self.undecided += 1
 
         await self._replica.throttle.each(list(entries), check, CONCURRENCY, rests=bytes_too)
         return list(entries), None if page.bound is None else page.bound + b"\0"

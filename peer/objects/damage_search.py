@@ -137,7 +137,7 @@ class _EntryCounter:
 
     @property
     def is_empty(self) -> bool:
-        """False until the count has ended."""
+        """Whether a finished count has found no entry."""
         return self.is_owner and not self.total and not self._start
 
     def advance(self) -> None:

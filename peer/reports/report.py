@@ -353,8 +353,8 @@ class Report(TypedDict, total=False):
     """An unfinished restore, if this peer watches it."""
     backups: list[BackupReport]
     """Absent if its version cannot take part in backups."""
-    loads_backups: bool
-    """Whether it has yet to read their settings after its start. Versions before 0.33.1 do not say."""
+    is_loading_backups: bool
+    """Whether it has yet to read the backups' settings after its start. Versions before 0.33.1 do not say."""
     damage: str
     """What is wrong with the structure of its database."""
     damage_found_s: list[int]

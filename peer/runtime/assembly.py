@@ -498,7 +498,7 @@ class Assembly:
             is_stuck=self.network.is_stuck,
         )
         self.healing.workers.expect(*self.system_workers, self.backups.worker, self.accounts.counting)
-        self.running.backups, self.running.loads_backups = self.backups.reports, self.backups.is_loading
+        self.running.backups, self.running.is_loading_backups = self.backups.reports, self.backups.is_loading
         self.running.restore = lambda: self.backups.restores.report
         note = partial(self.reporter.process, "client_hidden", level=WARNING)
         proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)

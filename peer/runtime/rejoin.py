@@ -53,9 +53,10 @@ NO_MAJORITY = (
     " (docs/troubleshoot.md, A lost majority)"
 )
 NOT_ADMITTED = "it waits to be admitted under a new id"
-IF_MOST_ARE_LOST = (
-    "If most peers have lost their databases, none can admit it: stop Atoll and put the complete databases back, or see"
-    ' "A lost majority" in docs/troubleshoot.md'
+ADMITTED = "it was admitted under a new id, and starts"
+IF_NOT_ADMITTED = (
+    "That needs a majority, so start the peers that are down. If most have lost their databases, stop Atoll and"
+    ' put the complete databases back, or see "A lost majority" in docs/troubleshoot.md'
 )
 
 
@@ -144,7 +145,7 @@ async def come_back(
     log.warning(
         "%s. This peer keeps its chunks, and comes back under the new id %s, in the place of %s, once the others admit it."
         " %s",
-        why, back.id, back.former, IF_MOST_ARE_LOST,
+        why, back.id, back.former, IF_NOT_ADMITTED,
     )  # fmt: skip
     member = member_of(asked, back.id, directory.total_bytes)
     if known.weight:

@@ -208,8 +208,11 @@ async def _run_until_signal(
         with _report_if_slow(supervisor, why) as is_slow:
             await _pause(returns_s - loop.time(), stop)
             returns_s = loop.time() + RETURNS_EVERY_S
-            is_admitted = await _come_back(present, directory, why, stop)
-        if not is_admitted or (shared is not None and is_slow.is_set()):
+            if not await _come_back(present, directory, why, stop):
+                return
+        supervisor.set_peer(lambda: [rejoin.ADMITTED])
+        supervisor.report()
+        if shared is not None and is_slow.is_set():
             return  # as above: `serve` may have closed the clients' ports
 
 
@@ -219,7 +222,7 @@ def _report_if_slow(supervisor: Supervisor, why: AtollError) -> Iterator[asyncio
 
     def report() -> None:
         is_slow.set()
-        supervisor.set_peer(lambda: [f"{rejoin.NOT_ADMITTED}, because {why}. {rejoin.IF_MOST_ARE_LOST}"])
+        supervisor.set_peer(lambda: [f"{rejoin.NOT_ADMITTED}, because {why}. {rejoin.IF_NOT_ADMITTED}"])
         supervisor.report()
 
     is_slow = asyncio.Event()

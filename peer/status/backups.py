@@ -22,7 +22,7 @@ from peer.reports.records import BackupState, BackupSummary, Reason, Severity
 from peer.reports.report import MachineReport, Report
 from peer.status.health_texts import remedy as standard_remedy
 from peer.status.node_status import CAUTION, FINE, URGENT
-from peer.status.summary.facts import START_S
+from peer.status.summary.facts import have_just_started
 
 FAILURE_GRACE_S: Final = 60
 """A failing backup causes a warning only after this long, as its target may just be restarting; at once if it is late, too,
@@ -515,11 +515,14 @@ def evaluate_backups(
     by_name: dict[str, list[BackupHealth]] = {}
     infos = list(infos)
     names_by_host = {part["host_name"]: part["name"] for info in infos if (part := info.get("machine"))}
-    is_starting = all(info.get("process", {}).get("uptime_s", START_S) < START_S for info in infos)
+    is_starting = have_just_started(infos)
+    unseen = {report["name"] for info in infos for report in info.get("backups", ()) if report.get("unseen")}
     for info in infos:
         # `atoll setup` is what installs Atoll as a system service.
         by_setup = bool((machine := info.get("machine")) and machine.get("service"))
         for report in info.get("backups", ()):
+            if not report["leads"]:  # a new leader polls some peers before it has checked the target
+                report = report | {"unseen": report["name"] in unseen}
             moved = _moved_disks(report["machine"], machine, names_by_host)
             backup = BackupHealth(report, info["wall_us"], machines, unwritable, by_setup, moved, is_starting)
             by_name.setdefault(report["name"], []).append(backup)
@@ -527,8 +530,6 @@ def evaluate_backups(
     for backup in chosen:  # each peer knows only its own disk
         backup.same_disk = any(other.same_disk for other in by_name[backup.name])
         backup.used_part = max(other.used_part for other in by_name[backup.name])
-        if not backup.report["leads"]:  # a new leader polls the others before it has checked the target
-            backup.is_unseen = any(other.is_unseen for other in by_name[backup.name])
         backup.covered_by = next((other.name for other in chosen if backup.is_covered_by(other)), None)
     return chosen
 

@@ -123,7 +123,9 @@ OBJECTS_DAMAGED = _code(
 ORIGINAL_DISKS: Final = (
     "If the data disks are copies or were rolled back, stop Atoll, put the original disks back, and start it again."
     " Keep the present disks: files stored meanwhile are only on them, so download those first."
+    " After the start, a file still counts as damaged until Atoll has checked it again."
 )
+"""`atoll repair damaged` of 0.33.0 looks for exactly this text."""
 STARTING: Final = "starting"
 """The `case` of the comparisons that every peer makes after its start."""
 MAY_BE_LOST: Final = "may_be_lost"
@@ -133,17 +135,21 @@ RECHECKING: Final = "rechecking"
 
 
 def objects_damaged(count: int) -> Reason:
-    purpose = "list the damaged files, and restore them with the command that this prints"
     return OBJECTS_DAMAGED(
-        f"{counted(count, 'object')} cannot be read: no peer has all of the bytes",
-        **advice(step("run", purpose=purpose, command="atoll repair damaged")),
+        f"{counted(count, 'object')} cannot be read: no peer has all of the bytes", **advice(_list_damaged())
     )
 
 
-def objects_rechecked(count: int) -> Reason:
+def _list_damaged() -> Step:
+    purpose = "list the damaged files, and restore them with the command that this prints"
+    return step("run", purpose=purpose, command="atoll repair damaged")
+
+
+def objects_being_rechecked(count: int) -> Reason:
     purpose = "Atoll has checked the damaged files again, for which all peers must answer"
-    message = f"{counted(count, 'object')} could not be read before the last start: the bytes may be back"
-    return OBJECTS_DAMAGED(message, **advice(step("wait", purpose=purpose))) | {"case": RECHECKING}
+    message = f"{counted(count, 'object')} could not be read before a peer restarted: the bytes may be back"
+    steps = step("wait", purpose=purpose), _list_damaged() | {"otherwise": "that takes too long"}
+    return OBJECTS_DAMAGED(message, **advice(*steps)) | {"case": RECHECKING}
 
 
 LINK_DOWN = _code("link_down", "Check cables, routes and firewalls between the machines.", _serious(60))

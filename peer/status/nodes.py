@@ -34,9 +34,10 @@ def _with_standing(facts: records.NodeFacts, snapshot: Snapshot) -> records.Node
     """Add the "standing", which sums the member up in a word. Some words need more than the member's own facts."""
     node = node_status.with_standing(facts)
     # A member that is rolled back was started from an old copy of its data.
-    if node["id"] in snapshot.rolled_back & snapshot.dead and not node_status.has_unusable_disk(node):
+    is_disk_usable = not node_status.has_unusable_disk(node)
+    if is_disk_usable and node["id"] in snapshot.rolled_back & snapshot.dead:
         node["standing"]["word"] = node_status.ROLLED_BACK
-    elif any(member.id == node["id"] for member in snapshot.without_database):
+    elif is_disk_usable and any(member.id == node["id"] for member in snapshot.without_database):
         node["standing"]["word"] = node_status.NO_DATABASE
     elif node["id"] in snapshot.awaited:
         node["standing"]["word"], node["standing"]["look"] = "joining", node_status.CAUTION

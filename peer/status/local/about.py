@@ -99,7 +99,7 @@ def about(sources: Sources) -> Report:
         "notifications": running.notifications(),
         "alerts": running.alerts(),
         "backups": running.backups(),
-        "loads_backups": running.loads_backups(),
+        "is_loading_backups": running.is_loading_backups(),
         "restore": running.restore(),
         "losses": running.losses() | {"lacked_chunks": running.lacked_chunks},
         "old_seals": running.old_seals(),  # a secret is still encrypted with a former cluster key

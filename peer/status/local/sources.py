@@ -76,7 +76,7 @@ class Running:
     alerts: Callable[[], dict[str, AlertReport]] = dict
     """For each receiver of alerts: what was last sent to it, and whether sending fails."""
     backups: Callable[[], list[BackupReport]] = list
-    loads_backups: Callable[[], bool] = bool
+    is_loading_backups: Callable[[], bool] = bool
     restore: Callable[[], RestoreReport | None] = lambda: None
     losses: Callable[[], LossReport] = LossReport
     """The damaged objects that no peer can repair."""

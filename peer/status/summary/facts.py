@@ -10,6 +10,7 @@ from peer.status.health_texts import RECHECKING
 
 if TYPE_CHECKING:
     from peer.reports.records import ClusterFacts, Node, Reason
+    from peer.reports.report import Report
 
 MOVING_CODES: Final = frozenset(
     {"ring_changing", "chunks_moving", "catching_up", "changes_missed", "hints_dropped", "fragments_moving"}
@@ -155,6 +156,10 @@ def is_unheard_of(node: Node) -> bool:
 
 def has_just_started(cluster: ClusterFacts) -> bool:
     return "peer" in cluster and cluster["peer"].get("uptime_s", START_S) < START_S
+
+
+def have_just_started(reports: Iterable[Report]) -> bool:
+    return all(report.get("process", {}).get("uptime_s", START_S) < START_S for report in reports)
 
 
 def is_starting(cluster: ClusterFacts) -> bool:

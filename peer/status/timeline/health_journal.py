@@ -19,7 +19,7 @@ from peer.status.disks import problem_text
 from peer.status.health_texts import STARTING
 from peer.status.members import Snapshot
 from peer.status.node_status import DISK_CODES, is_skewed
-from peer.status.summary.facts import START_CODES, START_S, codes_of
+from peer.status.summary.facts import START_CODES, codes_of, have_just_started
 from peer.status.timeline.journal import CLOCK, DISK, ERROR, INFO, REPAIR, RING, WARNING, Journal
 from peer.status.verdict.clocks import skew_of
 
@@ -35,7 +35,7 @@ def _is_start(snapshot: Snapshot, health: Health) -> bool:
     return (
         codes_of(health["reasons"]) <= START_CODES
         and all(snapshot.state(member) == "unknown" for member in snapshot.dead)
-        and all(report.get("process", {}).get("uptime_s", START_S) < START_S for report in reports)
+        and have_just_started(reports)
     )
 
 

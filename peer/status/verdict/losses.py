@@ -75,15 +75,14 @@ def _is_rechecking(snapshot: Snapshot) -> bool:
 
 def backup_may_be_newer(snapshot: Snapshot) -> bool:
     """Whether a backup has yet to check its target after a start. Only that reveals a snapshot of all disks (BACKUP-6)."""
-    is_loading = any(snapshot.info(member.id).get("loads_backups") for member in snapshot.answering)
+    is_loading = any(snapshot.info(member.id).get("is_loading_backups") for member in snapshot.answering)
     is_unseen = any(backup.is_unseen and not backup.report["problem"] for backup in snapshot.backups)
     return (is_loading or is_unseen) and _since_last_start_s(snapshot) < START_S
 
 
-def may_lose_data(snapshot: Snapshot, members: Collection[str]) -> bool:
-    """Whether so many members can hold all copies of a chunk, or more fragments than it can spare."""
-    # A write may have skipped a further member, and only a dead one may have the hint.
-    count, seats = len(members) + bool(snapshot.dead), snapshot.epoch.seats
+def may_lose_data(snapshot: Snapshot, members: Collection[str], further: int = 0) -> bool:
+    """Whether these and `further` members can hold all copies of a chunk, or more fragments than it can spare."""
+    count, seats = len(members) + further, snapshot.epoch.seats
     is_beyond_code = (
         seats is not None and count > min(len(seats.member_ids), seats.code.width) - seats.code.k >= 0
     )
@@ -103,7 +102,9 @@ def with_losses(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
     others = [reason for reason in reasons if reason["code"] != "chunks_missing"]
     may_be_copies = any(snapshot.info(one).get("losses", {}).get("lacked_chunks") for one in snapshot.damaged)
     if lost := losses(snapshot)["objects"]:
-        damaged = texts.objects_rechecked(lost) if _is_rechecking(snapshot) else texts.objects_damaged(lost)
+        damaged = (
+            texts.objects_being_rechecked(lost) if _is_rechecking(snapshot) else texts.objects_damaged(lost)
+        )
         if may_be_copies:
             damaged = _originals_first(
                 damaged, "run `atoll repair damaged`, which says how to restore the files"

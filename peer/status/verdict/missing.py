@@ -87,9 +87,8 @@ def _may_have_data(snapshot: Snapshot, outage: Outage) -> bool:
 def _steps_if_cut_off(snapshot: Snapshot) -> list[Step]:
     """If only this peer's machine answers, the others may be fine. Then its own network is the first thing to check."""
     answering_machines = {member.zone for member in snapshot.answering}
-    has_heard_others = (
-        snapshot.rolled_back or snapshot.without_database
-    )  # so its network is an unlikely cause
+    # It has heard from those with an old or lost database, so its network is an unlikely cause.
+    has_heard_others = snapshot.rolled_back or snapshot.without_database
     if len(answering_machines) == 1 and len(snapshot.machines) > 1 and not has_heard_others:
         check = step_to_check_network(snapshot, answering_machines.pop())
         return [check | {"purpose": "it reaches no other machine"}]  # shown as a remark in parentheses

@@ -72,7 +72,7 @@ class Outage:
         return [step("restart", machine=machine, purpose="with all its disks")]
 
     def steps_to_put_database_back(self) -> list[Step]:
-        """For a member that has started without its database. That may have been a copy that broke off."""
+        """For a member without a database, which may only be missing because a copy was interrupted."""
         remark = "first put its complete databases back, if you still have them"
         return [step("restart", machine=self._machine, purpose=remark)]
 
@@ -108,7 +108,7 @@ class Outage:
         disk = disks.of_member[self._first.id]
         steps = self._supervisor_steps()[:1]  # an empty disk would not bring the data back
         if not steps:
-            steps = [step("restart", machine=machine, purpose=f"first mend {disk['path']}: {disk['remedy']}")]
+            steps = [step("restart", machine=machine, purpose=f"first fix {disk['path']}: {disk['remedy']}")]
         if self._first.id in disks.readable:  # it has only become read-only, so it can be copied
             steps.append(step("clone", machine=machine, path=disk["path"], otherwise="it stays read-only"))
         return steps

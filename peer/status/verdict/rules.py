@@ -193,12 +193,14 @@ def _members_behind(snapshot: Snapshot) -> Iterator[Reason]:
 def _damage(snapshot: Snapshot) -> Iterator[Reason]:
     is_repairable = not losses(snapshot)["objects"] and len(snapshot.epoch.members) > 1
     doubtful = snapshot.damaged | snapshot.behind | snapshot.dead | snapshot.with_missed_writes
+    # A write may have skipped a further member, and only a dead one may have the hint.
+    may_be_lost = may_lose_data(snapshot, doubtful, further=1 if snapshot.dead else 0)
     for member in snapshot.living:
         if count := snapshot.healing(member.id).get("damaged"):
             reason = texts.chunks_damaged(
                 member.name, count, has_fragments=snapshot.has_fragments, is_repairable=is_repairable
             )
-            yield reason | {"case": texts.MAY_BE_LOST} if may_lose_data(snapshot, doubtful) else reason
+            yield reason | {"case": texts.MAY_BE_LOST} if may_be_lost else reason
         if count := snapshot.healing(member.id).get("damaged_rows"):
             yield texts.rows_damaged(member.name, count, is_repairable=is_repairable)
 

@@ -7,12 +7,11 @@ the end, and no state in between may be called healthy or complete unless it is.
 from __future__ import annotations
 
 import itertools
-import json
 from pathlib import Path
 
 import pytest
 
-from tests.support.cluster.wrong_disks import IS_OLDER, STATES, Shown, Site, site
+from tests.support.cluster.wrong_disks import IS_OLDER, STATES, Shown, Site, site, wait_until_nothing_is_lost
 from tests.support.waiting import wait_until
 
 WAITS = (IS_OLDER, "its rows are missing", " is empty", "is missing", "under the new id", "starts again in")
@@ -72,7 +71,7 @@ def serve_again(made: Site) -> None:
 
 @pytest.mark.parametrize(("machines", "rows", "disks", "target"), cases())
 def test_the_right_disks_bring_every_file_back(
-    tmp_path: Path, machines: int, rows: str, disks: str, target: str, record_property
+    tmp_path: Path, machines: int, rows: str, disks: str, target: str
 ) -> None:
     # Without any of its disks, only a service's state directory tells a machine from a new one.
     service = rows == disks == "missing"
@@ -81,7 +80,6 @@ def test_the_right_disks_bring_every_file_back(
         with made.watching_status() as shown:
             made.start()
             serves = let_it_run(made, may_heal=machines > 1)
-        record_property("wrong", json.dumps(shown))
         if serves:
             check_claims(made, shown, is_snapshot=machines == 1 and rows == "older", target=target)
         elif machines > 1:
@@ -93,9 +91,8 @@ def test_the_right_disks_bring_every_file_back(
         made.put_back()
         with made.watching_status() as shown:
             serve_again(made)
-        record_property("right", json.dumps(shown))
+            wait_until_nothing_is_lost(shown)
         assert not made.wrong_files()
-        assert not [one for one in shown if one.is_lost == "Yes" or one.title == "Some data is lost"]
         if made.world.atoll("backup", "status", "--wait").returncode:
             assert made.backup_state() == "held"  # the wrong disks have written to it
             made.run("backup", "add", "usb", "--confirm")

@@ -35,6 +35,12 @@ class Shown(NamedTuple):
     because: str
 
 
+def wait_until_nothing_is_lost(shown: list[Shown]) -> None:
+    """Status must not have called anything lost on the way there. A held backup is no loss of the cluster's."""
+    wait_until(lambda: shown and (shown[-1].is_lost == "No" or "held backup" in shown[-1].because))
+    assert not [one for one in shown if one.is_lost == "Yes" or one.title == "Some data is lost"], shown
+
+
 def copy(source: Path, target: Path) -> None:
     shutil.copytree(source, target, symlinks=True, ignore=shutil.ignore_patterns("ballast"))
 
@@ -160,7 +166,7 @@ class Site:
                     if summary := json.loads(answer.body).get("summary"):
                         is_lost = summary["answers"][1]
                         now = Shown(summary["title"], summary["told"], is_lost["answer"], is_lost["because"])
-                        shown.extend([] if now in shown else [now])
+                        shown.extend([] if now in shown[-1:] else [now])
 
         with ThreadPoolExecutor(1) as thread:
             watcher = thread.submit(watch)

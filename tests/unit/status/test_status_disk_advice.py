@@ -155,4 +155,4 @@ def test_a_needed_disk_with_a_rare_problem_gets_the_remedy_of_its_supervisor() -
             "m1", f"/mnt/disk{number}", "failed", world.member(name).id, "a file is missing", "write it"
         )
     remedy = world.told()["summary"]["todo"]["remedy"]
-    assert "first mend /mnt/disk2: write it" in remedy and "Mount" not in remedy
+    assert "first fix /mnt/disk2: write it" in remedy and "Mount" not in remedy

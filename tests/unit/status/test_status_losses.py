@@ -35,6 +35,7 @@ def test_damage_is_certain_only_if_it_was_checked_since_the_last_start(
     assert (summary["title"], summary["answers"][1]["answer"]) == expected
     assert ("cannot be read" in str(cluster)) == ("no peer can repair" in str(cluster)) == is_certain
     assert [reason["code"] for reason in cluster["reasons"]] == ["objects_damaged"], "the alert stays"
+    assert "`atoll repair damaged`" in summary["advice"][0], "the check may wait for a dead peer"
     client = Mock(cluster=lambda: Mock(raw=cluster), backups=list)
     assert ("delete none" in next(_repair_advice(client))) != is_certain
 
@@ -48,7 +49,7 @@ FOLLOWER = report(leads=False)
         (5, {"backups": [report()]}, {"backups": [FOLLOWER | {"unseen": True}]}, "No"),
         (5, {"backups": [report(unseen=True)]}, {"backups": [FOLLOWER]}, "Not known"),
         (5, {"backups": [FOLLOWER]}, {"backups": [FOLLOWER | {"unseen": True}]}, "Not known"),
-        (5, {"loads_backups": True}, {}, "Not known"),
+        (5, {"is_loading_backups": True}, {}, "Not known"),
         (5, {"backups": [report(unseen=True, problem="newer", cause="newer", held=True)]}, {}, "Perhaps"),
         (5, {"backups": [report(unseen=True, problem="unplugged", cause="marker")]}, {}, "No"),
         (9000, {"backups": [report(unseen=True)]}, {}, "No"),
@@ -70,6 +71,7 @@ def test_a_backup_without_a_leader_is_not_blamed_for_the_time_in_which_atoll_was
     old = report(leads=False, unseen=True, machine="m1", complete_us=NOW - 86_400 * S)
     for member in world.epoch.members:
         world.more[member.name] = {"process": {"uptime_s": uptime_s}, "wall_us": NOW, "backups": [old]}
+    world.more["m1-1"]["backups"] = [old | {"unseen": False}]  # the leader has polled it
     cluster = world.told()
     assert cluster["backups"][0]["state"] == state
     assert (cluster["summary"]["answers"][1]["answer"] == "Not known") == (state == "copying")
