@@ -41,14 +41,18 @@ class ListingCheck:
         if len(self._orders_by_folder) < MAX_TRACKED_KEYS:
             self._orders_by_folder[order.folders()[0]] = order
 
+    async def note(self, folder: Listing) -> None:
+        """Stop tracking the folder's key, if this listing shows it in full."""
+        if folder.name in self._orders_by_folder and await _is_fully_listed(folder):
+            self._orders_by_folder.pop(folder.name, None)
+
     async def find_unlisted(self, list_area: Callable[[str], AsyncIterator[Listing]]) -> list[Order]:
         """Return the tracked keys that `list_area` does not show in full.
 
         Keys that have changed since the comparison began are ignored, because their copy may be in progress."""
         for area in sorted({order.area for order in self._orders_by_folder.values()}):
             async for folder in list_area(area):
-                if folder.name in self._orders_by_folder and await _is_fully_listed(folder):
-                    self._orders_by_folder.pop(folder.name, None)
+                await self.note(folder)
         return [order for order in list(self._orders_by_folder.values()) if await self._is_unchanged(order)]
 
     async def _is_unchanged(self, order: Order) -> bool:

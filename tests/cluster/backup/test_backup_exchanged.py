@@ -98,11 +98,16 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
 
 @pytest.mark.parametrize("end", ["stop", pytest.param("kill", marks=slow)])
 def test_a_half_copy_is_filled_up_after_a_start(site: Site, end: str) -> None:
+    def is_complete() -> bool:
+        backup = site.backup()
+        assert backup["state"] != "failing", backup
+        return backup["state"] == "complete"
+
     before = site.claimed()
     getattr(site.world, end)(0)
     site.exchange(site.half_copy())
     site.world.restart(0)
-    wait_until(lambda: site.backup()["state"] == "complete", "the backup is complete")
+    wait_until(is_complete, "the backup is complete")
     assert len(list((site.disk / "docs").iterdir())) == 41
     site.assert_complete("--at", before, warns=True)  # the files have their former times
     assert "may lack files that existed only between" in site.backup()["message"]
