@@ -63,6 +63,12 @@ def outside(home: Path, scans: Mapping[Path, DiskScan]) -> list[Path]:
     ]
 
 
+def why_outside(home: Path, path: Path, scan: DiskScan) -> str:
+    if scan.new_rows and not scan.rows:
+        return f"{path} has no database, and no link to one in {home}; if it is an unfinished copy, mount the original"
+    return f"the database of {path} is not in {home}; to move it, run `atoll setup --rows {home}`, or start with --yes"
+
+
 def plan_moves(machine: MachineConfig, identity: NetworkIdentity, scans: Mapping[Path, DiskScan]) -> MovePlan:
     """Changes nothing. Raises if a peer still runs, or if `machine.rows` is unfit for the existing or the new disks."""
     home = machine.rows

@@ -200,7 +200,7 @@ def no_cluster_to_join(state_file: Path | None) -> Exclusion:
 def rows_were_used(path: Path, scan: DiskScan, rows: Path) -> Exclusion:
     command = approval_command(path, create=not scan.exists)
     remedy = f"mount those disks; if they are lost, found a new cluster: `{command}`"
-    return Exclusion("waiting", f"it is empty, but {rows} holds the databases of earlier disks", remedy)
+    return Exclusion("waiting", f"it has no peer, but {rows} holds the databases of earlier disks", remedy)
 
 
 # --- empty directories that may be the mount points of unmounted disks

@@ -18,7 +18,7 @@ from peer.base.memory import Budget, memory_bytes
 from peer.errors import AtollError, Invalid
 from peer.machine import disks
 from peer.machine.children import Child, Children
-from peer.machine.database_moves import outside
+from peer.machine.database_moves import outside, why_outside
 from peer.machine.disks import DiskPlan, DiskScan, MachinePlan
 from peer.machine.network_identity import NetworkIdentity
 from peer.machine.settings import MachineConfig
@@ -117,10 +117,7 @@ class Planner:
         problems += Budget(memory_bytes(), len(plan.disks)).warnings()
         if (rows := plan.machine.rows) is not None:
             scans = {path: scan for path, scan in self.scans.items() if scan and not scan.lost_rows}
-            problems += [
-                f"the database of {path} is not in {rows}; to move it, run `atoll setup --rows {rows}`, or start with --yes"
-                for path in outside(rows, scans)
-            ]
+            problems += [why_outside(rows, path, scans[path]) for path in outside(rows, scans)]
         for text in (*plan.warnings, *problems):
             if text not in self._logged_warnings:
                 log.warning("%s", text)

@@ -230,6 +230,7 @@ class DamageSearch(Worker):
         report: LossReport = {
             "unsure": self._search.unsure + self._walk.unsure + len(self._unreadable),
             "checking": self._walked < self._replica.epoch.generation,
+            "is_search_due": self._search.done_with is None and self._search_mark() is not None,
         }
         if self._count.is_owner:
             report["objects"] = self._count.total

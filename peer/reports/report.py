@@ -99,6 +99,8 @@ class LossReport(TypedDict, total=False):
     """How much of its damage may be a loss, which it cannot decide now."""
     checking: bool
     """Whether it has yet to look for the chunks of its heads, after an operator's override."""
+    is_search_due: bool
+    """Whether it has damage, and has yet to ask the others for good copies. Versions before 0.33.1 do not say."""
     lacked_chunks: bool
     """Whether its disk lacked chunks at the start. Versions before 0.33.0 do not say."""
 

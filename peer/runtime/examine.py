@@ -30,7 +30,7 @@ from peer.base.system import exists
 from peer.errors import AtollError, StartupError
 from peer.reports.disk_fault import DATABASE_IS_OLDER
 from peer.reports.records import Certificate
-from peer.runtime import older_database, preflight, tls_options
+from peer.runtime import older_database, preflight, rejoin, tls_options
 from peer.runtime.cluster_file import known_peers
 from peer.runtime.selftest import TRIALS, try_packages
 from peer.runtime.settings import PeerConfig, is_initialised
@@ -207,9 +207,14 @@ def _directory(data: Path, running: bool) -> Iterator[Finding]:
 
 def _database_problem(data: Path, running: bool) -> Finding | None:
     try:
+        if running and rejoin.is_waiting(data):
+            return Finding("directory", PROBLEM, f"{data}: {rejoin.NOT_ADMITTED}", rejoin.IF_NOT_ADMITTED)
         is_older = older_database.was_asked(data) if running else older_database.is_older(data)
     except (AtollError, OSError) as error:
-        remedy = "mount its disk; if the database is lost, start the peer, which copies it from the others"
+        remedy = (
+            "mount its disk, or put the complete database back. If it is lost, start the peer, which copies it if a"
+            " majority of the peers still have theirs"
+        )
         return Finding("directory", PROBLEM, str(error), remedy)
     message = f"{data}: {DATABASE_IS_OLDER}"
     return Finding("directory", PROBLEM, message, older_database.remedy(data)) if is_older else None

@@ -39,7 +39,7 @@ from peer.rpc.peers import Peers
 from peer.runtime.cluster_file import known_cluster, note_cluster
 from peer.runtime.join import join, member_of
 from peer.runtime.settings import PEER_FILE, PeerConfig, damaged_message
-from peer.storage.datadir import RETURN_FILE, DataDir
+from peer.storage.datadir import PID_FILE, RETURN_FILE, DataDir, read_json
 from peer.storage.durable import sync_directory
 from ring.epoch import Epoch
 
@@ -97,6 +97,16 @@ def peer_id_in(directory: DataDir) -> str:
     if not isinstance(kept, dict) or not isinstance(kept.get("id"), str):
         raise StartupError(damaged_message(directory.path / PEER_FILE))
     return str(kept["id"])
+
+
+def is_waiting(data: Path) -> bool:
+    """Whether the peer that runs in `data` has asked for a new id, and has not started under it yet. Raises OSError,
+    StartupError."""
+    back, options = read_json(data / RETURN_FILE), read_json(data / PEER_FILE)
+    if not (isinstance(back, dict) and isinstance(options, dict) and back.get("former") == options.get("id")):
+        return False
+    # The file of an earlier process stays if the database was put back instead.
+    return (data / RETURN_FILE).stat().st_mtime_ns >= (data / PID_FILE).stat().st_mtime_ns
 
 
 def check_database(directory: DataDir) -> None:

@@ -147,7 +147,7 @@ def _list_damaged() -> Step:
 
 def objects_being_rechecked(count: int) -> Reason:
     purpose = "Atoll has checked the damaged files again, for which all peers must answer"
-    message = f"{counted(count, 'object')} could not be read before a peer restarted: the bytes may be back"
+    message = f"{counted(count, 'object')} may be damaged: the last check was before a peer restarted"
     steps = step("wait", purpose=purpose), _list_damaged() | {"otherwise": "that takes too long"}
     return OBJECTS_DAMAGED(message, **advice(*steps)) | {"case": RECHECKING}
 

@@ -7,6 +7,7 @@ here decides whether the backup is complete.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, Final
@@ -38,7 +39,9 @@ class FailureTracker:
         self._backlog = backlog
         self.by_activity: dict[str, Failure] = {}
         self.persistent = Failure(*stored) if stored else None
-        self._confirmed_s = env.now()
+        # The disk may have been mounted while Atoll was stopped, and a single test shows that.
+        was_unmounted = self.persistent is not None and self.persistent.cause in ("marker", "no-bucket")
+        self._confirmed_s = -math.inf if was_unmounted else env.now()
 
     def current(self) -> Failure | None:
         """Return the failure to show. It dates from the start of the persistent failure, if that is earlier."""

@@ -154,7 +154,7 @@ def _copies_left(cluster: ClusterFacts) -> str:
 def _damaged_objects(cluster: ClusterFacts) -> str:
     if "losses" not in cluster or not (count := cluster["losses"]["objects"]):
         return ""
-    state = "could not be read before a peer restarted" if facts.is_rechecking(cluster) else "cannot be read"
+    state = "may be damaged" if facts.is_rechecking(cluster) else "cannot be read"
     text = f"{counted(count, 'object')} {state}"
     if first := cluster["losses"].get("first"):
         text += f": {first['bucket']}/{first['key']}" + (f" and {count - 1:,} more" if count > 1 else "")

@@ -200,7 +200,10 @@ def _damage(snapshot: Snapshot) -> Iterator[Reason]:
             reason = texts.chunks_damaged(
                 member.name, count, has_fragments=snapshot.has_fragments, is_repairable=is_repairable
             )
-            yield reason | {"case": texts.MAY_BE_LOST} if may_be_lost else reason
+            # After a start with the wrong disk, the others may not have noticed yet that they lack these chunks, too.
+            report = snapshot.info(member.id).get("losses", {})
+            is_in_doubt = may_be_lost or (report.get("lacked_chunks") and report.get("is_search_due"))
+            yield reason | {"case": texts.MAY_BE_LOST} if is_in_doubt else reason
         if count := snapshot.healing(member.id).get("damaged_rows"):
             yield texts.rows_damaged(member.name, count, is_repairable=is_repairable)
 

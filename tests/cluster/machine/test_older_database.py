@@ -285,13 +285,17 @@ def test_a_machine_whose_databases_are_all_empty_refuses_clients(tmp_path: Path)
         made.wait_for_log("put the complete databases back", 3)
         wait_until(lambda: is_closed(made.machine.port), "clients are sent elsewhere")
         assert "if Atoll runs there, its log says" in made.world.atoll("--patience", "1", "status").stderr
-        made.stop()
+        for _ in ("while it waits", "after its stop"):
+            doctor = made.world.atoll("doctor", "--data", str(made.machine.disks[0]))
+            assert re.search(r"put the complete\s+databases?\s+back", " ".join(doctor.stdout.split())), doctor
+            made.stop()
 
         shutil.rmtree(made.ssd)
         (made.machine.place / "complete").rename(made.ssd)
         made.start()
         made.world.wait_healthy()
         assert not made.wrong_files()
+        assert "admitted" not in made.world.atoll("doctor", "--data", str(made.machine.disks[0])).stdout
 
 
 @pytest.mark.slow

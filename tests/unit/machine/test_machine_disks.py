@@ -16,6 +16,7 @@ import pytest
 
 from peer.errors import AtollError, Invalid, StartupError
 from peer.machine import disks, mounts
+from peer.machine.database_moves import why_outside
 from peer.machine.disks import DiskScan, MachinePlan
 from peer.machine.mounts import MountStamp, location_of, mount_of, parse_mounts
 from peer.machine.network_identity import NetworkIdentity
@@ -360,3 +361,11 @@ def test_the_first_format_of_the_record_is_read(tmp_path: Path) -> None:
     (second / "use-this-disk").touch()
     plan = planned(first, second)
     assert peers(plan)[1] == ("nas-1-disk2", 7403) and plan.disks[1].member == "00000000000000b2"
+
+
+def test_a_copy_that_lacks_the_link_to_its_database_is_not_told_to_move_it(tmp_path: Path) -> None:
+    path, fast = tmp_path / "a", tmp_path / "fast"
+    served(path, rows=fast)
+    (path / "rows").unlink()
+    scan = disks.scan_disk(path, MachineConfig(paths=(path,), rows=fast))
+    assert why_outside(fast, path, scan).endswith("mount the original")

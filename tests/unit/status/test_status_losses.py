@@ -85,3 +85,13 @@ def test_damage_beside_a_dead_peer_may_be_a_loss_as_the_third_may_have_missed_wr
     assert cluster["summary"]["answers"][1]["answer"] == "Not known"
     (finding,) = (one for one in checkup.health(cluster) if "has lost" in str(one))
     assert "by itself" not in str(finding)
+
+
+@pytest.mark.parametrize(("is_search_due", "answer"), [(True, "Not known"), (False, "No")])
+def test_chunks_that_a_wrong_disk_lacks_are_safe_only_once_the_others_were_asked(
+    is_search_due: bool, answer: str
+) -> None:
+    world = Machines(1, 1, 1)
+    world.healing["m1-1"] = {"damaged": 6}
+    world.more["m1-1"] = {"losses": {"lacked_chunks": True, "is_search_due": is_search_due}}
+    assert world.told()["summary"]["answers"][1]["answer"] == answer

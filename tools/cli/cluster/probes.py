@@ -158,7 +158,10 @@ class ProtocolChecks(ABC):
                 faults = [Finding(name, WARNING if is_risky else OK, f"skipped, as {why}")]
             except Unusable as why:
                 advice = "check the address, the key, this machine's clock and `atoll status`"
-                yield Finding("address", self.if_unusable, f"skipped from {name} on, as {why}", advice)
+                state = self.if_unusable
+                yield Finding(
+                    "address", state, f"skipped from {name} on, as {why}", "" if state == OK else advice
+                )
                 break
             except (OSError, HTTPException) as error:
                 faults = [Finding(name, WARNING, f"the request failed: {error}", "see the proxy's log")]

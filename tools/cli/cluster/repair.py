@@ -141,7 +141,7 @@ def _advice_without_damage(client: Client) -> Iterator[str]:
 def _repair_advice(client: Client) -> Iterator[str]:
     reasons = client.cluster().raw["reasons"]
     if any(reason.get("case") == RECHECKING for reason in reasons):
-        yield "these could not be read before a peer restarted; delete none until Atoll has checked them again"
+        yield "this list was last checked before a peer restarted; delete none of these until Atoll has checked it again"
     if any(ORIGINAL_DISKS in reason.get("remedy", "") for reason in reasons):
         yield ORIGINAL_DISKS
     backups = client.backups()
