@@ -83,7 +83,10 @@ def plan_moves(machine: MachineConfig, identity: NetworkIdentity, scans: Mapping
         if disks[path].state != "member":  # such as a copy of a disk, or one whose cache is in doubt (DISK-4)
             plan.warnings.append(f"{stays}: {disks[path].message}")
         elif not exists(rows / DATABASE):
-            plan.warnings.append(f"{stays}: it is missing; try again once its peer has run")
+            plan.warnings.append(
+                f"{stays}: it is missing; if the disk is an unfinished copy, mount the original, and otherwise try"
+                " again once its peer has run"
+            )
         elif not is_movable(rows):
             plan.warnings.append(
                 f"{stays}: {rows} is your own link or mount, or has other files; move it by hand"

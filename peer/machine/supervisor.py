@@ -236,7 +236,7 @@ class MachineSupervisor:
         return [path for path, peer in self._peers.items() if peer.child is not None]
 
     def _ready_peers(self) -> list[PeerConfig]:
-        return [self._launches[path].options for path, peer in self._peers.items() if _is_serving(peer)]
+        return [self._launches[path].options for path, peer in self._peers.items() if _is_ready_member(peer)]
 
     def _reload(self) -> None:
         """Handle SIGHUP: reread certificates, the list of directories and the file of `--apply`, and end all pauses."""
@@ -519,7 +519,7 @@ class MachineSupervisor:
         starting = [
             f"{label}{task.child.reported.get('STATUS', 'starting')}"
             for label, task in tasks.items()
-            if task.child is not None and not _is_serving(task)
+            if task.child is not None and not _is_ready_member(task)
         ]
         if self._first_ready_s is None or not self._ready_peers():
             return starting or [disk.message for disk in self._plan.disks if disk.problem] or ["starting"]
@@ -603,7 +603,7 @@ def _status_of(peer: Child | None) -> str:
     return "" if peer is None else peer.reported.get("STATUS", "")
 
 
-def _is_serving(peer: Task) -> bool:
+def _is_ready_member(peer: Task) -> bool:
     """A peer reports READY only once, and may have lost its place in the ring since."""
     return peer.is_ready and not _status_of(peer.child).startswith(NOT_ADMITTED)
 

@@ -102,7 +102,7 @@ class LossReport(TypedDict, total=False):
     is_search_due: bool
     """Whether it has damage, and has yet to ask the others for good copies. Versions before 0.33.1 do not say."""
     lacked_chunks: bool
-    """Whether its disk lacked chunks at the start. Versions before 0.33.0 do not say."""
+    """Whether its disk lacked chunks at the start, and has not healed since. Versions before 0.33.0 do not say."""
 
 
 class ServiceReport(TypedDict, total=False):

@@ -208,7 +208,10 @@ def _directory(data: Path, running: bool) -> Iterator[Finding]:
 def _database_problem(data: Path, running: bool) -> Finding | None:
     try:
         if running and rejoin.is_waiting(data):
-            return Finding("directory", PROBLEM, f"{data}: {rejoin.NOT_ADMITTED}", rejoin.IF_NOT_ADMITTED)
+            waits = (
+                f"the peer of {data} has lost its database or its place in the ring, and waits to join again"
+            )
+            return Finding("directory", PROBLEM, waits, rejoin.IF_NOT_ADMITTED)
         is_older = older_database.was_asked(data) if running else older_database.is_older(data)
     except (AtollError, OSError) as error:
         remedy = (

@@ -13,7 +13,7 @@ import gc
 import logging
 import os
 import signal
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
@@ -205,32 +205,39 @@ async def _run_until_signal(
                     "if `atoll peer` is started again on this directory, it joins again, under a new id"
                 )
             return
-        with _report_if_slow(supervisor, why) as is_slow:
-            await _pause(returns_s - loop.time(), stop)
-            returns_s = loop.time() + RETURNS_EVERY_S
-            if not await _come_back(present, directory, why, stop):
-                return
-        supervisor.set_peer(lambda: [rejoin.ADMITTED])
-        supervisor.report()
-        if shared is not None and is_slow.is_set():
+        pause_s = returns_s - loop.time()
+        returns_s = max(returns_s, loop.time()) + RETURNS_EVERY_S
+        was_slow = await _come_back_and_report(present, directory, why, stop, supervisor, pause_s)
+        if shared is not None and was_slow:
             return  # as above: `serve` may have closed the clients' ports
 
 
-@contextlib.contextmanager
-def _report_if_slow(supervisor: Supervisor, why: AtollError) -> Iterator[asyncio.Event]:
-    """After SLOW_RETURN_S, tell the supervisor why this peer waits, and set the event."""
+async def _come_back_and_report(
+    config: PeerConfig,
+    directory: DataDir,
+    why: AtollError,
+    stop: asyncio.Event,
+    supervisor: Supervisor,
+    pause_s: float = 0.0,
+) -> bool:
+    """Pause, and `_come_back`. If that takes over SLOW_RETURN_S, report why this peer waits, and return True."""
+    is_slow = False
 
-    def report() -> None:
-        is_slow.set()
+    def report_wait() -> None:
+        nonlocal is_slow
+        is_slow = True
         supervisor.set_peer(lambda: [f"{rejoin.NOT_ADMITTED}, because {why}. {rejoin.IF_NOT_ADMITTED}"])
         supervisor.report()
 
-    is_slow = asyncio.Event()
-    timer = asyncio.get_running_loop().call_later(SLOW_RETURN_S, report)
+    timer = asyncio.get_running_loop().call_later(SLOW_RETURN_S, report_wait)
     try:
-        yield is_slow
+        await _pause(pause_s, stop)
+        if await _come_back(config, directory, why, stop):
+            supervisor.set_peer(lambda: [rejoin.ADMITTED])
+            supervisor.report()
     finally:
         timer.cancel()
+    return is_slow
 
 
 async def _settle_older_database(
@@ -250,7 +257,7 @@ async def _settle_older_database(
         cluster_file.note_left(directory)
         stop.set()
     elif why is not None:
-        await _come_back(config, directory, why, stop)
+        await _come_back_and_report(config, directory, why, stop, supervisor)
 
 
 async def _pause(delay_s: float, stop: asyncio.Event) -> None:

@@ -367,7 +367,8 @@ class Comparison:
         for area in differing if self._audits else ():  # a key may have been deleted before its repair
             async for folder in self._listing.list_touched(area):
                 await self._audit(folder)
-                await self._listing_check.note(folder)  # it may no longer count as touched afterwards
+                # Listing a whole area resets its touched folders, so `find_unlisted` would not see this one.
+                await self._listing_check.note(folder)
         if unlisted := await self._listing_check.find_unlisted(self._listing.list_touched):
             await self._withdraw_claim()
             raise UnlistedKeys(display_name(unlisted[0]), other_count=len(unlisted) - 1)

@@ -39,9 +39,9 @@ class FailureTracker:
         self._backlog = backlog
         self.by_activity: dict[str, Failure] = {}
         self.persistent = Failure(*stored) if stored else None
-        # The disk may have been mounted while Atoll was stopped, and a single test shows that.
-        was_unmounted = self.persistent is not None and self.persistent.cause in ("marker", "no-bucket")
-        self._confirmed_s = -math.inf if was_unmounted else env.now()
+        # The target may have come back while Atoll was stopped, and a single test shows that.
+        was_away = self.persistent is not None and self.persistent.cause in ("marker", "no-bucket")
+        self._confirmed_s = -math.inf if was_away else env.now()
 
     def current(self) -> Failure | None:
         """Return the failure to show. It dates from the start of the persistent failure, if that is earlier."""

@@ -47,6 +47,8 @@ def about(sources: Sources) -> Report:
     database_bytes = rows.used_bytes
     # This path is None unless the database is on another disk than the chunks.
     database_path = sources.directory.rows_apart
+    if not (sources.chunks.store.damaged or sources.chunks.store.fragments.damaged):
+        running.lacked_chunks = False  # later damage is no sign of a wrong disk
     return {
         **watched(sources),
         **_machine(sources),

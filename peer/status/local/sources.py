@@ -65,7 +65,7 @@ class Running:
     damage: str = ""
     """What is wrong with the structure of the metadata database; "" if nothing is known to be."""
     lacked_chunks: bool = False
-    """Whether the disk lacked chunks at the start, as an older or unfinished copy does."""
+    """Whether the disk lacked chunks at the start, as an older or unfinished copy does, and has not healed since."""
     keys: BucketKeys | None = None
     is_dev: bool = False
     """Whether `atoll dev` runs this peer."""

@@ -103,6 +103,12 @@ def test_a_file_whose_bytes_were_freed_since_the_copy_is_not_called_well(tmp_pat
         made.run("rm", "kept/old/1")
         made.world.wait_healthy()
 
+        with segment.open("r+b") as file:  # later damage is not blamed on a copy of the disk
+            file.seek(file.read().index(made.files["old/2"][1000:1032]))
+            file.write(b"rotten")
+        wait_until(lambda: "old/2" in made.world.atoll("repair", "damaged").stdout, "scrub finds it")
+        assert "original disks" not in str(made.machine.json_of("/v1/cluster")["reasons"])
+
 
 def last_commit(made: Site) -> int:
     with closing(OfflineRows(made.machine.disks[-1] / "rows" / "atoll.db")) as rows:
@@ -295,7 +301,7 @@ def test_a_machine_whose_databases_are_all_empty_refuses_clients(tmp_path: Path)
         made.start()
         made.world.wait_healthy()
         assert not made.wrong_files()
-        assert "admitted" not in made.world.atoll("doctor", "--data", str(made.machine.disks[0])).stdout
+        assert "holds a peer" in made.world.atoll("doctor", "--data", str(made.machine.disks[0])).stdout
 
 
 @pytest.mark.slow

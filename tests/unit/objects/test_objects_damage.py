@@ -95,6 +95,10 @@ def test_the_list_counts_as_checked_only_after_a_review_that_has_decided_every_e
             return search.report()["checked_s"]
 
         await until(lambda: search.report()["objects"])
+        assert search.report()["is_search_due"]
+        while await search._search.step():
+            pass
+        assert not search.report()["is_search_due"]
         await peer.replica.env.sleep(300)
         world.silence(stores[2].peer)
         assert await checked_s_after_review() >= 300
