@@ -197,7 +197,7 @@ class DamageSearch(Worker):
         self._notes = meta.Notes(self.env, rows)
         self._walked: int = self._notes.load(_WALKED, 0)
         """The generation of the ring in which the last complete walk began."""
-        self._walk_wanted = False
+        self._walk_wanted = self._has_met_loss = False
         self._listed = 0
         self._checked_s = _LONG_AGO_S
         """When the list was last empty, or a review began that decided all its entries."""
@@ -312,7 +312,11 @@ class DamageSearch(Worker):
     async def _look_for(self, store: ChunkStore, key: bytes) -> None:
         name = key[-NAME_BYTES:]
         if await self._chunks.fragments.is_held(name):
+            # A disk that has come back may have the bytes without a reference, so anti-entropy would not offer them.
+            if self._has_met_loss:
+                await self._scrub.rebuild(store, key)
             return
+        self._has_met_loss = True
         async for page in self._pages(store.tables.refs, key, key + KEYS_END, JOBS_PER_STEP):
             for reference, row in page:
                 with suppress(Corrupt):  # scrub repairs a damaged reference

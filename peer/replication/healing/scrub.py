@@ -409,13 +409,13 @@ class Scrub(Worker):
         except Corrupt:
             store.on_change(key)  # its references no longer count as copies
             self._note_damaged(store.tables.chunks, key)
-            await self._rebuild(store, key, bad_row=True)
+            await self.rebuild(store, key, bad_row=True)
             return len(row)
         # The bytes may have been read from a faulty copy of this disk, or through a loose cable.
         if state == QUARANTINED and await self._verify(store, key[2:], extent) is None:
             await durable(self.env, partial(store.damage.unquarantine, key[2:], extent))
         if store.find(key[2:]) is None:
-            await self._rebuild(store, key)
+            await self.rebuild(store, key)
         return extent.record_bytes
 
     async def _check_record(self, name: bytes, extent: Extent) -> None:
@@ -470,7 +470,7 @@ class Scrub(Worker):
             read(lease.buffer, lease.until(lambda _, result: ended.set_result(result)))
         return await ended
 
-    async def _rebuild(self, store: ChunkStore, key: bytes, *, bad_row: bool = False) -> None:
+    async def rebuild(self, store: ChunkStore, key: bytes, *, bad_row: bool = False) -> None:
         """Fetch a chunk that has no good bytes here, if it has an intact reference. Anti-entropy retries failures."""
         rows = await read_rows(self.env, self._rows, partial(store.references_of, key, 1_000))
         references = [(a, back) for a, back in rows if back is not None]
