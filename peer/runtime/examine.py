@@ -34,7 +34,15 @@ from peer.runtime import older_database, preflight, rejoin, tls_options
 from peer.runtime.cluster_file import known_peers
 from peer.runtime.selftest import TRIALS, try_packages
 from peer.runtime.settings import PeerConfig, is_initialised
-from peer.storage.datadir import KEY_FILE, ROOT_FILE, WANTED_OPEN_FILES, DataDir, check_rows_link
+from peer.storage.datadir import (
+    CLUSTER_FILE,
+    KEY_FILE,
+    PEER_FILE,
+    ROOT_FILE,
+    WANTED_OPEN_FILES,
+    DataDir,
+    check_rows_link,
+)
 from peer.storage.syscalls import file_system, punch_hole
 from peer.tls.certificates import Certificates, Files
 
@@ -179,6 +187,10 @@ def _directory(data: Path, running: bool) -> Iterator[Finding]:
         return
     if is_initialised(data) and (problem := _database_problem(data, running)):
         yield problem
+        return
+    if not is_initialised(data) and exists(data / CLUSTER_FILE):
+        remedy = "if this is an unfinished copy, mount the original; otherwise start Atoll, and do what its log says"
+        yield Finding("directory", PROBLEM, f"a peer has run in {data}, but {PEER_FILE} is missing", remedy)
         return
     for concern in concerns:
         yield Finding("directory", WARNING, concern.message, concern.remedy)

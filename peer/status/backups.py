@@ -150,7 +150,7 @@ class BackupHealth:
         is_starting: bool = False,
     ) -> None:
         self.report, self.now_us, self.name = report, now_us, report["name"]
-        self._by_setup, self._moved = by_setup, moved
+        self._by_setup, self._moved, self._is_starting = by_setup, moved, is_starting
         self._host = moved.host if moved else report["machine"]
         self.covered_by: str | None = None
         """While this backup's disk is unplugged, the name of the backup that takes its place."""
@@ -234,7 +234,7 @@ class BackupHealth:
             action = f"Check the target, then run `atoll backup check {self.name} --all`."
             if check["found"] > check["mended"]:
                 action += " Keep any former disk of the backup: it may have what could not be copied again."
-            faults["damaged"] = _Fault(f"{damage}; {check['mended']:,} copied again", action)
+            faults["damaged"] = _Fault(f"{damage}; {check['mended']:,} of them copied again", action)
         if self._is_late and not self.problem and not report["held"]:
             faults["late"] = _Fault(self._describe_delay(), _LATE_REMEDY.format(name=self.name))
         return faults
@@ -244,7 +244,9 @@ class BackupHealth:
             return "copying everything takes long"
         if self._filling:
             return "its search for missed changes has not ended"
-        return "it does not keep up with the changes"
+        return (
+            "it is catching up after a start" if self._is_starting else "it does not keep up with the changes"
+        )
 
     @property
     def _holds_deletions(self) -> bool:

@@ -173,6 +173,8 @@ class ClusterView:
         if name == self._replica.me and not self._replica.is_member:
             raise Unavailable("this peer has left the ring and is stopping; ask another one")
         matches = [m for m in self._replica.epoch.members if name in (m.id, m.name)]
+        if not matches and name == self._replica.me:  # the change of the ring that is under way removes it
+            matches = [m for m in self._replica.epoch.everybody if m.id == name]
         if not matches:
             raise NotFound(
                 f"there is no peer {name[:80]!r}; GET /v1/cluster/nodes lists them", code="NoSuchNode"
@@ -299,7 +301,7 @@ class ClusterView:
     def overview_of(self, snapshot: Snapshot, *, named: bool = False) -> records.Cluster:
         """The answer of /v1/cluster. With `named`, it has the name of the first damaged object.
 
-        Raises Unavailable if this peer has left the ring, and NotFound while a change of the ring is removing it.
+        Raises Unavailable if this peer has left the ring.
         """
         me = self.find(self._replica.me)
         overview = Overview(snapshot, self._partitions, self._replica, self._ring)

@@ -817,10 +817,13 @@ def leaving(name: str) -> Reason:
     return LEAVING(f"{name} is leaving: it hands over its data, and then stops by itself", **advice(wait))
 
 
-def wait_for_join(peers: Sequence[str], *, are_seen: bool) -> Advice:
+def wait_for_join(peers: Sequence[str], *, are_seen: bool, may_abort: bool = False) -> Advice:
     """Replaces the advice to add or start something while `peers` are joining."""
     then = "Stop nothing meanwhile" if are_seen else "If this lasts, start it again"
-    return advice(step("wait", purpose=f"{with_verb(peers, 'has', 'have')} joined. {then}"))
+    wait = step("wait", purpose=f"{with_verb(peers, 'has', 'have')} joined. {then}")
+    case = "you have put its former disk back instead"
+    abort = step("run", purpose="cancel the join", command="atoll ring abort", otherwise=case)
+    return advice(wait, abort) if may_abort else advice(wait)
 
 
 # --- too little redundancy

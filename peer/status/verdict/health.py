@@ -115,7 +115,10 @@ def _advise_waiting_for_joins(snapshot: Snapshot, faults: list[Reason]) -> None:
         if running_joiners and fault["code"] in CURED_BY_GROWTH:
             fault.update(texts.wait_for_join(running_joiners, are_seen=True))
         elif absent_are_starting and fault["code"] in ("peer_down", "no_quorum"):
-            fault.update(texts.wait_for_join(snapshot.display_names(absent), are_seen=False))
+            names = snapshot.display_names(absent)
+            fault.update(
+                texts.wait_for_join(names, are_seen=False, may_abort=absent <= snapshot.epoch.joining)
+            )
 
 
 def _adapt_steps_to_services(snapshot: Snapshot, faults: list[Reason]) -> None:

@@ -194,7 +194,7 @@ def _damage(snapshot: Snapshot) -> Iterator[Reason]:
     is_repairable = not losses(snapshot)["objects"] and len(snapshot.epoch.members) > 1
     doubtful = snapshot.damaged | snapshot.behind | snapshot.dead | snapshot.with_missed_writes
     # A write may have skipped a further member, and only a dead one may have the hint.
-    may_be_lost = may_lose_data(snapshot, doubtful, further=1 if snapshot.dead else 0)
+    may_be_lost = not is_repairable or may_lose_data(snapshot, doubtful, further=1 if snapshot.dead else 0)
     for member in snapshot.living:
         if count := snapshot.healing(member.id).get("damaged"):
             reason = texts.chunks_damaged(

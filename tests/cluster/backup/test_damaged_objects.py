@@ -102,6 +102,11 @@ def test_one_disk_admits_a_loss_and_the_manual_mends_it(tmp_path: Path) -> None:
             assert world.call("GET", "/v1/buckets/photos/objects/2026/a.jpg", headers=MIDDLE).status == 500
         failed = world.atoll("get", "photos/2026/a.jpg", str(tmp_path / "a.jpg"))
         assert failed.returncode and "`atoll repair damaged`" in failed.stderr
+        assert re.search(
+            r"Is anything lost\? +Perhaps +1 object.*photos/2026/a.jpg", succeed(world, "status")
+        )
+        succeed(world, "repair", "resume", "damage")
+        wait_until(lambda: "cannot be read" in str(world.json_of("/v1/cluster")), "it is checked again")
         said = succeed(world, "status")
         assert re.search(r"Is anything lost\? +Yes +1 object.*photos/2026/a.jpg", said), said
         assert "Last scrub" in said and "atoll repair damaged" in said

@@ -338,6 +338,68 @@ def test_files_that_are_only_on_a_stopped_machine_are_not_called_readable(tmp_pa
 
 
 @pytest.mark.slow
+def test_the_only_copy_is_spread_again_when_its_disk_returns_under_a_new_id(tmp_path: Path) -> None:
+    with site(tmp_path, 3, 1) as made:
+        first, second, third = made.world.machines
+        made.start()
+        made.world.wait_healthy()
+        assert third.stop() == 0 and second.stop() == 0
+        copy(segments := second.disks[0] / "segments", tmp_path / "older")
+        second.start().wait_ready()
+        made.store("missed")
+        made.stop()
+        assert second.stop() == 0
+        shutil.rmtree(segments)
+        (tmp_path / "older").rename(segments)
+        made.exchange(rows="missing", disks="missing")
+        made.accept_loss()
+        for machine in made.world.machines:
+            machine.environment |= {"ATOLL_SCRUB_EVERY": "30d", "ATOLL_GARBAGE_AFTER": "1h"}
+            machine.start()
+        wait_until(lambda: "4 objects cannot be read" in str(second.json_of("/v1/cluster")), "they are lost")
+        wait_until(
+            lambda: second.json_of("/v1/cluster")["epoch"]["kind"] == "final", "the empty disk has joined"
+        )
+        assert "by itself" not in made.world.atoll("doctor", machine=1).stdout
+        made.run("repair", "pause", "scrub")  # the pass that the wrong disk has started would mend them, too
+        assert first.stop() == 0
+
+        made.put_back()
+        first.start()
+        made.world.wait_healthy()
+        assert not made.wrong_files()
+
+
+@pytest.mark.slow
+def test_status_leads_on_if_the_original_disk_returns_while_its_copy_joins(tmp_path: Path) -> None:
+    with site(tmp_path, 1, 3) as made:
+        made.start()
+        made.world.wait_healthy()
+        made.run("repair", "pause")  # so that the join does not end
+        made.stop()
+        disk = made.machine.disks[0]
+        copy(original := disk.rename(tmp_path / "original"), disk)
+        (disk / "rows").unlink()
+        made.start()
+        made.wait_for_log("admitted in epoch")
+        made.stop()
+        (disk / "peer.json").unlink()
+        assert "peer.json is missing" in made.world.atoll("doctor", "--data", str(disk)).stdout
+        shutil.rmtree(disk)
+        original.rename(disk)
+
+        made.start()
+        wait_until(
+            lambda: "`atoll ring abort`" in made.world.atoll("status").stdout, "status names the way on"
+        )
+        assert {made.machine.call("GET", "/v1/cluster").status for _ in range(30)} == {200}
+        made.run("ring", "abort", "--yes")
+        made.run("repair", "resume")
+        made.world.wait_healthy()
+        assert not made.wrong_files()
+
+
+@pytest.mark.slow
 def test_a_mounted_twin_with_an_older_database_is_not_called_missing(tmp_path: Path) -> None:
     with site(tmp_path, 1, 2) as made:
         made.places["disks"] = made.machine.disks[:1]
