@@ -4,6 +4,7 @@ It has four passes. Each runs only when its inputs have changed, so an undamaged
 
 - Search checks whether other peers have the chunks and fragments that are damaged here, and if not, which versions need
   them. Scrub and gets only quarantine. The last peer to do so detects the loss, at the latest when its scrub ends.
+  If lost chunks turn up again, it fetches them.
 - Walk checks that the chunks of every head exist. It runs after `atoll recover epoch` and on request. Only this pass
   finds a chunk that was lost together with all its references.
 - Reading reads all chunks of each version that this peer has listed. A put trusts an existing equal chunk until a read
@@ -256,6 +257,7 @@ class DamageSearch(Worker):
         if self._count.total < self._listed:  # peers count a chunk as missing until their next comparison
             self._start_everywhere(AntiEntropy.name)
         self._listed = self._count.total
+        self._has_met_loss &= any(store.damaged for store in self._stores)
         await self._replica.throttle.each(
             list(islice(self._suspects, JOBS_PER_STEP)), self._examine, CONCURRENCY
         )
@@ -313,8 +315,10 @@ class DamageSearch(Worker):
         name = key[-NAME_BYTES:]
         if await self._chunks.fragments.is_held(name):
             # A disk that has come back may have the bytes without a reference, so anti-entropy would not offer them.
+            # If this fetch does not happen, that peer's garbage collector asks for the references later.
             if self._has_met_loss:
                 await self._scrub.rebuild(store, key)
+                self.did()
             return
         self._has_met_loss = True
         async for page in self._pages(store.tables.refs, key, key + KEYS_END, JOBS_PER_STEP):

@@ -170,16 +170,18 @@ class ClusterView:
         """Return a member by id or name, or this peer for "self". Raises NotFound, or Unavailable if this peer has left."""
         if name == "self":
             name = self._replica.me
-        if name == self._replica.me and not self._replica.is_member:
-            raise Unavailable("this peer has left the ring and is stopping; ask another one")
+        if name == self._replica.me:
+            self._require_member()
         matches = [m for m in self._replica.epoch.members if name in (m.id, m.name)]
-        if not matches and name == self._replica.me:  # the change of the ring that is under way removes it
-            matches = [m for m in self._replica.epoch.everybody if m.id == name]
         if not matches:
             raise NotFound(
                 f"there is no peer {name[:80]!r}; GET /v1/cluster/nodes lists them", code="NoSuchNode"
             )
         return matches[0]
+
+    def _require_member(self) -> None:
+        if not self._replica.is_member:
+            raise Unavailable("this peer has left the ring and is stopping; ask another one")
 
     def find_all(self, name: str) -> tuple[Member, ...]:
         """Return the member with this name or id, or else all members of the machine with this name.
@@ -303,7 +305,9 @@ class ClusterView:
 
         Raises Unavailable if this peer has left the ring.
         """
-        me = self.find(self._replica.me)
+        self._require_member()
+        # A change of the ring may be removing this peer, and then only `everybody` has it.
+        me = next(member for member in self._replica.epoch.everybody if member.id == self._replica.me)
         overview = Overview(snapshot, self._partitions, self._replica, self._ring)
         health = self.verdict(snapshot)
         uptime_s = round(time.monotonic() - self._started_s, 3)

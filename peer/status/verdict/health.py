@@ -111,14 +111,14 @@ def _advise_waiting_for_joins(snapshot: Snapshot, faults: list[Reason]) -> None:
     running_joiners = list(map(snapshot.display_name, machines.joining(snapshot)))
     # A new member of which gossip has not heard yet counts as down, but is probably just starting.
     absent_are_starting = bool(absent) and all(snapshot.state(member) == "unknown" for member in absent)
+    is_replacement = len(snapshot.epoch.everybody) > len(snapshot.epoch.members)
+    may_abort = is_replacement and absent <= snapshot.epoch.joining
     for fault in faults:
         if running_joiners and fault["code"] in CURED_BY_GROWTH:
             fault.update(texts.wait_for_join(running_joiners, are_seen=True))
         elif absent_are_starting and fault["code"] in ("peer_down", "no_quorum"):
             names = snapshot.display_names(absent)
-            fault.update(
-                texts.wait_for_join(names, are_seen=False, may_abort=absent <= snapshot.epoch.joining)
-            )
+            fault.update(texts.wait_for_join(names, are_seen=False, may_abort=may_abort))
 
 
 def _adapt_steps_to_services(snapshot: Snapshot, faults: list[Reason]) -> None:

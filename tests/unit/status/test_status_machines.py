@@ -540,7 +540,7 @@ def test_a_joining_machine_that_gossip_does_not_know_yet_is_waited_for(counts: t
     world.get = lambda member: None if member == new.id else known(member)
     world.members = lambda: [known(one.id) for one in world.epoch.previous_members]
     advice = world.told()["summary"]["advice"]
-    assert advice[0].startswith("Wait until m9 has joined. If this lasts, start it again.")
+    assert advice[0] == "Wait until m9 has joined. If this lasts, start it again."
     assert world.told()["reasons"][0]["message"] == "m9 is joining, but has not been seen yet"
     assert not any("remove" in one or "lost" in one for one in advice)
 

@@ -33,7 +33,9 @@ MAX_PARALLEL_REQUESTS = 16
 SOON = timedelta(days=14)
 """How long before an access key expires a warning is shown."""
 MAX_NAMED = 10
-MAY_HAVE_NO_COPY = "Atoll looks for good copies. `atoll repair damaged` lists the files that have none."
+MAY_HAVE_NO_COPY = (
+    "Some data may have no good copy. `atoll repair damaged` lists those files once Atoll has found them."
+)
 
 
 def of_cluster(
