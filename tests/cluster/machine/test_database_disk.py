@@ -82,10 +82,14 @@ def test_a_disk_that_fills_is_named_and_its_remedy_works(tmp_path: Path, is_own_
         def fault_with(free_mib: int, code: str) -> Any:
             with (ssd / code).open("wb") as filler:
                 os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(ssd).free - (free_mib << 20))
-            wait_until(
-                lambda: [one.get("subject") for one in entries(machine, code)] == [f"{ssd} on m1"], code
-            )
-            return entries(machine, code)[0]
+            found: list[Any] = []
+
+            def is_named() -> bool:
+                found[:] = entries(machine, code)  # a sibling that answers next may not have measured yet
+                return [one.get("subject") for one in found] == [f"{ssd} on m1"]
+
+            wait_until(is_named, code)
+            return found[0]
 
         assert f"Free space on {ssd} on m1" in fault_with(100, "database_disk_filling")["remedy"]
         assert f"MiB more, limited by {ssd} on m1" in world.atoll("status").stdout

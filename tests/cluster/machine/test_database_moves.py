@@ -111,5 +111,5 @@ def test_the_advice_leads_from_a_lost_ssd_to_a_healthy_cluster(tmp_path: Path) -
         logged = len(machine.log)
         subprocess.run(advised("touch"), check=True)
         world.wait_healthy()
-        assert "A lost majority" not in machine.log[logged:] and len(os.listdir(ssd)) == 2
+        assert "may lack some of the metadata" not in machine.log[logged:] and len(os.listdir(ssd)) == 2
         assert machine.call("GET", "/v1/buckets/kept/objects/large").body == content(1, 300_000)

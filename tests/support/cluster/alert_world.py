@@ -13,6 +13,7 @@ from peer.machine import supervisor
 from peer.machine.outage import Outage
 from peer.runtime import assembly
 from peer.status.local import damage_log
+from peer.status.summary import facts
 
 HASTY = AlertTimes(poll_interval_s=0.3, alert_after_s=3.0, resolve_after_s=(3.0,), retry=Backoff(0.5, 2.0))
 
@@ -20,4 +21,5 @@ if __name__ == "__main__":
     assembly.Alerts = partial(Alerts, times=HASTY)
     supervisor.Outage = partial(Outage, times=HASTY)
     damage_log.MIN_GAP_S = 0
+    facts.START_S = HASTY.alert_after_s  # as with the real times, a start is over when the first alert is due
     runpy.run_module("tools.cli", run_name="__main__", alter_sys=True)
