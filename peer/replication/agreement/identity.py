@@ -96,6 +96,11 @@ class StartHistory(NamedTuple):
         )
 
 
+def stored_starts(rows: meta.Readable) -> list[Boot]:
+    """The starts that a database has seen of other peers."""
+    return list(map(tuple, msgpack.unpackb(meta.load(rows, _SEEN) or b"\x90")))
+
+
 class Identity:
     """This peer's id and starts, and the starts that it has seen of other peers."""
 
@@ -126,8 +131,8 @@ class Identity:
         self._strangers: set[str] = set()  # known peers that were not members when the ring last changed
         self._persisted_s = env.now()
         self._starts_noted = self._starts_durable = 0
-        for member, *seen in msgpack.unpackb(meta.load(rows, _SEEN) or b"\x90"):
-            self._note(member, *seen)
+        for seen in stored_starts(rows):
+            self._note(*seen)
         self._starts_durable = self._starts_noted
         self._stored = self._known()
         self._stored_at = rows.sequence  # of the commit that stored it

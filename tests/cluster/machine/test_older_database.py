@@ -400,6 +400,47 @@ def test_status_leads_on_if_the_original_disk_returns_while_its_copy_joins(tmp_p
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("returning", [0, 1])
+def test_an_original_disk_keeps_the_writes_that_an_unnoticed_snapshot_lacks(
+    tmp_path: Path, returning: int
+) -> None:
+    """The third machine was down during the writes. The first is replaced, and the second runs from a snapshot."""
+    with MachineWorld(tmp_path, 3) as world:
+        first, second, third = machines = world.machines
+        body, path = content(1, 300_000), "/v1/buckets/kept/objects/a"
+        assert world.atoll("mb", "kept").returncode == 0
+        assert third.stop() == 0 and second.stop() == 0
+        copy(second.disks[0], tmp_path / "snapshot")
+        second.start().wait_ready()
+        wait_until(lambda: first.call("PUT", path, body).status == 200, "the write is acknowledged")
+        assert first.stop() == 0 and second.stop() == 0
+        for number in 0, 1:
+            machines[number].disks[0].rename(tmp_path / f"original{number}")
+        (tmp_path / "snapshot").rename(second.disks[0])
+        first.disks[0].mkdir()
+        (first.disks[0] / "use-this-disk").touch()
+        for machine in machines:
+            machine.start()
+        world.wait_healthy()
+        assert third.call("GET", path).status == 404
+
+        machine, disk = machines[returning], machines[returning].disks[0]
+        assert machine.stop() == 0
+        shutil.rmtree(disk)
+        (tmp_path / f"original{returning}").rename(disk)
+        for count in 1, 2:  # a second start must not forget it
+            machine.start()
+            wait_until(lambda count=count: machine.log.count("does not join again") >= count, "it refuses")
+            if machine.running:
+                machine.stop()
+        assert world.atoll("recover", "export", "--data", str(disk), str(tmp_path / "out")).returncode == 0
+        assert (tmp_path / "out/kept/a").read_bytes() == body
+        subprocess.run(re.findall("`(rm .*?)`", machine.log)[0], shell=True, check=True)
+        machine.start()
+        world.wait_healthy()
+
+
+@pytest.mark.slow
 def test_a_mounted_twin_with_an_older_database_is_not_called_missing(tmp_path: Path) -> None:
     with site(tmp_path, 1, 2) as made:
         made.places["disks"] = made.machine.disks[:1]
