@@ -77,9 +77,9 @@ def test_each_remedy_of_the_note_on_memory_ends_it(tmp_path: Path) -> None:
             return " ".join(world.atoll("status").stdout.split())
 
         status = status_with(600)
-        advice = re.search(r"too much to cache .* with (\d+) GB .* with `(--rows.*?)`", status)
+        advice = re.search(r"too much to cache .* with (\d+) GiB .* with `(--rows.*?)`", status)
         assert advice, status
-        assert "to cache" not in status_with(1000 * int(advice[1]))
+        assert "to cache" not in status_with(1074 * int(advice[1]))
         assert "to cache" not in status_with(600, *advice[2].replace("DIR", str(ssd)).split())
         assert machine.call("GET", "/v1/buckets/small/objects/7").body == content(7, 24_000)
         assert not (machine.disks[0] / "ballast").exists()
