@@ -22,7 +22,7 @@ from ring.members import Member
 PREPARE, ACCEPT, READ, BALLOT, SCAN, SEEK, TICKET = 1, 2, 3, 4, 5, 6, 7
 EPOCH_PREPARE, EPOCH_ACCEPT, EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, JOIN = 10, 11, 12, 13, 14, 15
 MERGED, FOUNDING = 16, 17
-BOOTS, KEYS = 20, 21
+BOOTS, KEYS, LINEAGES = 20, 21, 22
 ADD_REF, STORE_CHUNK, ADD_REFS = 30, 31, 32
 ADD_FRAGMENT_REFS, LOCATE, CODED, CONFIRM, READ_RANGE = 33, 34, 35, 36, 37
 WAKE = 38
@@ -390,6 +390,12 @@ class Boots(Request[Items[Boot]], code=BOOTS):
     table: Annotated[Sequence[Boot], f.many(f.row(f.member_id, f.count, f.count, f.count), 1)]
     before: f.Count
     lineage: Annotated[Sequence[tuple[int, int]], f.many(f.row(f.count, f.count), 1)]
+
+
+class Lineages(Request[Items[Any]], code=LINEAGES, grows=True):
+    """Asks for the lineages that the replier knows, as one item; with `gather`, for those of a majority of the voters."""
+
+    gather: f.Flag
 
 
 # --- chunks; `instead_of`: the owner out of reach for which the bytes are kept, with a hint (hints.py), or ""

@@ -30,6 +30,7 @@ _WHAT = {
     b"boot": "its own starts",
     b"boot-ends": "the last commits of its own starts",
     b"boots": "the starts it has seen of others",
+    b"lineages": "the lineages of others",
     b"amnesiac": "whether it may vote",
     b"bound": "the bound of its promises",
     b"epoch": "the ring",

@@ -28,7 +28,7 @@ from peer.errors import AtollError, Unavailable
 from peer.jobs.throttle import Activity, Throttle
 from peer.replication import messages, meta
 from peer.replication.agreement.epochs import Epochs
-from peer.replication.agreement.identity import Amnesia, Identity
+from peer.replication.agreement.identity import ASK_S, Amnesia, Identity
 from peer.replication.agreement.progress import CLEAN, Progress
 from peer.replication.agreement.proposals import Proposals, RingRefused
 from peer.replication.agreement.sizes import copy_size
@@ -38,7 +38,7 @@ from peer.replication.env import Done, Env, Network, Reply, RowStore, answer_lat
 from peer.replication.garbage.attempts import Attempts
 from peer.replication.keys import partition_in
 from peer.replication.messages import REGISTERS, Answer, Handler, Kind, M, Message, R, Stale, own
-from peer.replication.quorum import Owners
+from peer.replication.quorum import Owners, Poll
 from peer.replication.record import Array, Record
 from peer.replication.registers.acceptor import Acceptor
 from peer.replication.registers.coordinator import Registers
@@ -166,6 +166,7 @@ class Replica:
         self.serve(messages.EpochGet, self._on_get, votes=False)
         self.serve(messages.Founding, self._on_founding, votes=False)
         self.serve(messages.Boots, self.identity.on_boots, votes=False)
+        self.serve(messages.Lineages, self._on_lineages, votes=False)
         self.serve(messages.Ticket, self.tickets.on_ticket, votes=False)
         self.serve(messages.Wake, self.spin_ups.on_wake, votes=False)
         self.serve(messages.CopyDigests, self.copies.on_digests)
@@ -556,6 +557,20 @@ class Replica:
             message,
             lambda got: reply(messages.FoundingOk(got.epoch) if isinstance(got, messages.EpochOk) else got),
         )
+
+    def _on_lineages(self, message: messages.Lineages, reply: Reply[messages.Items[Any]]) -> None:
+        if message.gather:
+            return answer_later(self.env, self._gather_lineages, reply, "lineages")
+        return reply(messages.Items([self.identity.known_lineages()]))
+
+    async def _gather_lineages(self, reply: Reply[messages.Items[Any]]) -> None:
+        """A member asks the voters, because a peer that was away may not know their addresses."""
+        voters = self.epoch.voters()
+        poll = Poll(self.env, self.send, messages.Lineages(0, gather=False), voters, ASK_S)
+        await poll.run()
+        if 2 * len(poll.silent) >= len(voters):  # an earlier version's refusal counts as an answer
+            raise Unavailable("no majority of the voters answers")
+        reply(messages.Items([known for _, answer in poll.oks for known in answer.items]))
 
     def _other_epoch(self, sender: str, message: Message, reply: Reply[Record]) -> None:
         """Handle a message with another epoch's tag (MSG-1): refuse an older one, and fetch the newer epoch before

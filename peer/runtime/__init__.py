@@ -29,6 +29,7 @@ The ring:
 bootstrap       founds a cluster on its first run, and not again: `atoll init`
 join            founds a ring, asks to be admitted to one, or admits other peers
 rejoin          returns a peer that lost its database to the ring, under a new id
+divergence      keeps it from rejoining if its database may have writes that the cluster lacks
 
 While it runs:
 realenv         the real clock, random source, tasks and disk threads

@@ -9,7 +9,7 @@ from peer.base import logs
 from peer.base.failures import FAILURES
 from peer.errors import ProtocolError
 from peer.replication.env import Reply
-from peer.replication.messages import FOUNDING, JOIN, NAMES, Failed, decode
+from peer.replication.messages import FOUNDING, JOIN, LINEAGES, NAMES, Failed, decode
 from peer.replication.record import Record
 from peer.replication.replica import Replica
 
@@ -19,7 +19,7 @@ log = logging.getLogger("atoll.peer")
 def answer(replica: Replica, sender: str, message: list[Any], reply: Reply[Record]) -> None:
     """Have the replica answer a message. `sender` is "" for a peer without a member id, which may only ask to join. A
     forbidden or malformed message is answered with FAILED."""
-    if not sender and message and message[0] not in (JOIN, FOUNDING):
+    if not sender and message and message[0] not in (JOIN, FOUNDING, LINEAGES):
         return reply(Failed("AccessDenied", "a peer that is not a member may only ask to join"))
     try:
         record = decode(message)

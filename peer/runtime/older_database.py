@@ -152,16 +152,11 @@ async def _others_vouch(peers: Peers, epoch: Epoch, mark: Watermark) -> bool:
 
 
 async def _send_empty_report(peers: Peers, member: str, of: str) -> dict[str, int]:
-    """Like `starts_known_to`, but return only the highest boot of each peer."""
-    return {other: boot for other, boot, _, _ in sorted(await starts_known_to(peers, member, of))}
-
-
-async def starts_known_to(peers: Peers, member: str, of: str) -> list[messages.Boot]:
-    """Send `member` a report without any start, in the name of `of`. Return the starts that it has seen of each peer, and
-    its own if it may vote; nothing if it is silent."""
+    """Send `member` a report without any start, in the name of `of`. Return the highest boot that it has seen of each peer,
+    and its own if it may vote; nothing if it is silent."""
     report = messages.Boots(0, [(of, 0, 0, 0)], 0, [watermark.NO_START])
     try:
         reply = await ask(LoopEnv(asyncio.get_running_loop()), peers.call, member, report, join.SEED_CALL_S)
     except Unavailable:
-        return []
-    return list(reply.items)
+        return {}
+    return {other: boot for other, boot, _, _ in sorted(reply.items)}

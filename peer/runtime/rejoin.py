@@ -37,6 +37,7 @@ from peer.replication import meta
 from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.peers import Peers
 from peer.runtime.cluster_file import known_cluster, note_cluster
+from peer.runtime.divergence import refuse_if_diverged
 from peer.runtime.join import join, member_of
 from peer.runtime.settings import PEER_FILE, PeerConfig, damaged_message
 from peer.storage.datadir import PID_FILE, RETURN_FILE, DataDir, read_json
@@ -142,7 +143,7 @@ async def come_back(
 
     `keys` are the cluster keys, and `why` the reason for the return. With `keep`, the former database is kept after the
     return. Raises StartupError if a seed refuses this peer, if no address is known, or if a JSON file of the directory
-    is damaged. Raises Invalid if the only known address is this peer's own.
+    is damaged, and as `refuse_if_diverged`. Raises Invalid if the only known address is this peer's own.
     """
     back = _begin(directory, keep=keep)
     known = known_cluster(directory.path)
@@ -152,16 +153,19 @@ async def come_back(
             f"{why}, and {directory.path} has no address of another peer of the cluster: name one with --join HOST:PEERPORT."
             " If there was no other peer, the cluster's data is lost unless you can restore the database"
         )
-    log.warning(
-        "%s. This peer keeps its chunks, and comes back under the new id %s, in the place of %s, once the others admit it."
-        " %s",
-        why, back.id, back.former, IF_NOT_ADMITTED,
-    )  # fmt: skip
     member = member_of(asked, back.id, directory.total_bytes)
     if known.weight:
         member = replace(member, zone=known.zone, weight=known.weight)
     peers = outsider(known.cluster_id, keys, places={})
     try:
+        if not (back.keep or isinstance(why, Forgot)):
+            waiting = f"{why}. So {NOT_ADMITTED}. {IF_NOT_ADMITTED}"
+            await refuse_if_diverged(directory, back.former, peers, asked.join, waiting)
+        log.warning(
+            "%s. This peer keeps its chunks, and comes back under the new id %s, in the place of %s, once the others"
+            " admit it. %s",
+            why, back.id, back.former, IF_NOT_ADMITTED,
+        )  # fmt: skip
         epoch = await _admitted(asked, member, peers, back.former)
     finally:
         await peers.close()

@@ -39,7 +39,6 @@ from peer.runtime import (
     rejoin,
     tls_options,
 )
-from peer.runtime.divergence import refuse_if_diverged
 from peer.runtime.join import LeftOut
 from peer.runtime.notify import SERVING, Supervisor
 from peer.runtime.peer import Peer
@@ -305,17 +304,13 @@ async def _run_once(
 async def _come_back(config: PeerConfig, directory: DataDir, why: AtollError, stop: asyncio.Event) -> bool:
     """Rejoin the ring under a new id. The peer keeps its chunks, and gets a new database. `why` is the error that ended
     the peer; the ring of a LeftOut is first written to DIR/cluster.json. Return True once admitted, False if `stop` was
-    set first. Raises as `rejoin.come_back`, and StartupError if this disk may have writes that the cluster
-    lacks."""
+    set first. Raises as `rejoin.come_back`, and StartupError if only this disk has what it served alone."""
     if isinstance(why, LeftOut):
         if why.overrules and cluster_file.was_alone(directory.path):
             problem, remedy = cluster_file.left_behind(directory.path, alone=True)
             raise StartupError(f"{directory.path} does not join again: {problem}; {remedy}")  # DISK-6
         cluster_file.note_cluster(directory, "", why.epoch)
     keys = identity_files.cluster_keys(config, directory)
-    drops_sound_database = isinstance(why, LeftOut | Amnesia) and not _overrules(why)
-    if drops_sound_database and not await _unless(stop, refuse_if_diverged(config, directory, keys)):
-        return False
     return await _unless(stop, rejoin.come_back(config, directory, keys, why, keep=_overrules(why)))
 
 

@@ -7,6 +7,7 @@ removal         has members admitted, and dead ones removed or replaced, also du
 sizes           asks how much the ring holds, for changes that need room
 progress        how far this peer has come as a new owner in a joint epoch
 identity        keeps a peer that was started from an old copy of its data from voting
+lineages        shows afterwards that such a copy has voted
 
 May import `ring`, the modules directly in `peer.replication`, and the base modules of `peer`.
 docs/internals/consensus.md describes a change of the ring step by step.

@@ -39,6 +39,7 @@ import msgpack
 
 from peer.errors import AtollError
 from peer.replication import messages, meta
+from peer.replication.agreement import lineages
 from peer.replication.env import Env, Reply, RowStore, durable
 from peer.replication.messages import Boot, Items, NoRoom, status_of
 from peer.replication.quorum import Poll, Send
@@ -96,11 +97,6 @@ class StartHistory(NamedTuple):
         )
 
 
-def stored_starts(rows: meta.Readable) -> list[Boot]:
-    """The starts that a database has seen of other peers."""
-    return list(map(tuple, msgpack.unpackb(meta.load(rows, _SEEN) or b"\x90")))
-
-
 class Identity:
     """This peer's id and starts, and the starts that it has seen of other peers."""
 
@@ -120,6 +116,7 @@ class Identity:
         self.start = self.boot, self._nonce
         self._lineage = [*self.history.lineage[1 - LINEAGE_KEPT :], self.start]
         self._seen: dict[str, dict[Start, int]] = {}  # member -> its starts -> highest sequence seen in each
+        self._lineages = lineages.stored(rows)
         self.confirmed = False
         self.amnesiac = meta.load(rows, _AMNESIAC) is not None
         self._on_amnesia = on_amnesia
@@ -131,8 +128,8 @@ class Identity:
         self._strangers: set[str] = set()  # known peers that were not members when the ring last changed
         self._persisted_s = env.now()
         self._starts_noted = self._starts_durable = 0
-        for seen in stored_starts(rows):
-            self._note(*seen)
+        for member, *seen in msgpack.unpackb(meta.load(rows, _SEEN) or b"\x90"):
+            self._note(member, *seen)
         self._starts_durable = self._starts_noted
         self._stored = self._known()
         self._stored_at = rows.sequence  # of the commit that stored it
@@ -243,6 +240,8 @@ class Identity:
             if member != self.me:
                 self._note(member, *seen)
         self._forget_continued(sender, sender_before, lineage)
+        if sender in self._seen:
+            self._note_lineage(sender, lineage[-LINEAGE_KEPT:], sender_before, table[0][2])
         # A start that was noted may not be durable: its commit may be under way, or have failed.
         if self._starts_durable == self._starts_noted:
             return reply(Items(before))
@@ -270,6 +269,18 @@ class Identity:
         if len(starts) > STARTS_KEPT:
             del starts[min(starts)]
 
+    def _note_lineage(self, member: str, starts: Sequence[Start], before: int, sequence: int) -> None:
+        _, known = self._lineages.get(member, (0, ()))
+        self._lineages[member] = self.boot, lineages.continued(known, starts, before, sequence)
+
+    def known_lineages(self) -> lineages.Lineages:
+        """Those that members have reported to this peer, and its own if it may vote."""
+        known = lineages.heard_until(self._lineages, self.boot)
+        if self.confirmed:
+            ends = {**self.history.ends, self.boot: self._rows.sequence}
+            known[self.me] = [(*start, ends.get(start[0], self.history.sequence)) for start in self._lineage]
+        return known
+
     def _forget_continued(self, member: str, before: int, lineage: Sequence[Start]) -> None:
         """Forget the member's earlier starts that its present data includes. The record of its present start exposes
         every old copy that they would. `lineage` lists the member's starts, the present one last, and `before` is the
@@ -286,6 +297,7 @@ class Identity:
         strangers = self._seen.keys() - everybody
         for member in strangers & self._strangers:
             del self._seen[member]
+            self._lineages.pop(member, None)
             self._reported.pop(member, None)
         self._strangers = strangers - self._strangers
 
@@ -310,7 +322,9 @@ class Identity:
                 self._stored, self._stored_at = table, self._rows.sequence
             done(error)
 
-        self._rows.commit([meta.write(_SEEN, bytes(msgpack.packb(table)))], committed)
+        values = {_SEEN: table, lineages.KEY: self._lineages}
+        writes = [meta.write(key, bytes(msgpack.packb(value))) for key, value in values.items()]
+        self._rows.commit(writes, committed)
 
     async def report(self, voters: Callable[[], list[str]]) -> None:
         """Run until this peer proves to be an old copy: about every REPORT_EVERY_S, report its commit sequence to the

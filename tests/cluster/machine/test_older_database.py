@@ -423,6 +423,12 @@ def test_an_original_disk_keeps_the_writes_that_an_unnoticed_snapshot_lacks(
             machine.start()
         world.wait_healthy()
         assert third.call("GET", path).status == 404
+        for machine in (
+            second,
+            third,
+        ):  # the copy gets ahead of its original, and the witness has only its disk
+            assert machine.stop() == 0
+            machine.start().wait_ready()
 
         machine, disk = machines[returning], machines[returning].disks[0]
         assert machine.stop() == 0

@@ -29,6 +29,7 @@ KINDS = (
     b"epoch",
     b"epochs/",
     b"joint/",
+    b"lineages",
     b"member",
     b"merged",
     b"paxos",

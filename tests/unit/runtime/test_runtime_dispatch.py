@@ -61,6 +61,7 @@ VALID: dict[int, list[Any]] = {
     m.FOUNDING: [0, 7, EPOCH],
     m.MERGED: [1, [ID]],
     m.BOOTS: [0, [[ID, 1, 2, 3]], 0, [[1, 3]]],
+    m.LINEAGES: [0, True],
     m.ADD_REF: [1, NAME, ATTEMPT, KEY],
     m.STORE_CHUNK: [1, NAME, ATTEMPT, KEY, b"bytes", ID, True],
     m.CONFIRM: [1, [[NAME, ATTEMPT]]],

@@ -1,36 +1,110 @@
-"""When the database of a returning peer may have writes that the cluster lacks."""
+"""A returning peer keeps its database if that may have writes that the cluster lacks."""
 
+import asyncio
+
+import msgpack
 import pytest
 
-from peer.runtime.divergence import has_diverged
+from peer.errors import Refused, StartupError, Unavailable
+from peer.recovery import watermark
+from peer.recovery.override import write_ring
+from peer.replication import meta
+from peer.replication.agreement.identity import Amnesia
+from peer.replication.healing.departure import Evicted, Overruled
+from peer.replication.messages import FAILED, OK
+from peer.runtime import divergence, rejoin
+from peer.runtime.settings import PEER_FILE, PeerConfig
+from peer.storage.datadir import DataDir
+from tests.support.replication.world import member, ring_of
 
-OURS, OTHER = 11, 22  # nonces
+ME, OTHER, THIRD = (member(number).id for number in (1, 2, 3))
+RING = ring_of(member(1), member(2), member(3))
+CONTINUED = [OK, [{ME: [[1, 11, 50], [2, 22, 60]], THIRD: [[1, 66, 5]]}]]
+FORKED = [OK, [{ME: [[1, 11, 40], [2, 22, 60]]}]]
+
+
+class Seed:
+    """Gives these answers, one after the other."""
+
+    def __init__(self, answers):
+        self.answers = list(answers)
+
+    async def call_address(self, *_):
+        if isinstance(answer := self.answers.pop(0), Exception):
+            raise answer
+        return answer
+
+    async def close(self):
+        pass
+
+
+@pytest.fixture
+def directory(tmp_path):
+    """It voted in its first start, up to commit 50. Its second start was not confirmed, and believed a copy of THIRD."""
+    directory = DataDir.open(tmp_path / "data")
+    directory.write_json(PEER_FILE, {"id": ME})
+    values = {b"boot": [[1, 11], [2, 99]], b"lineages": {OTHER: [1, [[1, 33, 70]]], THIRD: [2, [[1, 55, 5]]]}}
+    writes = [meta.write(key, msgpack.packb(value)) for key, value in values.items()]
+    directory.rows_path.parent.mkdir(exist_ok=True)
+    directory.segments_path.mkdir(exist_ok=True)
+    asyncio.run(write_ring(directory.rows_path, RING, writes))
+    watermark.write(directory.segments_path, watermark.Watermark(ME, (1, 11), 50))
+    yield directory
+    directory.close()
+
+
+@pytest.fixture
+def come_back(directory, monkeypatch):
+    async def join(*_):
+        return RING
+
+    def come_back(*answers, why=None, keep=False):
+        seed = Seed(answers)
+        monkeypatch.setattr(rejoin, "outsider", lambda *_, **__: seed)
+        config = PeerConfig(data=directory.path, join=(("seed", 1),))
+        asyncio.run(rejoin.come_back(config, directory, [bytes(32)], why or Amnesia("old"), keep=keep))
+        assert not seed.answers
+
+    monkeypatch.setattr(rejoin, "join", join)
+    monkeypatch.setattr(divergence, "RETRY_S", 0)
+    return come_back
 
 
 @pytest.mark.parametrize(
-    ("known_of_me", "diverged"),
-    [
-        ([(5, OURS)], False),
-        ([(4, OTHER)], False),  # those who answer were away
-        ([(6, OTHER)], False),  # this is an ordinary old copy
-        ([(5, OURS), (5, OTHER)], False),  # a member that recorded this start has its writes
-        ([(5, OTHER)], True),
-    ],
+    "answer",
+    [CONTINUED, [OK, [{}]], [FAILED, "AccessDenied", "an earlier version"], Refused("no", code="WrongKey")],
 )
-def test_a_copy_has_taken_the_place_of_this_start(known_of_me: list[tuple[int, int]], diverged: bool) -> None:
-    answers = {"b": [("me", boot, 9, nonce) for boot, nonce in known_of_me]}
-    assert has_diverged("me", (5, OURS), [], answers) == diverged
+def test_an_ordinary_old_copy_asks_to_join(directory, come_back, answer):
+    come_back(answer)
+    assert directory.lost_path.exists()
 
 
-@pytest.mark.parametrize(
-    ("answering", "boot", "nonce", "diverged"),
-    [
-        ("b", 5, OURS, False),
-        ("b", 6, OTHER, False),
-        ("b", 5, OTHER, True),
-        ("b", 4, OTHER, True),
-        ("c", 4, OTHER, False),  # it only lags
-    ],
-)
-def test_another_member_runs_from_a_copy(answering: str, boot: int, nonce: int, diverged: bool) -> None:
-    assert has_diverged("me", (1, 1), [("b", 5, 9, OURS)], {answering: [("b", boot, 9, nonce)]}) == diverged
+@pytest.mark.parametrize("why", [Amnesia("old"), Evicted("away")])
+@pytest.mark.parametrize("answer", [FORKED, [OK, [{OTHER: [[1, 33, 69], [2, 44, 80]]}]]])
+def test_a_diverged_database_is_kept(directory, come_back, why, answer):
+    with pytest.raises(StartupError, match="atoll recover export"):
+        come_back(answer, why=why)
+    assert directory.rows_path.exists() and not directory.lost_path.exists()
+
+
+def test_silence_is_no_permission(come_back, caplog):
+    with pytest.raises(StartupError, match="does not join again"):
+        come_back(OSError("down"), Unavailable("no majority"), Refused("later", code="Busy"), FORKED)
+    assert caplog.text.count(rejoin.NOT_ADMITTED) == 1
+
+
+def test_the_refusal_lasts_until_the_database_is_deleted(directory, come_back):
+    with pytest.raises(StartupError):
+        come_back(FORKED)
+    with pytest.raises(StartupError) as refused:
+        come_back()
+    assert f"`rm {directory.rows_path}*`" in str(refused.value)
+    for file in directory.rows_path.parent.glob(f"{directory.rows_path.name}*"):
+        file.unlink()
+    assert not list(directory.rows_path.parent.iterdir())
+    come_back(why=rejoin.Forgot("missing"))
+
+
+def test_a_database_that_is_kept_anyway_needs_no_answer(directory, come_back):
+    come_back(why=Overruled("override"), keep=True)
+    assert directory.lost_path.exists()

@@ -1,0 +1,57 @@
+"""The lineages of members as a peer has last heard them, and how two of them show that a member's history has forked.
+
+A fork means that the member has run from two copies of one directory. Usually the other peers notice the older copy at its
+start (`identity`). If all who could notice it were lost, the fork shows only when an original disk returns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+import msgpack
+
+from peer.replication import meta
+
+KEY = b"lineages"
+
+Lineage = Sequence[tuple[int, int, int]]
+"""A member's starts as (boot, nonce, commit sequence), oldest first. The last start got at least to its commit, and each
+earlier one at most."""
+Lineages = Mapping[str, Lineage]
+Heard = dict[str, tuple[int, Lineage]]
+"""Member -> this peer's boot at the member's last report, and the member's lineage."""
+
+
+def stored(rows: meta.Readable) -> Heard:
+    """Raises Corrupt."""
+    return dict(msgpack.unpackb(meta.load(rows, KEY) or b"\x80", use_list=False))
+
+
+def heard_until(heard: Heard, last_boot: int) -> dict[str, Lineage]:
+    return {member: lineage for member, (boot, lineage) in heard.items() if boot <= last_boot}
+
+
+def continued(known: Lineage, starts: Sequence[tuple[int, int]], before: int, sequence: int) -> Lineage:
+    """What is known after a member's report. Its last start began at the commit `before`, and is now at `sequence`."""
+    ends = {(boot, nonce): end for boot, nonce, end in known[:-1]}
+    return (*((*start, ends.get(start, before)) for start in starts[:-1]), (*starts[-1], sequence))
+
+
+def forks(ours: Lineage, theirs: Lineage) -> bool:
+    """Whether `theirs` went on without a start or a commit of `ours`. A lineage that only lags is no fork."""
+    nonces = {boot: nonce for boot, nonce, _ in ours}
+    if any(nonces.get(boot, nonce) != nonce for boot, nonce, _ in theirs):
+        return True
+    return any(
+        boot == last and end < reached for last, _, reached in ours[-1:] for boot, _, end in theirs[:-1]
+    )
+
+
+def has_diverged(ours: Lineages, answers: Sequence[Lineages]) -> bool:
+    """Whether the cluster went on without a part of a member's history that `ours` has. `answers` are the lineages that
+    its voters know. If these disagree, one of them has taken part in both histories, so nothing is missing."""
+    for member, lineage in ours.items():
+        known = [answer[member] for answer in answers if member in answer]
+        if any(forks(lineage, one) and not any(forks(other, one) for other in known) for one in known):
+            return True
+    return False
