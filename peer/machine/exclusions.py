@@ -126,7 +126,7 @@ def removed(path: Path, peer_name: str, key_from: Path | None) -> Exclusion:
 
 
 def replaced(peer_name: str) -> Exclusion:
-    remedy = "leave it out; or empty it once the cluster is healthy, and it joins as a new disk"
+    remedy = "leave it out; or empty it once the cluster is healthy and no file is missing, and it joins as a new disk"
     return Exclusion("left", f"its peer {peer_name} was replaced by another disk", remedy)
 
 

@@ -175,7 +175,7 @@ class Triage:
         return newest if current_keys and current_keys.isdisjoint(scan.key_digests) else None
 
     def _may_have_unique_writes(self, scan: DiskScan) -> bool:
-        """Whether a replaced disk may have writes that the others lack. That is possible only after a forced ring."""
+        """Whether a replaced disk may have writes that the others lack because of a forced ring."""
         ring = scan.known
         if ring.members == {scan.member}:  # only a forced ring can have replaced a ring's last member
             return True

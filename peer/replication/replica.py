@@ -561,6 +561,8 @@ class Replica:
     def _on_lineages(self, message: messages.Lineages, reply: Reply[messages.Items[Any]]) -> None:
         if message.gather:
             return answer_later(self.env, self._gather_lineages, reply, "lineages")
+        if not self.identity.confirmed:
+            return reply(Unavailable("this peer may be an old copy"))
         return reply(messages.Items([self.identity.known_lineages()]))
 
     async def _gather_lineages(self, reply: Reply[messages.Items[Any]]) -> None:
@@ -569,8 +571,8 @@ class Replica:
         poll = Poll(self.env, self.send, messages.Lineages(0, gather=False), voters, ASK_S)
         await poll.run()
         if 2 * len(poll.silent) >= len(voters):  # an earlier version's refusal counts as an answer
-            raise Unavailable("no majority of the voters answers")
-        reply(messages.Items([known for _, answer in poll.oks for known in answer.items]))
+            return reply(messages.Failed("ServiceUnavailable", "no majority of the voters answers"))
+        return reply(messages.Items([known for _, answer in poll.oks for known in answer.items]))
 
     def _other_epoch(self, sender: str, message: Message, reply: Reply[Record]) -> None:
         """Handle a message with another epoch's tag (MSG-1): refuse an older one, and fetch the newer epoch before

@@ -17,8 +17,8 @@ log = logging.getLogger("atoll.peer")
 
 
 def answer(replica: Replica, sender: str, message: list[Any], reply: Reply[Record]) -> None:
-    """Have the replica answer a message. `sender` is "" for a peer without a member id, which may only ask to join. A
-    forbidden or malformed message is answered with FAILED."""
+    """Have the replica answer a message. `sender` is "" for a peer without a member id, which may only ask what it needs
+    to join. A forbidden or malformed message is answered with FAILED."""
     if not sender and message and message[0] not in (JOIN, FOUNDING, LINEAGES):
         return reply(Failed("AccessDenied", "a peer that is not a member may only ask to join"))
     try:

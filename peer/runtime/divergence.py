@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from contextlib import closing, suppress
 
 from peer.base.system import exists
-from peer.errors import AtollError, Refused, StartupError
+from peer.errors import AtollError, ProtocolError, Refused, StartupError
 from peer.membership.addressbook import Address
 from peer.recovery import watermark
 from peer.replication import messages
@@ -33,56 +33,58 @@ RETRY_S = 2.0
 
 
 async def refuse_if_diverged(
-    directory: DataDir, me: str, peers: Caller, seeds: Sequence[Address], while_waiting: str
+    directory: DataDir, me: str, peers: Caller, seeds: Sequence[Address], wait_message: str
 ) -> None:
-    """Raise StartupError, which says how to save the writes. Call this while the peer is stopped. It waits for a
-    majority, as the admission would, and logs `while_waiting` if there is none."""
+    """Raise StartupError if the stopped peer's database has diverged from the cluster. If no majority answers, log
+    `wait_message` and wait for one, as the admission would."""
     note = directory.rows_path.with_name(DIVERGED_NOTE)
-    if not (ours := _remembered(directory, me)):
-        return
     if not exists(note):
-        while (answers := await _ask(peers, seeds)) is None:
-            if while_waiting:
-                log.warning("%s", while_waiting)
-            while_waiting = ""
+        if not (ours := _remembered(directory, me)):
+            return
+        if (answers := await _ask(peers, seeds)) is None:
+            log.warning("%s", wait_message)
+        while answers is None:
             await asyncio.sleep(RETRY_S)
+            answers = await _ask(peers, seeds)
         if not lineages.has_diverged(ours, answers):
             return
         with suppress(OSError):
             note.touch()  # the others forget a former member's lineage (ID-7)
     problem, remedy = left_behind(directory.path, alone=False)
     raise StartupError(
-        f"{directory.path} does not join again, as the cluster has run from an old copy of a disk: {problem}; {remedy}."
+        f"{directory.path} does not join again, as an old copy of a disk was started in this cluster: {problem}; {remedy}."
         f" Only then delete its database, and it joins: `rm {shlex.quote(str(directory.rows_path))}*`"
     )
 
 
 def _remembered(directory: DataDir, me: str) -> Lineages:
     """The lineages that the database had in its last start that voted. In later starts it may have believed other old
-    copies. Empty if the database or the watermark cannot be read."""
+    copies. Empty unless the watermark can be read, and is that of this database."""
     mark = watermark.read(directory.segments_path)
     try:
         with closing(OfflineRows(directory.rows_path)) as rows:
+            if mark is None or mark.member != me or watermark.is_older(rows, mark):
+                return {}
             heard, starts = lineages.stored(rows), StartHistory.of(rows, rows.sequence).lineage
     except (AtollError, OSError):
         return {}
-    if mark is None or mark.member != me:
-        return {}
-    voted = [start for start in starts if start[0] <= mark.start[0]]
-    own = [(*start, mark.sequence) for start in voted]
-    return {**lineages.heard_until(heard, mark.start[0]), me: own}
+    last_boot = mark.start[0]
+    own = [(boot, nonce, mark.sequence) for boot, nonce in starts if boot <= last_boot]
+    return {member: lineage for member, (boot, lineage) in heard.items() if boot <= last_boot} | {me: own}
 
 
 async def _ask(peers: Caller, seeds: Sequence[Address]) -> Sequence[Lineages] | None:
-    """What a majority of the voters know, or None if that may be known later."""
+    """What a majority of the voters know. Empty if no seed can ever tell, and None if one may be able to later."""
     question = messages.Lineages(0, gather=True)
     calls = (peers.call_address(host, port, question, CALL_S) for host, port in seeds)
-    answers: Sequence[Lineages] | None = None
+    cannot_tell = lacks_majority = False
     for got in await asyncio.gather(*calls, return_exceptions=True):
-        reply = got if isinstance(got, BaseException) else question.reply_in(got)
-        if isinstance(reply, messages.Items):
+        if isinstance(got, BaseException):  # the request to join will report a refusal
+            cannot_tell |= isinstance(got, Refused | ProtocolError) and got.code != "Busy"
+        elif isinstance(reply := question.reply_in(got), messages.Items):
             return list(reply.items)
-        is_earlier_version = isinstance(reply, messages.Failed) and reply.code == "AccessDenied"
-        if is_earlier_version or (isinstance(reply, Refused) and reply.code != "Busy"):
-            answers = []  # the request to join reports a refusal
-    return answers
+        elif isinstance(reply, messages.Failed) and reply.code == "AccessDenied":  # an earlier version
+            cannot_tell = True
+        else:
+            lacks_majority = True
+    return [] if cannot_tell and not lacks_majority else None

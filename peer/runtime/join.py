@@ -146,12 +146,7 @@ async def join(
     in `config.replace`, if there is one. Raises Invalid if the only seed is this peer, StartupError if a seed refuses
     it, and Unavailable if no seed admits it in time.
     """
-    own = {(config.advertised_host, config.peer_port), (config.host, config.peer_port)}
-    seeds = [seed for seed in config.join if seed not in own]
-    if not seeds:
-        raise Invalid(
-            "--join names only this peer itself; name a running one, or found a cluster with --found"
-        )
+    seeds = seeds_of(config)
     loop = asyncio.get_running_loop()
     until_s = loop.time() + JOIN_FOR_S
     reasons: dict[str, str] = {}
@@ -182,6 +177,17 @@ async def join(
                 f"no seed admitted this peer within {JOIN_FOR_S:g} s ({summary}); check that a peer runs there"
             )
         await asyncio.sleep(JOIN_PAUSE_S)
+
+
+def seeds_of(config: PeerConfig) -> list[tuple[str, int]]:
+    """The seeds other than this peer. Raises Invalid if there are none."""
+    own = {(config.advertised_host, config.peer_port), (config.host, config.peer_port)}
+    seeds = [seed for seed in config.join if seed not in own]
+    if not seeds:
+        raise Invalid(
+            "--join names only this peer itself; name a running one, or found a cluster with --found"
+        )
+    return seeds
 
 
 def request(arrivals: Sequence[Arrival]) -> tuple[Any, ...]:

@@ -34,11 +34,12 @@ from peer.errors import AtollError, StartupError, Unavailable
 from peer.membership.addressbook import Address, AddressBook
 from peer.recovery.override import write_ring
 from peer.replication import meta
+from peer.replication.agreement.identity import Amnesia
 from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.peers import Peers
 from peer.runtime.cluster_file import known_cluster, note_cluster
 from peer.runtime.divergence import refuse_if_diverged
-from peer.runtime.join import join, member_of
+from peer.runtime.join import join, member_of, seeds_of
 from peer.runtime.settings import PEER_FILE, PeerConfig, damaged_message
 from peer.storage.datadir import PID_FILE, RETURN_FILE, DataDir, read_json
 from peer.storage.durable import sync_directory
@@ -158,9 +159,9 @@ async def come_back(
         member = replace(member, zone=known.zone, weight=known.weight)
     peers = outsider(known.cluster_id, keys, places={})
     try:
-        if not (back.keep or isinstance(why, Forgot)):
+        if not back.keep and _may_have_unique_writes(why):
             waiting = f"{why}. So {NOT_ADMITTED}. {IF_NOT_ADMITTED}"
-            await refuse_if_diverged(directory, back.former, peers, asked.join, waiting)
+            await refuse_if_diverged(directory, back.former, peers, seeds_of(asked), waiting)
         log.warning(
             "%s. This peer keeps its chunks, and comes back under the new id %s, in the place of %s, once the others"
             " admit it. %s",
@@ -171,6 +172,11 @@ async def come_back(
         await peers.close()
     await _exchange(directory, back, epoch)
     log.info("admitted in epoch %d.%d under the id %s", epoch.generation, epoch.number, back.id)
+
+
+def _may_have_unique_writes(why: AtollError) -> bool:
+    """False if the database is unusable, or if the peer has voted until now, and so is on the cluster's side of a fork."""
+    return not (isinstance(why, Forgot) or (isinstance(why, Amnesia) and why.has_voted))
 
 
 def _begin(directory: DataDir, *, keep: bool) -> Return:

@@ -67,6 +67,8 @@ class Amnesia(AtollError):
     """This peer's data directory is older than what the cluster has seen of the peer. It must not vote again."""
 
     code = "Amnesia"
+    has_voted = False
+    """Whether it was found out only after this start had been confirmed."""
 
 
 class StartHistory(NamedTuple):
@@ -205,7 +207,9 @@ class Identity:
                 "; it has served before this was known, so clients may have read older contents, and overwritten"
                 " newer ones: check what was written since the copy was made"
             )
-        return self._amnesia(why)
+        error = self._amnesia(why)
+        error.has_voted = has_voted
+        return error
 
     @staticmethod
     def _amnesia(why: str) -> Amnesia:
@@ -274,12 +278,10 @@ class Identity:
         self._lineages[member] = self.boot, lineages.continued(known, starts, before, sequence)
 
     def known_lineages(self) -> lineages.Lineages:
-        """Those that members have reported to this peer, and its own if it may vote."""
-        known = lineages.heard_until(self._lineages, self.boot)
-        if self.confirmed:
-            ends = {**self.history.ends, self.boot: self._rows.sequence}
-            known[self.me] = [(*start, ends.get(start[0], self.history.sequence)) for start in self._lineage]
-        return known
+        """Those that members have reported to this peer, and its own."""
+        ends = {**self.history.ends, self.boot: self._rows.sequence}
+        own = [(boot, nonce, ends.get(boot, self.history.sequence)) for boot, nonce in self._lineage]
+        return {member: lineage for member, (_, lineage) in self._lineages.items()} | {self.me: own}
 
     def _forget_continued(self, member: str, before: int, lineage: Sequence[Start]) -> None:
         """Forget the member's earlier starts that its present data includes. The record of its present start exposes

@@ -15,8 +15,8 @@ from peer.replication import meta
 KEY = b"lineages"
 
 Lineage = Sequence[tuple[int, int, int]]
-"""A member's starts as (boot, nonce, commit sequence), oldest first. The last start got at least to its commit, and each
-earlier one at most."""
+"""A member's starts as (boot, nonce, commit sequence), oldest first. The sequence is a lower bound for the last start, and
+an upper bound for earlier ones."""
 Lineages = Mapping[str, Lineage]
 Heard = dict[str, tuple[int, Lineage]]
 """Member -> this peer's boot at the member's last report, and the member's lineage."""
@@ -25,10 +25,6 @@ Heard = dict[str, tuple[int, Lineage]]
 def stored(rows: meta.Readable) -> Heard:
     """Raises Corrupt."""
     return dict(msgpack.unpackb(meta.load(rows, KEY) or b"\x80", use_list=False))
-
-
-def heard_until(heard: Heard, last_boot: int) -> dict[str, Lineage]:
-    return {member: lineage for member, (boot, lineage) in heard.items() if boot <= last_boot}
 
 
 def continued(known: Lineage, starts: Sequence[tuple[int, int]], before: int, sequence: int) -> Lineage:
@@ -48,10 +44,5 @@ def forks(ours: Lineage, theirs: Lineage) -> bool:
 
 
 def has_diverged(ours: Lineages, answers: Sequence[Lineages]) -> bool:
-    """Whether the cluster went on without a part of a member's history that `ours` has. `answers` are the lineages that
-    its voters know. If these disagree, one of them has taken part in both histories, so nothing is missing."""
-    for member, lineage in ours.items():
-        known = [answer[member] for answer in answers if member in answer]
-        if any(forks(lineage, one) and not any(forks(other, one) for other in known) for one in known):
-            return True
-    return False
+    """Whether any of the `answers` went on without a part of a member's history that `ours` has."""
+    return any(forks(ours.get(member, ()), theirs) for answer in answers for member, theirs in answer.items())

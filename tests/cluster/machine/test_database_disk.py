@@ -92,7 +92,8 @@ def test_a_disk_that_fills_is_named_and_its_remedy_works(tmp_path: Path, is_own_
             return found[0]
 
         assert f"Free space on {ssd} on m1" in fault_with(100, "database_disk_filling")["remedy"]
-        assert f"MiB more, limited by {ssd} on m1" in world.atoll("status").stdout
+        room = f"MiB more, limited by {ssd} on m1"
+        wait_until(lambda: room in world.atoll("status").stdout, "status names the limit")
         assert ("--rows DIR --yes" in fault_with(1, "disk_full")["remedy"]) != is_own_link
         wait_until(lambda: machine.call("PUT", OBJECT, b"small").status == 507, "a put is refused")
         assert b"add a peer" not in machine.call("PUT", OBJECT, b"small").body

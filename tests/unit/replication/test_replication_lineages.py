@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from peer.errors import Unavailable
 from peer.replication.agreement import lineages
 from peer.replication.agreement.lineages import continued, forks, has_diverged
-from peer.replication.messages import LINEAGES, OK
+from peer.replication.messages import FAILED, LINEAGES, OK
 from tests.support.replication.world import simulate
 
 # Each step is a report, with whether the member has restarted before it, and its new commits.
@@ -42,12 +42,11 @@ def test_peers_that_missed_some_reports_see_no_fork(steps, data):
 
 
 @given(steps, steps, st.booleans(), steps)
-def test_a_copy_is_a_fork_however_often_either_was_started(common, original, restarts, copy):
+def test_a_copy_is_a_fork_also_after_further_starts_of_both(common, original, restarts, copy):
     shared = reports(common)
     ours = heard(reports([(restarts, 1), *original], 1, shared[-1]))
     theirs = heard([*shared, *reports([(True, 0), *copy], 2, shared[-1])])
-    assert has_diverged({"m": ours}, [{"m": theirs}, {"m": heard(shared)}, {}])
-    assert not has_diverged({"m": ours}, [{"m": theirs}, {"m": ours}])
+    assert has_diverged({"m": ours}, [{"m": ours}, {"m": theirs}, {"m": heard(shared)}, {}])
     assert not has_diverged({"m": heard(shared)}, [{"m": theirs}])
 
 
@@ -66,7 +65,7 @@ def test_voters_show_a_fork_that_only_a_lost_peer_could_notice(original_restarts
             await b.restart()
         await a.put(b"only on a and b")
         await asyncio.sleep(120)
-        ours = lineages.heard_until(lineages.stored(a.rows), a.replica.identity.boot)
+        ours = {member: lineage for member, (_, lineage) in lineages.stored(a.rows).items()}
         a.crash()
         b.crash()
         b.disk = snapshot
@@ -78,6 +77,9 @@ def test_voters_show_a_fork_that_only_a_lost_peer_could_notice(original_restarts
         assert has_diverged(ours, [c.replica.identity.known_lineages()])
         assert has_diverged(ours, await gathered(c))
         b.crash()
-        assert isinstance(await c.ask(LINEAGES, True, tag=0), Unavailable)
+        assert (await c.ask(LINEAGES, True, tag=0))[0] == FAILED
+        c.crash()
+        c.open()  # not confirmed
+        assert isinstance(await c.ask(LINEAGES, False, tag=0), Unavailable)
 
     simulate(scenario)

@@ -5,7 +5,7 @@ import asyncio
 import msgpack
 import pytest
 
-from peer.errors import Refused, StartupError, Unavailable
+from peer.errors import Invalid, Refused, StartupError, Unavailable
 from peer.recovery import watermark
 from peer.recovery.override import write_ring
 from peer.replication import meta
@@ -43,8 +43,13 @@ def directory(tmp_path):
     """It voted in its first start, up to commit 50. Its second start was not confirmed, and believed a copy of THIRD."""
     directory = DataDir.open(tmp_path / "data")
     directory.write_json(PEER_FILE, {"id": ME})
-    values = {b"boot": [[1, 11], [2, 99]], b"lineages": {OTHER: [1, [[1, 33, 70]]], THIRD: [2, [[1, 55, 5]]]}}
+    values = {
+        b"boot": [[1, 11], [2, 99]],
+        b"boot-ends": [[1, 50]],
+        b"lineages": {OTHER: [1, [[1, 33, 70]]], THIRD: [2, [[1, 55, 5]]]},
+    }
     writes = [meta.write(key, msgpack.packb(value)) for key, value in values.items()]
+    writes.append(meta.write(rejoin.MEMBER_KEY, ME.encode()))
     directory.rows_path.parent.mkdir(exist_ok=True)
     directory.segments_path.mkdir(exist_ok=True)
     asyncio.run(write_ring(directory.rows_path, RING, writes))
@@ -58,10 +63,10 @@ def come_back(directory, monkeypatch):
     async def join(*_):
         return RING
 
-    def come_back(*answers, why=None, keep=False):
+    def come_back(*answers, why=None, keep=False, seeds=(("seed", 1),)):
         seed = Seed(answers)
         monkeypatch.setattr(rejoin, "outsider", lambda *_, **__: seed)
-        config = PeerConfig(data=directory.path, join=(("seed", 1),))
+        config = PeerConfig(data=directory.path, join=seeds)
         asyncio.run(rejoin.come_back(config, directory, [bytes(32)], why or Amnesia("old"), keep=keep))
         assert not seed.answers
 
@@ -96,6 +101,7 @@ def test_silence_is_no_permission(come_back, caplog):
 def test_the_refusal_lasts_until_the_database_is_deleted(directory, come_back):
     with pytest.raises(StartupError):
         come_back(FORKED)
+    (directory.segments_path / watermark.FILE).unlink()
     with pytest.raises(StartupError) as refused:
         come_back()
     assert f"`rm {directory.rows_path}*`" in str(refused.value)
@@ -108,3 +114,28 @@ def test_the_refusal_lasts_until_the_database_is_deleted(directory, come_back):
 def test_a_database_that_is_kept_anyway_needs_no_answer(directory, come_back):
     come_back(why=Overruled("override"), keep=True)
     assert directory.lost_path.exists()
+
+
+def test_an_earlier_version_is_no_permission_while_a_majority_is_missing(come_back):
+    answers = [FAILED, "AccessDenied", ""], [FAILED, "ServiceUnavailable", ""]
+    with pytest.raises(StartupError, match="does not join again"):
+        come_back(*answers, answers[0], FORKED, seeds=(("old", 1), ("new", 1)))
+
+
+def test_a_database_that_is_older_than_its_disk_has_not_diverged(directory, come_back):
+    watermark.write(directory.segments_path, watermark.Watermark(ME, (2, 22), 900))
+    come_back(why=Evicted("away"))
+    assert directory.lost_path.exists()
+
+
+def test_a_copy_that_has_voted_until_now_rejoins(directory, come_back):
+    why = Amnesia("old")
+    why.has_voted = True
+    come_back(why=why)
+    assert directory.lost_path.exists()
+
+
+def test_its_own_address_is_no_seed_to_wait_for(directory, come_back):
+    config = PeerConfig(data=directory.path)
+    with pytest.raises(Invalid, match="only this peer itself"):
+        come_back(seeds=((config.host, config.peer_port),))
