@@ -160,7 +160,7 @@ async def come_back(
     peers = outsider(known.cluster_id, keys, places={})
     try:
         if not back.keep and _may_have_unique_writes(why):
-            waiting = f"{why}. So {NOT_ADMITTED}. {IF_NOT_ADMITTED}"
+            waiting = f"{why}. This peer waits to be admitted under the new id {back.id}. {IF_NOT_ADMITTED}"
             await refuse_if_diverged(directory, back.former, peers, seeds_of(asked), waiting)
         log.warning(
             "%s. This peer keeps its chunks, and comes back under the new id %s, in the place of %s, once the others"

@@ -95,7 +95,7 @@ def test_a_diverged_database_is_kept(directory, come_back, why, answer):
 def test_silence_is_no_permission(come_back, caplog):
     with pytest.raises(StartupError, match="does not join again"):
         come_back(OSError("down"), Unavailable("no majority"), Refused("later", code="Busy"), FORKED)
-    assert caplog.text.count(rejoin.NOT_ADMITTED) == 1
+    assert caplog.text.count("waits to be admitted") == 1
 
 
 def test_the_refusal_lasts_until_the_database_is_deleted(directory, come_back):
