@@ -288,7 +288,7 @@ class Link(asyncio.Protocol):
                 packed = pack_message((REPLY, call_id, body))
             except Invalid as e:
                 log.error("a reply to peer %s was not sent: %s", self.peer_id, e)
-                error = ProtocolError(f"the reply cannot be sent: {e}")
+                error = ProtocolError(f"the reply cannot be sent: {e}", code="ReplyNotSent")
                 packed = frames.pack((FAILED, call_id, frames.describe(error)))
         self._send(packed)
         if self._we_said_goodbye:

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from contextlib import closing, suppress
 
 from peer.base.system import exists
-from peer.errors import AtollError, ProtocolError, Refused, StartupError
+from peer.errors import AtollError, Refused, StartupError
 from peer.membership.addressbook import Address
 from peer.recovery import watermark
 from peer.replication import messages
@@ -74,13 +74,16 @@ def _remembered(directory: DataDir, me: str) -> Lineages:
 
 
 async def _ask(peers: Caller, seeds: Sequence[Address]) -> Sequence[Lineages] | None:
-    """What a majority of the voters know. Empty if no seed can ever tell, and None if one may be able to later."""
+    """What a majority of the voters know. Empty if the seeds that answer can never tell, and None if one may be able to
+    later, or if none answers."""
     question = messages.Lineages(0, gather=True)
     calls = (peers.call_address(host, port, question, CALL_S) for host, port in seeds)
     cannot_tell = lacks_majority = False
     for got in await asyncio.gather(*calls, return_exceptions=True):
-        if isinstance(got, BaseException):  # the request to join will report a refusal
-            cannot_tell |= isinstance(got, Refused | ProtocolError) and got.code != "Busy"
+        if isinstance(got, Refused):  # the request to join will report it
+            cannot_tell |= got.code != "Busy"
+        elif isinstance(got, BaseException):  # with many hundreds of members, the answer is too large
+            cannot_tell |= isinstance(got, AtollError) and got.code == "ReplyNotSent"
         elif isinstance(reply := question.reply_in(got), messages.Items):
             return list(reply.items)
         elif isinstance(reply, messages.Failed) and reply.code == "AccessDenied":  # an earlier version

@@ -34,7 +34,6 @@ from peer.errors import AtollError, StartupError, Unavailable
 from peer.membership.addressbook import Address, AddressBook
 from peer.recovery.override import write_ring
 from peer.replication import meta
-from peer.replication.agreement.identity import Amnesia
 from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.peers import Peers
 from peer.runtime.cluster_file import known_cluster, note_cluster
@@ -159,7 +158,7 @@ async def come_back(
         member = replace(member, zone=known.zone, weight=known.weight)
     peers = outsider(known.cluster_id, keys, places={})
     try:
-        if not back.keep and _may_have_unique_writes(why):
+        if not (back.keep or isinstance(why, Forgot)):
             waiting = f"{why}. This peer waits to be admitted under the new id {back.id}. {IF_NOT_ADMITTED}"
             await refuse_if_diverged(directory, back.former, peers, seeds_of(asked), waiting)
         log.warning(
@@ -172,11 +171,6 @@ async def come_back(
         await peers.close()
     await _exchange(directory, back, epoch)
     log.info("admitted in epoch %d.%d under the id %s", epoch.generation, epoch.number, back.id)
-
-
-def _may_have_unique_writes(why: AtollError) -> bool:
-    """False if the database is unusable, or if the peer has voted until now, and so is on the cluster's side of a fork."""
-    return not (isinstance(why, Forgot) or (isinstance(why, Amnesia) and why.has_voted))
 
 
 def _begin(directory: DataDir, *, keep: bool) -> Return:

@@ -67,8 +67,6 @@ class Amnesia(AtollError):
     """This peer's data directory is older than what the cluster has seen of the peer. It must not vote again."""
 
     code = "Amnesia"
-    has_voted = False
-    """Whether it was found out only after this start had been confirmed."""
 
 
 class StartHistory(NamedTuple):
@@ -207,9 +205,7 @@ class Identity:
                 "; it has served before this was known, so clients may have read older contents, and overwritten"
                 " newer ones: check what was written since the copy was made"
             )
-        error = self._amnesia(why)
-        error.has_voted = has_voted
-        return error
+        return self._amnesia(why)
 
     @staticmethod
     def _amnesia(why: str) -> Amnesia:

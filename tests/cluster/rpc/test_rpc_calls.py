@@ -93,8 +93,9 @@ def test_handler_errors_reach_the_caller(run: Run, caplog: pytest.LogCaptureFixt
             assert refused.value.code == "Because"
             with pytest.raises(Unavailable, match="failed while handling"):
                 await a.call(b.id, "bug")
-            with pytest.raises(AtollError, match="cannot be sent"):
+            with pytest.raises(AtollError, match="cannot be sent") as unsent:
                 await a.call(b.id, "unpackable")
+            assert unsent.value.code == "ReplyNotSent"
             assert await a.call(b.id, "echo", 1) == [1]
 
     run(main())

@@ -196,7 +196,6 @@ def test_a_copy_that_has_voted_says_so_when_the_only_peer_that_knows_returns(res
         world.join_up()
         await reports(world)
         assert not await votes(a) and "clients may have read older contents" in str(errors[0])
-        assert errors[0].has_voted
 
     simulate(scenario)
 
@@ -222,7 +221,7 @@ def test_a_copy_from_just_before_an_orderly_stop_never_votes() -> None:
         await a.replica.identity.report_stop([a.id, b.id, c.id])
         a.crash()
         error = await error_of(start(a, copy))
-        assert isinstance(error, Amnesia) and "has served" not in str(error) and not error.has_voted
+        assert isinstance(error, Amnesia) and "has served" not in str(error)
 
     simulate(scenario)
 

@@ -5,7 +5,7 @@ import asyncio
 import msgpack
 import pytest
 
-from peer.errors import Invalid, Refused, StartupError, Unavailable
+from peer.errors import Invalid, ProtocolError, Refused, StartupError, Unavailable
 from peer.recovery import watermark
 from peer.recovery.override import write_ring
 from peer.replication import meta
@@ -77,7 +77,13 @@ def come_back(directory, monkeypatch):
 
 @pytest.mark.parametrize(
     "answer",
-    [CONTINUED, [OK, [{}]], [FAILED, "AccessDenied", "an earlier version"], Refused("no", code="WrongKey")],
+    [
+        CONTINUED,
+        [OK, [{}]],
+        [FAILED, "AccessDenied", "an earlier version"],
+        Refused("no", code="WrongKey"),
+        ProtocolError("too large", code="ReplyNotSent"),
+    ],
 )
 def test_an_ordinary_old_copy_asks_to_join(directory, come_back, answer):
     come_back(answer)
@@ -93,8 +99,9 @@ def test_a_diverged_database_is_kept(directory, come_back, why, answer):
 
 
 def test_silence_is_no_permission(come_back, caplog):
+    errors = OSError("down"), Unavailable("slow"), Refused("later", code="Busy"), ProtocolError("not Atoll")
     with pytest.raises(StartupError, match="does not join again"):
-        come_back(OSError("down"), Unavailable("no majority"), Refused("later", code="Busy"), FORKED)
+        come_back(*errors, FORKED)
     assert caplog.text.count("waits to be admitted") == 1
 
 
@@ -125,13 +132,6 @@ def test_an_earlier_version_is_no_permission_while_a_majority_is_missing(come_ba
 def test_a_database_that_is_older_than_its_disk_has_not_diverged(directory, come_back):
     watermark.write(directory.segments_path, watermark.Watermark(ME, (2, 22), 900))
     come_back(why=Evicted("away"))
-    assert directory.lost_path.exists()
-
-
-def test_a_copy_that_has_voted_until_now_rejoins(directory, come_back):
-    why = Amnesia("old")
-    why.has_voted = True
-    come_back(why=why)
     assert directory.lost_path.exists()
 
 
