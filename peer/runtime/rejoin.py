@@ -157,8 +157,9 @@ async def come_back(
     if known.weight:
         member = replace(member, zone=known.zone, weight=known.weight)
     peers = outsider(known.cluster_id, keys, places={})
+    drops_database = not (back.keep or isinstance(why, Forgot))
     try:
-        if not (back.keep or isinstance(why, Forgot)):
+        if drops_database:
             waiting = f"{why}. This peer waits to be admitted under the new id {back.id}. {IF_NOT_ADMITTED}"
             await refuse_if_diverged(directory, back.former, peers, seeds_of(asked), waiting)
         log.warning(
@@ -169,6 +170,8 @@ async def come_back(
         epoch = await _admitted(asked, member, peers, back.former)
     finally:
         await peers.close()
+    if drops_database and known.order and epoch.generation > known.order[0]:  # an override ended the wait
+        back = _begin(directory, keep=True)
     await _exchange(directory, back, epoch)
     log.info("admitted in epoch %d.%d under the id %s", epoch.generation, epoch.number, back.id)
 

@@ -1,6 +1,7 @@
 """A returning peer keeps its database if that may have writes that the cluster lacks."""
 
 import asyncio
+from dataclasses import replace
 
 import msgpack
 import pytest
@@ -12,7 +13,7 @@ from peer.replication import meta
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.healing.departure import Evicted, Overruled
 from peer.replication.messages import FAILED, OK
-from peer.runtime import divergence, rejoin
+from peer.runtime import cluster_file, divergence, rejoin
 from peer.runtime.settings import PEER_FILE, PeerConfig
 from peer.storage.datadir import DataDir
 from tests.support.replication.world import member, ring_of
@@ -121,6 +122,18 @@ def test_the_refusal_lasts_until_the_database_is_deleted(directory, come_back):
 def test_a_database_that_is_kept_anyway_needs_no_answer(directory, come_back):
     come_back(why=Overruled("override"), keep=True)
     assert directory.lost_path.exists()
+
+
+@pytest.mark.parametrize("generation", [0, 1])
+def test_an_override_during_the_wait_keeps_the_database(directory, come_back, monkeypatch, generation):
+    async def join(*_):
+        return replace(RING, generation=generation)
+
+    cluster_file.note_cluster(directory, ME, RING)
+    monkeypatch.setattr(rejoin, "join", join)
+    monkeypatch.setattr(rejoin, "seeds_of", lambda _: [("seed", 1)])
+    come_back(Unavailable("no majority"), [OK, [{}]])
+    assert rejoin.pending(directory).keep == bool(generation) and directory.lost_path.exists()
 
 
 def test_an_earlier_version_is_no_permission_while_a_majority_is_missing(come_back):
