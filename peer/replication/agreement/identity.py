@@ -176,30 +176,38 @@ class Identity:
         one = await self._exchange(asked, GRACE_S)
         return sum(1 for member, _ in one.oks if member in voters) >= needed
 
-    async def _judge(self, answers: Poll[Items[Boot]]) -> None:
-        """Record what the others have seen. If they have seen more of this peer than it remembers, stop voting
+    async def _judge(self, table: Sequence[Boot]) -> None:
+        """Record what others have seen. If they have seen more of this peer than it remembers, stop voting
         (`_record_amnesia`) and raise Amnesia (ID-1)."""
-        for _, reply in answers.oks:
-            for member, boot, sequence, nonce in reply.items:
-                if member != self.me:
-                    self._note(member, boot, sequence, nonce)
-                elif not self._remembers((boot, nonce), sequence):
-                    raise await self._record_amnesia(boot, sequence)
+        for member, boot, sequence, nonce in table:
+            if member != self.me:
+                self._note(member, boot, sequence, nonce)
+            elif not self._remembers((boot, nonce), sequence):
+                raise await self._record_amnesia((boot, nonce), sequence)
+
+    async def _judge_returned(self, own_starts: Sequence[Boot]) -> None:
+        """Judge what a peer that is just starting knows of this one. If an old copy voted until its next report, it could
+        outvote the writes that the other peer brings back."""
+        try:
+            await self._judge(own_starts)
+        except Amnesia as error:
+            self._on_amnesia(error)
 
     def _remembers(self, start: Start, sequence: int) -> bool:
         if start == self.start:  # a snapshot of a machine may include its memory
             return sequence <= self._rows.sequence
         return self.history.includes(start, sequence)
 
-    async def _record_amnesia(self, boot: int, sequence: int) -> Amnesia:
+    async def _record_amnesia(self, start: Start, sequence: int) -> Amnesia:
         """Stop this peer from voting, try to store durably that its data is an old copy, and return the error to raise.
-        `boot` and `sequence` are what the cluster has seen of it."""
+        `start` and `sequence` are what the cluster has seen of it."""
         self.amnesiac = True
         has_voted, self.confirmed = self.confirmed, False
         with suppress(AtollError):  # this peer stops in any case
             await durable(self._env, partial(self._rows.commit, [meta.write(_AMNESIAC, b"1")]))
         known = f"start {self.history.last_start[0]}, commit {self.history.sequence}"
-        why = f"it remembers {known}, the cluster has seen start {boot}, commit {sequence} of it"
+        other = "another " if start[0] <= self.history.last_start[0] and start not in self._lineage else ""
+        why = f"it remembers {known}, the cluster has seen {other}start {start[0]}, commit {sequence} of it"
         if has_voted:
             why += (
                 "; it has served before this was known, so clients may have read older contents, and overwritten"
@@ -236,6 +244,8 @@ class Identity:
                 self.on_old_copy(sender)
             return reply(Items(before))  # the sender is an old copy: keep the evidence (ID-4)
         self.old_copies.discard(sender)
+        if self.confirmed and lineage[-1] not in known:
+            self._env.spawn(self._judge_returned([row for row in table if row[0] == self.me]), "identity")
         for member, *seen in table:
             if member != self.me:
                 self._note(member, *seen)
@@ -380,7 +390,7 @@ class Identity:
         await one.run()
         if len(self._reported) < MEMBERS_KEPT:
             self._reported.update(dict.fromkeys((member for member, _ in one.oks), sequence))
-        await self._judge(one)
+        await self._judge([row for _, reply in one.oks for row in reply.items])
         return one
 
 

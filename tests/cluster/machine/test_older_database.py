@@ -447,6 +447,34 @@ def test_an_original_disk_keeps_the_writes_that_an_unnoticed_snapshot_lacks(
 
 
 @pytest.mark.slow
+def test_a_snapshot_that_has_voted_names_the_way_on_when_the_peer_that_knows_returns(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, 3) as world:
+        first, second, third = world.machines
+        body, path = content(1, 300_000), "/v1/buckets/kept/objects/"
+        assert world.atoll("mb", "kept").returncode == 0
+        assert third.stop() == 0 and second.stop() == 0
+        copy(second.disks[0], tmp_path / "snapshot")
+        second.start().wait_ready()
+        wait_until(lambda: first.call("PUT", path + "a", body).status == 200, "the original stores")
+        assert first.stop() == 0 and second.stop() == 0
+        shutil.rmtree(second.disks[0])
+        (tmp_path / "snapshot").rename(second.disks[0])
+        second.start()
+        third.start().wait_ready()
+        wait_until(lambda: third.call("PUT", path + "b", body).status == 200, "the copy stores")
+
+        first.start()
+        wait_until(lambda: "does not join again" in second.log, "the copy refuses")
+        assert "clients may have read older contents" in second.log
+        if second.running:
+            second.stop()
+        subprocess.run(re.findall("`(rm .*?)`", second.log)[0], shell=True, check=True)
+        second.start()
+        world.wait_healthy()
+        assert [second.call("GET", path + key).body for key in "ab"] == [body, body]
+
+
+@pytest.mark.slow
 def test_a_mounted_twin_with_an_older_database_is_not_called_missing(tmp_path: Path) -> None:
     with site(tmp_path, 1, 2) as made:
         made.places["disks"] = made.machine.disks[:1]

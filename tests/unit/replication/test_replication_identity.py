@@ -200,6 +200,27 @@ def test_a_copy_that_has_voted_says_so_when_the_only_peer_that_knows_returns(res
     simulate(scenario)
 
 
+def test_a_copy_stops_voting_before_the_peer_that_knows_is_confirmed() -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        await reports(world)
+        world.isolate(c)
+        copy = a.disk.copy()
+        await a.restart()
+        await reports(world)
+        await b.restart()  # it has stored what it knows of a
+        a.crash()
+        b.crash()
+        world.join_up()
+        await start(a, copy)
+        errors: list[Amnesia] = []
+        a.replica.identity._on_amnesia = errors.append
+        await start(b)
+        assert not a.replica.identity.confirmed
+        await until(lambda: errors)
+
+    simulate(scenario)
+
+
 def test_a_process_that_is_resumed_from_a_snapshot_stops_voting_at_its_next_report() -> None:
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         sequence = a.rows.sequence
