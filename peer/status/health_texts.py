@@ -344,7 +344,8 @@ def removal_outlook(peer: str, outlook: str) -> str:
 
 ROLLED_BACK = _code(
     "rolled_back",
-    "Keep {peers} running. It joins again once a majority of the others answers, and copies what it lacks.",
+    "Keep {peers} running, and read its log. It joins again once a majority of the others answers, unless it may have"
+    " files that they lack. Its log then says how to save those.",
     _serious(50),
 )
 
