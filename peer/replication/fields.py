@@ -153,6 +153,7 @@ Partitions = Annotated[Sequence[int], many(partition)]
 MemberId = Annotated[str, member_id]
 InsteadOf = Annotated[str, Plain(f"({{0}} == '' or {member_id.test})", "a member id or nothing")]
 """The owner for which bytes are kept because it is out of reach, or ""."""
+PeerName = Annotated[str, Plain("type({0}) is str and len({0}) <= 255", "the name of a peer")]
 Ballot = Annotated[bytes, ballot]
 RowKey = Annotated[bytes, row_key]
 Key = Annotated[bytes, key]

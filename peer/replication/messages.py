@@ -393,9 +393,11 @@ class Boots(Request[Items[Boot]], code=BOOTS):
 
 
 class Lineages(Request[Items[Any]], code=LINEAGES, grows=True):
-    """Asks for the lineages that the replier knows, as one item; with `gather`, for those of a majority of the voters."""
+    """Asks for the lineages that the replier knows, as one item; with `gather`, for those of a majority of the voters.
+    A sender that refuses to rejoin gives its name as `diverged`, for status."""
 
     gather: f.Flag
+    diverged: f.PeerName = ""
 
 
 # --- chunks; `instead_of`: the owner out of reach for which the bytes are kept, with a hint (hints.py), or ""

@@ -28,7 +28,7 @@ from peer.errors import AtollError, Unavailable
 from peer.jobs.throttle import Activity, Throttle
 from peer.replication import messages, meta
 from peer.replication.agreement.epochs import Epochs
-from peer.replication.agreement.identity import ASK_S, Amnesia, Identity
+from peer.replication.agreement.identity import ASK_S, MEMBERS_KEPT, Amnesia, Identity
 from peer.replication.agreement.progress import CLEAN, Progress
 from peer.replication.agreement.proposals import Proposals, RingRefused
 from peer.replication.agreement.sizes import copy_size
@@ -559,6 +559,8 @@ class Replica:
         )
 
     def _on_lineages(self, message: messages.Lineages, reply: Reply[messages.Items[Any]]) -> None:
+        if message.diverged and len(self.identity.diverged) < MEMBERS_KEPT:
+            self.identity.diverged.add(message.diverged)
         if message.gather:
             return answer_later(self.env, self._gather_lineages, reply, "lineages")
         if not self.identity.confirmed:

@@ -317,6 +317,8 @@ class Report(TypedDict, total=False):
     """Members that lost their databases and asked to be admitted anew."""
     rolled_back: list[str]
     """Members that were started from an old copy of their data."""
+    diverged: list[str]
+    """The names of peers that refuse to rejoin, because they may have writes that the cluster lacks."""
     given_up: list[str]
     """Former members that an operator has declared lost on its disk."""
     mirrors: bool | None

@@ -11,6 +11,7 @@ import logging
 import shlex
 from collections.abc import Sequence
 from contextlib import closing, suppress
+from typing import NoReturn
 
 from peer.base.system import exists
 from peer.errors import AtollError, Refused, StartupError
@@ -32,28 +33,35 @@ CALL_S = 5.0
 RETRY_S = 2.0
 
 
-async def refuse_if_diverged(
+async def compare(
     directory: DataDir, me: str, peers: Caller, seeds: Sequence[Address], wait_message: str
-) -> None:
-    """Raise StartupError if the stopped peer's database has diverged from the cluster. If no majority answers, log
-    `wait_message` and wait for one, as the admission would."""
-    note = directory.rows_path.with_name(DIVERGED_NOTE)
-    if not exists(note):
-        if not (ours := _remembered(directory, me)):
-            return
-        if (answers := await _ask(peers, seeds)) is None:
-            log.warning("%s", wait_message)
-        while answers is None:
-            await asyncio.sleep(RETRY_S)
-            answers = await _ask(peers, seeds)
-        if not lineages.has_diverged(ours, answers):
-            return
-        with suppress(OSError):
-            note.touch()  # the others forget a former member's lineage (ID-7)
+) -> bool:
+    """Whether the stopped peer's database has diverged from the cluster. If no majority answers, log `wait_message` and
+    wait for one, as the admission would."""
+    if not (ours := _remembered(directory, me)):
+        return False
+    if (answers := await _ask(peers, seeds)) is None:
+        log.warning("%s", wait_message)
+    while answers is None:
+        await asyncio.sleep(RETRY_S)
+        answers = await _ask(peers, seeds)
+    return lineages.has_diverged(ours, answers)
+
+
+def has_refused(directory: DataDir) -> bool:
+    return exists(directory.rows_path.with_name(DIVERGED_NOTE))
+
+
+async def refuse(directory: DataDir, name: str, peers: Caller, seeds: Sequence[Address]) -> NoReturn:
+    """Note the refusal, tell the seeds, and raise StartupError with the way on."""
+    with suppress(OSError):  # without the note it would rejoin once the others forget its lineage (ID-7)
+        directory.rows_path.with_name(DIVERGED_NOTE).touch()
+    await _ask(peers, seeds, diverged=name)
     problem, remedy = left_behind(directory.path, alone=False)
     raise StartupError(
-        f"{directory.path} does not join again, as an old copy of a disk was started in this cluster: {problem}; {remedy}."
-        f" Only then delete its database, and it joins: `rm {shlex.quote(str(directory.rows_path))}*`"
+        f"this disk does not join again, as an old copy of a disk was started in this cluster: {problem}; {remedy}."
+        " Name all disks with this message in one export. Only then delete its database, and it joins once a majority runs:"
+        f" `rm {shlex.quote(str(directory.rows_path))}*`"
     )
 
 
@@ -73,10 +81,10 @@ def _remembered(directory: DataDir, me: str) -> Lineages:
     return {member: lineage for member, (boot, lineage) in heard.items() if boot <= last_boot} | {me: own}
 
 
-async def _ask(peers: Caller, seeds: Sequence[Address]) -> Sequence[Lineages] | None:
+async def _ask(peers: Caller, seeds: Sequence[Address], diverged: str = "") -> Sequence[Lineages] | None:
     """What a majority of the voters know. Empty if the seeds that answer can never tell, and None if one may be able to
     later, or if none answers."""
-    question = messages.Lineages(0, gather=True)
+    question = messages.Lineages(0, gather=True, diverged=diverged)
     calls = (peers.call_address(host, port, question, CALL_S) for host, port in seeds)
     cannot_tell = lacks_majority = False
     for got in await asyncio.gather(*calls, return_exceptions=True):

@@ -36,8 +36,8 @@ from peer.recovery.override import write_ring
 from peer.replication import meta
 from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.peers import Peers
+from peer.runtime import divergence
 from peer.runtime.cluster_file import known_cluster, note_cluster
-from peer.runtime.divergence import refuse_if_diverged
 from peer.runtime.join import join, member_of, seeds_of
 from peer.runtime.settings import PEER_FILE, PeerConfig, damaged_message
 from peer.storage.datadir import PID_FILE, RETURN_FILE, DataDir, read_json
@@ -143,7 +143,7 @@ async def come_back(
 
     `keys` are the cluster keys, and `why` the reason for the return. With `keep`, the former database is kept after the
     return. Raises StartupError if a seed refuses this peer, if no address is known, or if a JSON file of the directory
-    is damaged, and as `refuse_if_diverged`. Raises Invalid if the only known address is this peer's own.
+    is damaged, and as `divergence.refuse`. Raises Invalid if the only known address is this peer's own.
     """
     back = _begin(directory, keep=keep)
     known = known_cluster(directory.path)
@@ -159,9 +159,12 @@ async def come_back(
     peers = outsider(known.cluster_id, keys, places={})
     drops_database = not (back.keep or isinstance(why, Forgot))
     try:
-        if drops_database:
-            waiting = f"{why}. This peer waits to be admitted under the new id {back.id}. {IF_NOT_ADMITTED}"
-            await refuse_if_diverged(directory, back.former, peers, seeds_of(asked), waiting)
+        seeds = seeds_of(asked)
+        waiting = f"{why}. This peer waits to be admitted under the new id {back.id}. {IF_NOT_ADMITTED}"
+        if divergence.has_refused(directory) or (
+            drops_database and await divergence.compare(directory, back.former, peers, seeds, waiting)
+        ):
+            await divergence.refuse(directory, member_of(asked, back.former, 1).name, peers, seeds)
         log.warning(
             "%s. This peer keeps its chunks, and comes back under the new id %s, in the place of %s, once the others"
             " admit it. %s",

@@ -344,8 +344,7 @@ def removal_outlook(peer: str, outlook: str) -> str:
 
 ROLLED_BACK = _code(
     "rolled_back",
-    "Keep {peers} running, and read its log. It joins again once a majority of the others answers, unless it may have"
-    " files that they lack. Its log then says how to save those.",
+    "Keep {peers} running. It joins again once a majority of the others answers, and copies what it lacks.",
     _serious(50),
 )
 
@@ -354,6 +353,17 @@ def rolled_back(peers: Sequence[str]) -> Reason:
     return ROLLED_BACK(
         f"{with_verb(peers, 'was', 'were')} rolled back: started from a snapshot or an old copy of the data",
         remedy=remedy(ROLLED_BACK.name, peers),
+    )
+
+
+DIVERGED: Final = "diverged"
+
+
+def diverged(peers: Sequence[str]) -> Reason:
+    return ROLLED_BACK(
+        f"{with_verb(peers, 'does', 'do')} not join again: an old copy of a disk was started in this cluster",
+        remedy=f"Do not empty or replace {names(peers)}. Save the files with the `atoll recover export` in the log there.",
+        case=DIVERGED,
     )
 
 

@@ -135,7 +135,13 @@ class MemberStates:
         """
         old_ids = {id for member in self.answering for id in self.info(member.id).get("rolled_back", ())}
         names = {member.name for member in self.epoch.everybody if member.id in old_ids & self.dead}
-        return frozenset(member.id for member in self.epoch.members if member.name in names)
+        return frozenset(member.id for member in self.epoch.members if member.name in names | self.diverged)
+
+    @cached_property
+    def diverged(self) -> frozenset[str]:
+        """The names of peers that refuse to rejoin, unless another disk serves in their place. They need not be members."""
+        told = {name for member in self.answering for name in self.info(member.id).get("diverged", ())}
+        return frozenset(told - {member.name for member in self.answering})
 
     # --- which members cannot write
 

@@ -122,6 +122,8 @@ class Identity:
         self._on_amnesia = on_amnesia
         self.old_copies: set[str] = set()
         """Members whose last report of a start came from an old copy of their data."""
+        self.diverged: set[str] = set()
+        """The names of peers that have refused to rejoin since the ring last changed."""
         self.on_old_copy: Callable[[str], None] = lambda member: None
         self._reported: dict[str, int] = {}
         """Member that has answered since this start -> the last commit sequence reported to it."""
@@ -302,6 +304,7 @@ class Identity:
         """Forget peers that are not members now and were not at the last change (ID-7). `everybody`: the ids of the new
         ring's members; in a joint epoch also of its previous ones."""
         self.old_copies &= everybody
+        self.diverged.clear()
         strangers = self._seen.keys() - everybody
         for member in strangers & self._strangers:
             del self._seen[member]

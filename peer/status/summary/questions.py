@@ -14,6 +14,7 @@ from peer.base.bandwidths import bandwidth_text
 from peer.base.words import counted, names, with_verb
 from peer.reports.disk_fault import DATABASE_IS_OLDER
 from peer.status.health_texts import (
+    DIVERGED,
     KEY_LOST_FOR_ALL,
     KEY_LOST_FOR_ENCRYPTED,
     MAY_BE_LOST,
@@ -113,6 +114,8 @@ def _is_lost(cluster: ClusterFacts) -> Reply:
         if restore["code"] == "restoring":
             return "Not known", "until the restore has finished", CAUTION
         return "Perhaps", "some files or accounts may be only in the backup", URGENT
+    if any(reason.get("case") == DIVERGED for reason in cluster["reasons"]):
+        return "Perhaps", "a disk that does not join again may have files that the cluster lacks", URGENT
     if "backup_held" in codes_of(cluster.get("warnings", [])):
         return "Perhaps", "a held backup may have files that the cluster lacks", CAUTION
     if cluster["partitions"]["unavailable"]:

@@ -70,7 +70,7 @@ def _plan_to_regain_data(snapshot: Snapshot, outages: list[Outage], codes: set[s
     else:
         # This goes on with the surviving members, or restores a backup.
         give_up = last_resort.steps_to_recover(snapshot, outages, has_lost_majority="no_quorum" in codes)
-    return with_alternative(steps, _when_to_give_up(snapshot, with_data, codes), give_up)
+    return with_alternative(steps, _when_to_give_up(snapshot, with_data), give_up)
 
 
 def _may_have_data(snapshot: Snapshot, outage: Outage) -> bool:
@@ -95,10 +95,10 @@ def _steps_if_cut_off(snapshot: Snapshot) -> list[Step]:
     return []
 
 
-def _when_to_give_up(snapshot: Snapshot, outages: list[Outage], codes: set[str]) -> str:
+def _when_to_give_up(snapshot: Snapshot, outages: list[Outage]) -> str:
     """The CASE in "If CASE, ..." before the steps that lose data, such as "nas-2 is lost for good"."""
     missing_ids = {id for outage in outages for id in outage.ids}
-    if "rolled_back" in codes:
+    if snapshot.rolled_back:
         # The machine runs, but from an old copy of its data. An earlier step has said to restart it "with its newest
         # disks", and "those" refers to them.
         case = "those are lost for good"

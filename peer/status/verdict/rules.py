@@ -36,7 +36,11 @@ def apply(rules: Iterable[Rule], cluster: Assessment) -> list[Reason]:
 
 
 def _rolled_back(cluster: Assessment) -> Iterator[Reason]:
-    if peers := cluster.snapshot.display_names(cluster.snapshot.rolled_back):
+    snapshot = cluster.snapshot
+    if snapshot.diverged:
+        yield texts.diverged(sorted(snapshot.diverged))
+    refusing = {member.id for member in snapshot.epoch.members if member.name in snapshot.diverged}
+    if peers := snapshot.display_names(snapshot.rolled_back - refusing):
         yield texts.rolled_back(peers)
 
 

@@ -439,6 +439,9 @@ def test_an_original_disk_keeps_the_writes_that_an_unnoticed_snapshot_lacks(
             wait_until(lambda count=count: machine.log.count("does not join again") >= count, "it refuses")
             if machine.running:
                 machine.stop()
+        wait_until(
+            lambda: "does not join again" in str(third.json_of("/v1/cluster")["reasons"]), "status knows"
+        )
         assert world.atoll("recover", "export", "--data", str(disk), str(tmp_path / "out")).returncode == 0
         assert (tmp_path / "out/kept/a").read_bytes() == body
         subprocess.run(re.findall("`(rm .*?)`", machine.log)[0], shell=True, check=True)

@@ -30,7 +30,9 @@ class Seed:
     def __init__(self, answers):
         self.answers = list(answers)
 
-    async def call_address(self, *_):
+    async def call_address(self, host, port, question, _):
+        if question.diverged:
+            raise Unavailable("a refusal needs no answer")
         if isinstance(answer := self.answers.pop(0), Exception):
             raise answer
         return answer
@@ -111,7 +113,7 @@ def test_the_refusal_lasts_until_the_database_is_deleted(directory, come_back):
         come_back(FORKED)
     (directory.segments_path / watermark.FILE).unlink()
     with pytest.raises(StartupError) as refused:
-        come_back()
+        come_back(why=Overruled("override"), keep=True)
     assert f"`rm {directory.rows_path}*`" in str(refused.value)
     for file in directory.rows_path.parent.glob(f"{directory.rows_path.name}*"):
         file.unlink()

@@ -54,6 +54,21 @@ def test_a_machine_that_was_rolled_back_is_not_called_dead(counts: tuple[int, ..
     assert told["machines"]["each"][1]["word"] == "rolled back" and todo in told["summary"]["advice"][0]
 
 
+@pytest.mark.parametrize("is_old_copy", [False, True])
+@pytest.mark.parametrize(
+    ("counts", "todo"), [((1, 1, 1), "recover export"), ((1, 1), "disks that served last")]
+)
+def test_a_disk_that_refuses_to_rejoin_may_have_lost_files(counts, todo, is_old_copy) -> None:
+    world = Machines(*counts)
+    world.more["m1-1"] = {"diverged": ["m2-1"], "rolled_back": ids_of(world, "m2") * is_old_copy}
+    assert world.told()["verdict"] == "healthy", "another disk serves in its place"
+    world.kill("m2")
+    told = world.told()
+    shown = "\n".join(text.summary(told))
+    assert re.search(r"Is anything lost\? +Perhaps", shown) and "m2-1 does not join again" in shown
+    assert todo in told["summary"]["advice"][0] and "Keep m2 running" not in shown
+
+
 @pytest.mark.parametrize("state", MENDS)
 def test_a_disk_that_was_declared_lost_is_not_asked_for(state: str) -> None:
     world = Machines(3)
