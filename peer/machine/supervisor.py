@@ -427,7 +427,7 @@ class MachineSupervisor:
             last_ended.failure() if last_ended is not None and last_ended.code != EXIT_IO_ERROR else None
         )
         if failure is not None and self._first_ready_s is None:
-            log.warning("no peer of this machine has become ready, so Atoll exits instead")
+            log.warning("no peer of this machine has become ready, so Atoll exits, and starts none again")
             raise failure  # the options may be wrong
         states = {disk.state for disk in self._plan.disks}
         if self._needs_replan or any(self._children) or not states <= {"failed", "left"}:

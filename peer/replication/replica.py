@@ -61,6 +61,7 @@ _UNCLEAN, _ANSWERS = 1, 2
 this peer is no owner."""
 POSTPONE_S = 1.0
 """The longest that a message about rows waits while this peer stores an epoch, or cleans a new partition."""
+DIVERGED_S = 900.0  # how long status names a peer that has refused to rejoin
 WAITING_MOST = 10_000
 """Most messages that wait while this peer fetches a newer epoch. Further ones are refused as if their epoch were old."""
 PARTITIONS_MOST = 1 << 16
@@ -122,6 +123,7 @@ class Replica:
         self.asked = 0
         """The number of messages about rows so far. Clients' requests cause them, so their rate shows how busy this
         peer is."""
+        self._diverged: dict[str, float] = {}
         self.identity = Identity(env, rows, me, self.send, listeners.amnesia)
         boot = self.identity.boot
         self.acceptor = Acceptor(rows, env.now, self._may_lack)
@@ -165,7 +167,7 @@ class Replica:
         self.serve(messages.EpochDecided, self.epochs.on_decided, votes=False)
         self.serve(messages.EpochGet, self._on_get, votes=False)
         self.serve(messages.Founding, self._on_founding, votes=False)
-        self.serve(messages.Boots, self.identity.on_boots, votes=False)
+        self.serve(messages.Boots, self._on_boots, votes=False)
         self.serve(messages.Lineages, self._on_lineages, votes=False)
         self.serve(messages.Ticket, self.tickets.on_ticket, votes=False)
         self.serve(messages.Wake, self.spin_ups.on_wake, votes=False)
@@ -558,9 +560,20 @@ class Replica:
             lambda got: reply(messages.FoundingOk(got.epoch) if isinstance(got, messages.EpochOk) else got),
         )
 
+    def diverged(self) -> list[str]:
+        """The names of peers that have lately refused to rejoin, and in whose place no member has run since."""
+        since_s = self.env.now() - DIVERGED_S
+        self._diverged = {name: told_s for name, told_s in self._diverged.items() if told_s > since_s}
+        return sorted(self._diverged)
+
+    def _on_boots(self, message: messages.Boots, reply: Reply[Any]) -> None:
+        if self._diverged and (ring := self.epochs.current) and (member := ring.member(message.table[0][0])):
+            self._diverged.pop(member.name, None)
+        self.identity.on_boots(message, reply)
+
     def _on_lineages(self, message: messages.Lineages, reply: Reply[messages.Items[Any]]) -> None:
-        if message.diverged and len(self.identity.diverged) < MEMBERS_KEPT:
-            self.identity.diverged.add(message.diverged)
+        if message.diverged and len(self.diverged()) < MEMBERS_KEPT:
+            self._diverged[message.diverged] = self.env.now()
         if message.gather:
             return answer_later(self.env, self._gather_lineages, reply, "lineages")
         if not self.identity.confirmed:

@@ -122,8 +122,8 @@ class Identity:
         self._on_amnesia = on_amnesia
         self.old_copies: set[str] = set()
         """Members whose last report of a start came from an old copy of their data."""
-        self.diverged: set[str] = set()
-        """The names of peers that have refused to rejoin since the ring last changed."""
+        self._members: frozenset[str] = frozenset()
+        self._evidence: list[Boot] = []  # what a starting member knew of this peer, and this peer does not
         self.on_old_copy: Callable[[str], None] = lambda member: None
         self._reported: dict[str, int] = {}
         """Member that has answered since this start -> the last commit sequence reported to it."""
@@ -159,6 +159,7 @@ class Identity:
             needed = voters // 2 + 1 - (1 if self.me in epoch.voters() else 0)
             asked = sorted([*others, *self._some_others(epoch)])
             if await self._ask(asked, set(others), needed):
+                await self._judge(self._evidence)
                 self.confirmed = True
                 return
             await self._env.sleep(RETRY_S * (0.5 + self._env.rng.random()))
@@ -187,11 +188,20 @@ class Identity:
             elif not self._remembers((boot, nonce), sequence):
                 raise await self._record_amnesia((boot, nonce), sequence)
 
-    async def _judge_returned(self, own_starts: Sequence[Boot]) -> None:
-        """Judge what a peer that is just starting knows of this one. If an old copy voted until its next report, it could
-        outvote the writes that the other peer brings back."""
+    def _hear_starting_member(self, table: Sequence[Boot]) -> None:
+        """Judge at once what it knows of this peer. If an old copy voted until its next report, it could outvote the writes
+        that the member brings back. A peer that is starting, too, judges in `confirm`."""
+        self._evidence = self._evidence or [
+            (member, boot, sequence, nonce)
+            for member, boot, sequence, nonce in table
+            if member == self.me and not self._remembers((boot, nonce), sequence)
+        ]
+        if self._evidence and self.confirmed:
+            self._env.spawn(self._end_as_old_copy(), "identity")
+
+    async def _end_as_old_copy(self) -> None:
         try:
-            await self._judge(own_starts)
+            await self._judge(self._evidence)
         except Amnesia as error:
             self._on_amnesia(error)
 
@@ -246,8 +256,8 @@ class Identity:
                 self.on_old_copy(sender)
             return reply(Items(before))  # the sender is an old copy: keep the evidence (ID-4)
         self.old_copies.discard(sender)
-        if self.confirmed and lineage[-1] not in known:
-            self._env.spawn(self._judge_returned([row for row in table if row[0] == self.me]), "identity")
+        if sender in self._members and lineage[-1] not in known:
+            self._hear_starting_member(table)
         for member, *seen in table:
             if member != self.me:
                 self._note(member, *seen)
@@ -304,7 +314,7 @@ class Identity:
         """Forget peers that are not members now and were not at the last change (ID-7). `everybody`: the ids of the new
         ring's members; in a joint epoch also of its previous ones."""
         self.old_copies &= everybody
-        self.diverged.clear()
+        self._members = everybody
         strangers = self._seen.keys() - everybody
         for member in strangers & self._strangers:
             del self._seen[member]

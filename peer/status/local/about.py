@@ -85,7 +85,7 @@ def about(sources: Sources) -> Report:
         ),
         "forgetful": sorted(running.forgetful),  # members that have lost their databases
         "rolled_back": sorted(replica.identity.old_copies),  # members started from an old copy of their data
-        "diverged": sorted(replica.identity.diverged),
+        "diverged": replica.diverged(),
         "given_up": running.given_up,  # members that an operator has declared lost
         "mirrors": running.mirrors,  # in a cluster of two disks: this one could continue alone
         "resigning": running.resigning,  # its disk has failed, and it will exit

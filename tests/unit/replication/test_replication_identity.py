@@ -10,8 +10,11 @@ from typing import Any
 import msgpack
 import pytest
 
+from peer.errors import Unavailable
+from peer.replication import messages
 from peer.replication.agreement.identity import REPORT_EVERY_S, Amnesia
 from peer.replication.messages import ABSTAIN, BOOTS, NO_GATE, OK, PREPARE
+from peer.replication.replica import DIVERGED_S
 from peer.runtime.dispatch import answer
 from ring.changes import removed, revised
 from ring.epoch import Epoch
@@ -217,6 +220,58 @@ def test_a_copy_stops_voting_before_the_peer_that_knows_is_confirmed() -> None:
         await start(b)
         assert not a.replica.identity.confirmed
         await until(lambda: errors)
+
+    simulate(scenario)
+
+
+def test_a_copy_never_votes_if_the_peer_that_knows_starts_while_it_waits() -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        await reports(world)
+        world.isolate(c)
+        copy = a.disk.copy()
+        await a.restart()
+        await reports(world)
+        await b.restart()
+        a.crash()
+        b.crash()
+        world.join_up()
+        starting = start(a, copy)
+        send = a.replica.identity._send
+
+        def send_but_not_to_b(member, message, within_s, done):
+            if member != b.id:
+                return send(member, message, within_s, done)
+            asyncio.get_running_loop().call_later(within_s, done, Unavailable("its host is silent"))
+
+        a.replica.identity._send = send_but_not_to_b
+        await asyncio.sleep(0.1)
+        await start(b)
+        assert isinstance(await error_of(starting), Amnesia)
+
+    simulate(scenario)
+
+
+def test_a_former_member_stops_nobody() -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        table = [("f" * 16, 1, 1, 1), (a.id, 99, 99, 99)]
+        a.replica.identity.on_boots(messages.Boots(0, table, 0, [(1, 1)]), lambda _: None)
+        await reports(world)
+        assert await votes(a)
+
+    simulate(scenario)
+
+
+def test_a_refusal_to_rejoin_is_remembered_until_that_member_runs_or_for_a_while() -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        name = a.replica.epoch.member(b.id).name
+        b.crash()
+        for refusing in name, "removed":
+            a.replica._on_lineages(messages.Lineages(0, gather=False, diverged=refusing), lambda _: None)
+        assert a.replica.diverged() == sorted([name, "removed"])
+        await start(b)
+        assert a.replica.diverged() == ["removed"]
+        a.replica._diverged["removed"] -= DIVERGED_S
+        assert a.replica.diverged() == []
 
     simulate(scenario)
 
