@@ -419,7 +419,9 @@ class MachineSupervisor:
             self._needs_replan = True  # no pause: the next plan decides whether it starts again
             return
         peer.pause()
-        log.error("%s: %s; it starts again in %g s", path, peer.problem or "its peer ended", peer.pause_s)
+        problem = peer.problem or "its peer ended"
+        unless = ", unless no disk of this machine can start" if self._first_ready_s is None else ""
+        log.error("%s: %s; it starts again in %g s%s", path, problem, peer.pause_s, unless)
 
     def _exit_code(self, last_ended: Child | None) -> int | None:
         """Call this while no peer runs. Return None if one may start again."""
@@ -427,8 +429,7 @@ class MachineSupervisor:
             last_ended.failure() if last_ended is not None and last_ended.code != EXIT_IO_ERROR else None
         )
         if failure is not None and self._first_ready_s is None:
-            log.warning("no peer of this machine has become ready, so Atoll exits, and starts none again")
-            raise failure  # the options may be wrong
+            raise failure  # no peer was ever ready, so the options are wrong
         states = {disk.state for disk in self._plan.disks}
         if self._needs_replan or any(self._children) or not states <= {"failed", "left"}:
             return None

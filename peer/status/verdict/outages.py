@@ -53,8 +53,8 @@ class Outage:
     def steps_to_bring_back(self) -> list[Step]:
         """The steps that make the machine or member run again with its data."""
         snapshot, machine = self._snapshot, self._machine
-        if self._first.name in snapshot.diverged:
-            remark = "with the disks that served last, and keep the present ones"
+        if self.is_rolled_back and snapshot.diverged:
+            remark = "and every other machine whose disks you exchanged, with the disks that served last; keep the others"
             return [step("restart", machine=machine, purpose=remark)]
         if self.is_rolled_back:
             remark = "with its newest disks, not the snapshot or copy"
