@@ -54,7 +54,11 @@ class Outage:
         """The steps that make the machine or member run again with its data."""
         snapshot, machine = self._snapshot, self._machine
         if self.is_rolled_back and snapshot.diverged:
-            remark = "and every other machine whose disks you exchanged, with the disks that served last; keep the others"
+            # A disk that starts beside those of the other history is taken for an old copy.
+            remark = (
+                "first stop all machines, and put back the disks that served last on each; keep the disks that you take"
+                " out; then start all machines"
+            )
             return [step("restart", machine=machine, purpose=remark)]
         if self.is_rolled_back:
             remark = "with its newest disks, not the snapshot or copy"
