@@ -54,7 +54,7 @@ def has_refused(directory: DataDir) -> bool:
 
 async def refuse(directory: DataDir, name: str, peers: Caller, seeds: Sequence[Address]) -> NoReturn:
     """Note the refusal, tell the seeds, and raise StartupError with the way on."""
-    with suppress(OSError):  # without the note it would rejoin once the others forget its lineage (ID-7)
+    with suppress(OSError):  # without the note it would rejoin once the others forget its lineage
         directory.rows_path.with_name(DIVERGED_NOTE).touch()
     await _ask(peers, seeds, diverged=name)
     problem, remedy = left_behind(directory.path, alone=False)

@@ -57,6 +57,7 @@ _ENDS = b"boot-ends"
 _SEEN = b"boots"
 _AMNESIAC = b"amnesiac"
 LINEAGE_KEPT = 64  # the most own starts in the lineage
+FORMER_KEPT = 32  # the most former members whose lineages are kept
 STARTS_KEPT = 16  # the most starts kept of each other peer
 
 Start = tuple[int, int]
@@ -318,9 +319,14 @@ class Identity:
         strangers = self._seen.keys() - everybody
         for member in strangers & self._strangers:
             del self._seen[member]
-            self._lineages.pop(member, None)
             self._reported.pop(member, None)
+            if member in self._lineages:  # so that the last to leave is kept longest
+                self._lineages[member] = self._lineages.pop(member)
         self._strangers = strangers - self._strangers
+        # A former member's original disk may return much later, so its lineage stays.
+        former = [member for member in self._lineages if member not in everybody and member not in self._seen]
+        for member in former[:-FORMER_KEPT]:
+            del self._lineages[member]
 
     def _known(self) -> list[tuple[str, int, int, int]]:
         """The starts of others that this peer has seen: (member, boot, sequence, nonce) for each."""

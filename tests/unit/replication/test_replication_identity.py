@@ -12,7 +12,7 @@ import pytest
 
 from peer.errors import Unavailable
 from peer.replication import messages
-from peer.replication.agreement.identity import REPORT_EVERY_S, Amnesia
+from peer.replication.agreement.identity import FORMER_KEPT, REPORT_EVERY_S, Amnesia
 from peer.replication.messages import ABSTAIN, BOOTS, NO_GATE, OK, PREPARE
 from peer.replication.replica import DIVERGED_S
 from peer.runtime.dispatch import answer
@@ -247,6 +247,26 @@ def test_a_copy_never_votes_if_the_peer_that_knows_starts_while_it_waits() -> No
         await asyncio.sleep(0.1)
         await start(b)
         assert isinstance(await error_of(starting), Amnesia)
+
+    simulate(scenario)
+
+
+def test_the_lineages_of_the_last_former_members_outlast_changes_of_the_ring() -> None:
+    """Their original disks may return at any time."""
+
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        await reports(world)
+        identity, staying = a.replica.identity, frozenset((a.id, b.id, c.id))
+        passing = [f"{number:016x}" for number in range(1000, 1000 + FORMER_KEPT + 3)]
+        for member in passing:
+            identity.ring_changed(staying | {member})
+            identity.on_boots(messages.Boots(0, [(member, 1, 1, 1)], 0, [(1, 1)]), lambda _: None)
+        for _ in range(3):
+            identity.ring_changed(staying)
+        assert set(identity.known_lineages()) == staying | set(passing[3:])
+        for _ in range(2):
+            identity.ring_changed(staying - {b.id})
+        assert set(identity.known_lineages()) == staying | set(passing[4:])
 
     simulate(scenario)
 
