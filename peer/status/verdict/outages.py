@@ -56,8 +56,8 @@ class Outage:
         if self.is_rolled_back and snapshot.diverged:
             # A disk that starts beside those of the other history is taken for an old copy.
             remark = (
-                "first stop all machines, and put back the disks that served last on each; keep the disks that you take"
-                " out; then start all machines"
+                "first stop all machines, and put back the disks that served last while storage was online; keep the"
+                " disks that you take out, and export their files; then start all machines"
             )
             return [step("restart", machine=machine, purpose=remark)]
         if self.is_rolled_back:
