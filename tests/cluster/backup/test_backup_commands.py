@@ -95,6 +95,11 @@ def test_a_folder_on_the_disk_of_a_data_directory_is_warned_of(atoll: Atoll, bac
             backup("remove", "apart", "--yes")
 
 
+def copied_files(target: Path) -> set[Path]:
+    """One listing, as temporary files in `.atoll` come and go."""
+    return {file for file in files(target) if not file.is_relative_to(target / ".atoll")}
+
+
 def test_a_folder_is_added_changed_removed_and_taken_up_again(
     site: ClusterWorld, atoll: Atoll, backup: Run, disk: Path, tmp_path: Path
 ) -> None:
@@ -132,7 +137,7 @@ def test_a_folder_is_added_changed_removed_and_taken_up_again(
         assert "never changes" in backup("add", "usb", *words, code=6).err
     assert "writes there already" in backup("add", "twin", "--to", disk, *SEALED, code=6).err
 
-    before = files(disk) - files(disk / ".atoll")
+    before = copied_files(disk)
     backup("remove", "usb", code=6)
     backup("remove", "usb", "--yes")
     assert backup("list", "-o", "json").json == []
@@ -140,7 +145,7 @@ def test_a_folder_is_added_changed_removed_and_taken_up_again(
     again = backup("add", "again", "--to", disk, *SEALED, "-o", "json").json
     assert (again["machine"], again["keep_s"], again["keep_from"]) == ("nas-0", 30 * 86_400, None)
     backup("status", "again", "--wait")
-    assert files(disk) - files(disk / ".atoll") == before
+    assert copied_files(disk) == before
     assert {"backup.set", "backup.remove"} <= {one["kind"] for one in site.json_of("/v1/audit")["events"]}
     assert {"backup_set", "backup_set_refused"} <= {
         one["code"] for one in site.json_of("/v1/cluster/log")["events"]
