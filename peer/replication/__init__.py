@@ -7,6 +7,7 @@ Each line may import only the lines above it:
     ballot, keys, value             what a register holds
     record, fields, messages        the requests between replicas, checked when they arrive, and their replies
     env                             clock, randomness, network and disk as interfaces
+    tally                           counts completed repairs
     meta                            what a peer stores about itself, with checksums
     quorum                          owners and their majorities; rounds of messages to owners
     selection                       the choice of replicas: which to ask first, when to give up

@@ -1078,6 +1078,34 @@ class NodeRates(Member):
     used_bytes: int | None
     """The bytes that the peer stores; null while it does not answer."""
     last_heard_s: Amount | None
+    latency_ms: NotRequired[Amount | None]
+    """The median duration of the peer's gets and puts of objects in about the last ten seconds; null if there were none,
+    or if the peer did not answer just now."""
+    hints: NotRequired[Count | None]
+    """The number of hints that the living peers keep for this peer."""
+
+
+class Mechanism(TypedDict):
+    """One of the ways in which the cluster heals itself, summed up over all peers. A figure is null, and its text is
+    empty, if only peers of an older version could know it."""
+
+    name: Literal["hinted_handoff", "read_repair", "anti_entropy", "moving_data"]
+    title: str
+    purpose: str
+    """A sentence on what the mechanism does."""
+    waiting: Count | None
+    """The work that is left: hints; always 0 for read repair; chunks that anti-entropy failed to fetch; partitions that
+    still move."""
+    done: Count | None
+    """The work done since each peer's start: hints delivered; copies that reads repaired; copies that anti-entropy
+    fetched; partitions that new owners took over. A copy is a row of metadata, a chunk or a fragment."""
+    now: str
+    """What happens now, such as `110 hints wait for peer-2`."""
+    total: str
+    """The figure `done` in words, such as `110 hints delivered`."""
+    active: bool
+    """Whether work is under way or waits, or a repair was made in the last few seconds."""
+    look: Severity
 
 
 class RequestsEvent(TypedDict):
@@ -1091,6 +1119,8 @@ class RequestsEvent(TypedDict):
     bytes_out: Amount
     backlog: Count
     """The number of items on all peers that wait for the workers that restore copies."""
+    self_healing: NotRequired[list[Mechanism]]
+    """Hinted handoff, read repair, anti-entropy and moving data, in this order."""
 
 
 class LostEvent(TypedDict):

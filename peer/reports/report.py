@@ -34,6 +34,14 @@ class CodingReport(TypedDict):
     """Bytes of all its fragments."""
 
 
+class TallyReport(TypedDict):
+    """Repairs that the peer has completed since its start."""
+
+    count: int
+    last_us: int
+    """When it made the last one; 0 if it has made none."""
+
+
 class HealingReport(TypedDict, total=False):
     behind: bool
     """Whether the peer may lack writes that it missed."""
@@ -67,6 +75,12 @@ class HealingReport(TypedDict, total=False):
     """Age of the last comparison with all living members; None while one was never compared."""
     hints: dict[str, int]
     """By member, the hints kept for it."""
+    collecting: bool
+    """Whether living members may still keep hints for it. This and the next two are absent up to 0.33.1."""
+    read_repairs: TallyReport
+    """Stale rows that its reads have repaired on any owner, and chunks that it has fetched because a read missed them."""
+    fetched: TallyReport
+    """Rows and chunks that anti-entropy has fetched, other than after a read or a change of the ring."""
     hints_full: list[str]
     """The members for which it keeps no further chunks."""
     dropped_s: float | None

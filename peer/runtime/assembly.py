@@ -370,7 +370,7 @@ class Assembly:
         """Build the parts that report on this peer and the cluster, and connect `changes`."""
         config = self._config
         self.journal = Journal(self.env.wall_us, self.replica.identity.boot)
-        self.reporter = Reporter(self.journal, self.replica.epochs.current)
+        self.reporter = Reporter(self.journal, self.replica.epochs.current, self.me)
         self.requests = Requests("api", OPERATIONS)
         self.s3_requests = Requests("s3", S3_OPERATIONS)
         self.sources = Sources(

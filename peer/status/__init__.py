@@ -32,6 +32,7 @@ reasons          the health rules that need only the peers' own reports
 health_texts     the wording of every health code
 distances        the round-trip times between machines
 endpoints        the addresses at which clients reach the members
+self_healing     sums up and words hinted handoff, read repair, anti-entropy and moving data
 workers          lists and controls the background workers of all peers
 
 verdict/         whether the cluster is healthy, why, and what to do

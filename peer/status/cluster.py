@@ -330,8 +330,11 @@ class ClusterView:
         )
         return [*notes, {"code": "deny_widened", "message": message}]
 
+    def wall_us(self) -> int:
+        return self._replica.env.wall_us()
+
     def time(self) -> str:
-        return iso_time(self._replica.env.wall_us())
+        return iso_time(self.wall_us())
 
     def peer(self, me: Member | None = None) -> records.Peer:
         """Identifies this peer in an answer. `me` is its entry in the ring; outside the ring, its id serves as its name."""

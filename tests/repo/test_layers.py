@@ -47,6 +47,7 @@ REPLICATION_BASE = tuple(
         "ballot",
         "keys",
         "value",
+        "tally",
         "meta",
         "quorum",
         "selection",

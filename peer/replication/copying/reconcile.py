@@ -77,6 +77,8 @@ class Pulled:
     occasion: Occasion = field(default="regular", compare=False)
     awaited: int = 0
     """How many of the `missing` chunks belong to uploads that may be open (COPY-7)."""
+    chunks: int = 0
+    """How many chunks or fragments were fetched. Several `rows` may refer to one, or to one that was here already."""
 
 
 class Dataset(Protocol):

@@ -36,6 +36,7 @@ from peer.replication.env import Env
 from peer.replication.healing.countdown import Countdown
 from peer.replication.healing.fragmentsync import fellow_holders, seat_in
 from peer.replication.messages import CHUNKS, FRAGMENTS, REGISTERS
+from peer.replication.tally import Tally
 from ring.changes import differing
 from ring.epoch import Epoch
 
@@ -137,6 +138,10 @@ class AntiEntropy(Worker):
         """Whether this peer is `behind` only because it has just joined, and has not been away since."""
         self.caught_up = 0
         """How many tasks it has finished after an absence or a change of the ring. Regular passes do not count."""
+        self.fetched = Tally(env)
+        """The rows and chunks that comparisons have restored. Those of a change of the ring were not missing."""
+        self.read_repairs = Tally(env)
+        """The chunks that were fetched for `compare_soon`."""
         self.detail = {"compared": 0, "differed": 0, "settled": 0, "passes": 0, "fetching": 0}
 
     # --- events
@@ -409,6 +414,8 @@ class AntiEntropy(Worker):
         self.last_error = ""
         self._failures.pop(task.member, None)
         self._count(pulled)
+        if self._occasion(task) != "ring change":
+            self.fetched.add(pulled.rows + pulled.settled if task.dataset == REGISTERS else pulled.chunks)
         self.caught_up += not pulled.missing and self._occasion(task) != "regular"
         # Former owners must stay in the ring until everything is fetched.
         if pulled.awaited or (task.dataset == FRAGMENTS and task.gained and pulled.missing):
@@ -569,9 +576,13 @@ class AntiEntropy(Worker):
         member, dataset, partition = next(iter(self._soon))
         del self._soon[member, dataset, partition]
         try:
-            self._count(await self._copies.pull(dataset, member, [partition]))
+            pulled = await self._copies.pull(dataset, member, [partition])
         except AtollError as error:
             self.last_error = str(error)
+        else:
+            self._count(pulled)
+            if (dataset, partition) not in self._incoming:  # else the chunks were only still to be moved
+                self.read_repairs.add(pulled.chunks)
 
     def _begin_pass(self, epoch: Epoch) -> None:
         """Begin a pass with all members whose last pass has ended. So a dead member does not delay the others."""

@@ -308,10 +308,12 @@ class ChunkDataset:
         async def keep(lease: Lease, total: bytes) -> None:
             nonlocal kept_bytes
             kept_bytes, written = lease.length, self._env.future()
+            is_lacking = not store.holds_or_awaits(name)  # a put in flight may have brought it meanwhile
             store.write(lease, name, attempt, back, written.set_result, outcome.set_result, sum=total)
             if refusal := await written:
                 raise refusal
             self.fetched += 1
+            pulled.chunks += is_lacking
 
         if not store.holds_or_awaits(name):
             in_flight = self._in_flight[name] = self._env.future()

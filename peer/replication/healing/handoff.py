@@ -143,6 +143,13 @@ class Handoff(Worker):
     def owing(self) -> dict[str, int]:
         return self._hints.owing()
 
+    @property
+    def is_collecting(self) -> bool:
+        """Whether a living member has hints left for this peer, or is due to be asked for them."""
+        now = self.env.now()
+        keepers = [member for member, due_s in self._due_s.items() if due_s <= now or self._left.get(member)]
+        return any(map(self._replica.may_be_alive, keepers))
+
     def due_s(self) -> float:
         """When the next member, even a dead one, is due to be asked for hints; 0 if none is scheduled."""
         return min(self._due_s.values(), default=0.0)

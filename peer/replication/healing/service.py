@@ -37,6 +37,7 @@ from peer.replication.healing.transition import FragmentState, Transition
 from peer.replication.healing.witness import RingHistory
 from peer.replication.messages import CHUNKS, FRAGMENTS
 from peer.replication.replica import Replica
+from peer.replication.tally import report_of
 from peer.reports.report import HealingReport
 from ring.epoch import Epoch
 from ring.hashing import partition_of
@@ -370,6 +371,9 @@ class Healing:
             "repaired": self._repaired,
             "compared_s": self.anti_entropy.compared_s,
             "hints": self.handoff.owing,
+            "collecting": self.handoff.is_collecting,
+            "read_repairs": report_of(self._replica.registers.repairs, self.anti_entropy.read_repairs),
+            "fetched": report_of(self.anti_entropy.fetched),
             "hints_full": [m for m in hints.kept if not hints.room_for(m, DEFAULT_CHUNK_BYTES)],
             "dropped_s": None if dropped_at_s is None else self._replica.env.now() - dropped_at_s,
             "missing": self._missing,

@@ -20,7 +20,7 @@ Read `Registers.change` first, then `_Change.run`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple
@@ -33,6 +33,7 @@ from peer.replication.env import Done, Env
 from peer.replication.messages import (
     IS_FULL,
     NO_GATE,
+    OK,
     QUEUED,
     PrepareOk,
     ReadOk,
@@ -51,6 +52,7 @@ from peer.replication.quorum import (
     call,
     one_ballot,
 )
+from peer.replication.record import Array
 from peer.replication.registers.acceptor import FULL_FOR_S, needs_room
 from peer.replication.registers.gates import GateRefused
 from peer.replication.registers.refusals import Ring as Ring
@@ -58,6 +60,7 @@ from peer.replication.registers.refusals import disks_full, error_of, wait_to_re
 from peer.replication.registers.tickets import Ticket
 from peer.replication.registers.turns import Turn, busy_key
 from peer.replication.selection import SILENT_S
+from peer.replication.tally import Tally
 from peer.replication.value import (
     NEVER_WRITTEN,
     names_operation,
@@ -152,6 +155,8 @@ class Registers:
         self._spin_ups = ring.spin_ups
         self._turns: dict[bytes, Turn] = {}
         self.counts = self._shared.counts
+        self.repairs = self._shared.repairs
+        """The stale rows that reads have repaired."""
         self.clock = self._shared.clock
         """Issues this peer's ballots. Other modules use them as unique, increasing numbers, such as upload ids."""
 
@@ -239,18 +244,28 @@ class Registers:
             answer = await self._shared.read_once(key, gate, want_side, until_s)
             if isinstance(answer, ReadOk):
                 return _current(answer)
-            is_in_flight = counter_of(answer) > self._env.wall_us() - IN_FLIGHT_US
-            if not is_in_flight or self._env.now() > until_s - BUDGET_S + ROUND_S / 2:
+            if (
+                not self._shared.may_be_in_flight(answer)
+                or self._env.now() > until_s - BUDGET_S + ROUND_S / 2
+            ):
                 break
         self.counts["identities"] += 1
         left_s = max(0.2, until_s - self._env.now())
         try:
-            return await self.change(key, lambda _: Keep, gate=gate, want_side=want_side, budget_s=left_s)
+            return await self._repair(key, gate, want_side, left_s)
         except (Full, ReadOnly):
             agreed = await self._shared.agreed(key, gate, want_side)
             if agreed is None:
                 raise
             return agreed
+
+    async def _repair(self, key: bytes, gate: int, want_side: bool, budget_s: float) -> Current:
+        if self._spin_ups.idle:
+            await self.wake(key)
+        async with self.turn(key) as turn:
+            change = _Change(self._shared, key, lambda _: Keep, gate, want_side, turn, budget_s)
+            change.is_for_read = True
+            return await change.run()
 
 
 class _Shared:
@@ -274,6 +289,22 @@ class _Shared:
         self.counts = {
             "changes": 0, "reads": 0, "conflicts": 0, "identities": 0, "unknown": 0, "hedges": 0, "joint": 0, "turns": 0,
         }  # fmt: skip
+        self.repairs = Tally(env)
+
+    def may_be_in_flight(self, ballot: bytes) -> bool:
+        return counter_of(ballot) > self.env.wall_us() - IN_FLIGHT_US
+
+    def send_repair(
+        self, stale: Collection[str], member: str, message: tuple[Any, ...], deadline_s: float, done: Done
+    ) -> None:
+        """Send an accept, and count a read repair once one of the `stale` owners has stored it."""
+
+        def answered(answer: Array | AtollError) -> None:
+            if member in stale and not isinstance(answer, AtollError) and answer[0] == OK:
+                self.repairs.add(1)
+            done(answer)
+
+        self.send(member, message, deadline_s, answered)
 
     async def read_once(self, key: bytes, gate: int, want_side: bool, until_s: float) -> ReadOk | bytes:
         """Read without repair. Return the value if the first majority to answer holds it under one ballot, and otherwise
@@ -338,6 +369,7 @@ class _Change:
         self.follows: bytes | None = None  # see `Registers.change`
         self.highest = NONE  # the next ballot must exceed it
         self.must_accept = False  # accept the judged value again, even if it is chosen
+        self.is_for_read = False  # a read found that the owners differ
         self.tries = 0
         self.prepared: Round[PrepareOk]  # the round that prepared the current ballot
         self.turn = turn
@@ -475,9 +507,16 @@ class _Change:
                 self.want_side = True
                 return None
             side = fetched.side
-        if await self._accept(ballot, best.value, side):
+        if await self._accept(ballot, best.value, side, stale=self._found_stale(best.ballot)):
             return Current(ballot, payload_of(best.value), side)
         return None
+
+    def _found_stale(self, newest: bytes) -> list[str]:
+        """The owners on which an identity change counts as a read repair. Owners also differ without any fault: while
+        a write is in flight, and while new owners have yet to merge the partition."""
+        if not self.is_for_read or self.owners.joint or self.shared.may_be_in_flight(newest):
+            return []
+        return [owner for owner, reply in self.prepared.oks if reply.ballot < newest]
 
     async def _fetch_side(self, member: str, ballot: bytes) -> ReadOk | None:
         """Fetch the value with its inline bytes. Return None if `member` fails, refuses, or has another ballot by now."""
@@ -489,21 +528,30 @@ class _Change:
         return None
 
     async def _accept(
-        self, ballot: bytes, value: bytes, side: bytes | None, *, base: bytes | None = None
+        self,
+        ballot: bytes,
+        value: bytes,
+        side: bytes | None,
+        *,
+        base: bytes | None = None,
+        stale: Collection[str] = (),
     ) -> bool:
         """Send accepts to all owners. Return True if a majority took them, False if a retry may succeed, or raise.
 
         `base` is the value from which this change made a new one. If no majority takes that, the outcome is in doubt
         (REG-3), unless every owner refused it for lack of room: each then has promised a higher ballot, and will never take
         it (ACC-5). One owner that took it, was silent or may forget its refusal leaves doubt, even if most disks are full.
+
+        Each of the `stale` owners that takes the accept counts as a read repair.
         """
         shared = self.shared
         before = self.in_doubt, self.last_sent, self.bases
         if base is not None:
             self.in_doubt, self.last_sent, self.bases = self.in_doubt or ballot, ballot, (*self.bases, base)
         message = messages.Accept(self.tag, self.key, ballot, value, side, self.gate)
+        send = partial(shared.send_repair, stale) if stale else shared.send
         accept = accept_round(
-            shared.env, shared.send, message, self.owners, self._round_s(), shared.late, self._missed
+            shared.env, send, message, self.owners, self._round_s(), shared.late, self._missed
         )
         if await accept.start(self.owners.everyone):
             return True

@@ -143,7 +143,8 @@ def counters(sources: Sources) -> Report:
 def activity(sources: Sources) -> object:
     """Return a cheap value that stays equal while this peer is idle. An idle peer need not call `watched` again."""
     workers = [(worker.done, worker.last_error) for worker in sources.healing.workers.known.values()]
-    return sources.rows.sequence, sources.requests.begun, sources.vitals.lag.count, workers
+    repairs = sources.replica.registers.repairs.count  # the repaired row may be on another peer
+    return sources.rows.sequence, sources.requests.begun, sources.vitals.lag.count, workers, repairs
 
 
 def watched(sources: Sources) -> Report:

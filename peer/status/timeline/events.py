@@ -33,6 +33,7 @@ from peer.reports import records
 from peer.status.cluster import ClusterView
 from peer.status.members import flags_of
 from peer.status.placement.ringview import epoch_of
+from peer.status.self_healing import hints_by_target, mechanisms
 from peer.status.timeline.history import History
 from peer.status.timeline.journal import MAIL, ClusterJournal
 from peer.status.timeline.rates import Rates
@@ -248,6 +249,10 @@ class Events:
         if sample := await self._history.news(infos):
             self._send_state("history", sample, sample["time"])
         requests = self._rates.event(overview["time"], overview["nodes"], infos)
+        hints = hints_by_target(overview["nodes"], snapshot.infos)
+        for node in requests["nodes"]:
+            node["hints"] = hints[node["id"]]
+        requests["self_healing"] = mechanisms(overview["nodes"], snapshot.infos, self._cluster.wall_us())
         self._send_state("requests", requests, object())  # always counts as changed
         await asyncio.sleep(0)
         for entry in await self._journal.news(infos):

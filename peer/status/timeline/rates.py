@@ -6,8 +6,10 @@ rate.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Mapping
 
+from peer.base.durations import REQUEST_S, quantile_s
 from peer.reports.records import Node, NodeRates, RequestsEvent
 from peer.reports.report import Report
 
@@ -15,6 +17,7 @@ NO_REQUESTS = ("status ", "clients_gone", "idle_bodies", "events")
 """Counters whose names have one of these prefixes do not count requests of clients."""
 REPAIR = ("hints", "anti-entropy", "recovery", "transition", "adoption", "scrub", "coder")
 """The background workers that restore or move copies. Their queues make up the backlog."""
+LATENCY_OVER_S = 10.0
 
 
 def requests_in(counts: Mapping[str, int]) -> dict[str, int]:
@@ -32,15 +35,18 @@ class Rates:
     def __init__(self) -> None:
         self._last_counters: dict[str, tuple[float, dict[str, int]]] = {}
         """For each member, its uptime and its counters at the previous call."""
+        self._histograms: dict[str, deque[tuple[float, list[int]]]] = {}
+        """For each member, its uptime and its histogram of durations at the calls of the last LATENCY_OVER_S."""
 
     def clear(self) -> None:
         self._last_counters.clear()
+        self._histograms.clear()
 
     def event(self, time: str, nodes: Iterable[Node], infos: Mapping[str, Report]) -> RequestsEvent:
         """The rates since the previous call. `infos` has the reports of the peers that answered just now."""
         node_rates = [self._node_rates(node, infos.get(node["id"])) for node in nodes]
         for former_member in self._last_counters.keys() - {node["id"] for node in node_rates}:
-            del self._last_counters[former_member]
+            self._forget(former_member)
         return {
             "time": time,
             "nodes": node_rates,
@@ -51,9 +57,13 @@ class Rates:
             "backlog": sum(map(_backlog, infos.values())),
         }
 
+    def _forget(self, member: str) -> None:
+        self._last_counters.pop(member, None)
+        self._histograms.pop(member, None)
+
     def _node_rates(self, node: Node, info: Report | None) -> NodeRates:
         if info is None:
-            self._last_counters.pop(node["id"], None)
+            self._forget(node["id"])
         rates = self._advance(node["id"], info) if info is not None else {}
         kinds = (
             {kind: rates[kind] for kind in requests_in(info["requests"]) if rates[kind] > 0} if info else {}
@@ -68,7 +78,22 @@ class Rates:
             "errors": rates.get("errors"),
             "bytes_in": rates.get("bytes_in"),
             "bytes_out": rates.get("bytes_out"),
+            "latency_ms": self._latency_ms(node["id"], info) if info is not None else None,
         }
+
+    def _latency_ms(self, member: str, info: Report) -> float | None:
+        """Store a peer's histogram, and return the median of the durations that it has gained lately."""
+        uptime_s = info["process"]["uptime_s"]
+        counts = [sum(column) for column in zip(*info.get("durations", {}).values(), strict=True)]
+        recent = self._histograms.setdefault(member, deque())
+        if recent and uptime_s < recent[-1][0]:  # it was restarted
+            recent.clear()
+        recent.append((uptime_s, counts))
+        while recent[0][0] < uptime_s - LATENCY_OVER_S:
+            recent.popleft()
+        gained = [new - old for new, old in zip(counts, recent[0][1], strict=False)]
+        median_s = quantile_s(REQUEST_S, gained, 0.5)
+        return None if median_s is None else round(median_s * 1000, 2)
 
     def _advance(self, member: str, info: Report) -> dict[str, float]:
         """Store a peer's counters, and return their rates since the previous call, or since the peer's restart."""

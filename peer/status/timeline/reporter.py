@@ -29,6 +29,7 @@ from peer.status.timeline.journal import (
     WARNING,
     Journal,
 )
+from peer.status.timeline.repair_journal import RepairJournal
 from ring.epoch import Epoch
 
 LOOK_S, IDLE_POLL_INTERVAL_S = 1.0, 10.0
@@ -46,9 +47,11 @@ BAD_ROWS = ("bad_rows", "bad_references")
 class Reporter:
     """Turns news and changes of one peer into entries of its journal. Call all methods on the event loop's thread."""
 
-    def __init__(self, journal: Journal, epoch: Epoch | None = None) -> None:
-        """`epoch` is the stored ring, with which the first change is compared."""
+    def __init__(self, journal: Journal, epoch: Epoch | None = None, me: str = "") -> None:
+        """`epoch` is the stored ring, with which the first change is compared. `me` is this peer's id."""
         self._journal = journal
+        self._me = me
+        self._repairs = RepairJournal(journal)
         self.on_damage: Callable[[], None] = lambda: None
         """A callback for when the disk has returned wrong bytes."""
         self._states: dict[str, tuple[str, int]] = {}
@@ -93,6 +96,7 @@ class Reporter:
         who = f"{view.label} ({address_text(view.host, view.peer_port)})"
         level = LEVELS.get(view.state, WARNING)
         self._journal.note(level, MEMBERSHIP, code, f"{who} {happened}", (view.label,))
+        self._repairs.member(view)
 
     def old_copy(self, name: str) -> None:
         message = f"{name} was rolled back: it started from an old copy of its data, and has to join again"
@@ -101,6 +105,7 @@ class Reporter:
     def epoch(self, epoch: Epoch) -> None:
         """Write an entry about a new version of the ring, with its differences from the previous one."""
         before, self._epoch = self._epoch, epoch
+        self._repairs.keep_only({member.id for member in epoch.everybody})
         number = f"epoch {epoch.generation}.{epoch.number}"
         differences = [] if before is None else changes(before, epoch)
         settled = f"the ring is settled ({number}, {counted(len(epoch.members), 'member')})"
@@ -135,11 +140,18 @@ class Reporter:
 
         def check_if_due() -> None:
             nonlocal seen
-            if seen != (present := (activity(), env.now() // IDLE_POLL_INTERVAL_S)):
+            present = activity(), env.now() // IDLE_POLL_INTERVAL_S
+            if seen != present or self._repairs.has_unwritten:
                 seen = present
-                self.check(info())
+                report = info()
+                self.check(report)
+                self._repairs.check(self._own_name(), report["healing"], env.now())
 
         await every(env, LOOK_S, check_if_due, "a look for the journal")
+
+    def _own_name(self) -> str:
+        member = self._epoch.member(self._me) if self._epoch is not None else None
+        return member.name if member is not None else self._me[:8]
 
     def check(self, info: Report) -> None:
         """Write entries about what has changed between the previous status report and this one, `info`."""

@@ -105,12 +105,15 @@ class FakeState:
         info: dict[str, Any] = {"process": {"uptime_s": self.uptime_s}, "requests": dict(self.requests)}
         info |= {"traffic": self.traffic} if self.traffic is not None else {}
         workers = [{"name": "hints", "queue": 3}, {"name": "garbage", "queue": 100}]
-        info["healing"] = {"workers": workers}
+        info["healing"] = {"workers": [worker | {"state": "idle", "done": 0} for worker in workers]}
         answering = [SimpleNamespace(id=ID)] if self.answers else []
-        return SimpleNamespace(answering=answering, info=lambda member: info)
+        return SimpleNamespace(answering=answering, info=lambda member: info, infos={ID: info})
 
     def peer(self) -> dict[str, str]:
         return {"id": ID, "name": "p1", "version": "1"}
+
+    def wall_us(self) -> int:
+        return 0
 
     def time(self) -> str:
         return "2026-11-21T01:02:03.456789Z"

@@ -122,8 +122,9 @@ def test_a_ring_change_is_recorded_with_its_purpose_and_its_completion() -> None
 
 def about(**parts: Any) -> dict[str, Any]:
     """What a healthy peer reports, with these parts changed."""
+    tallies = {name: {"count": 0, "last_us": 0} for name in ("read_repairs", "fetched")}
     info: dict[str, Any] = {
-        "healing": {"workers": [], "damaged": 0, "damaged_rows": 0, "missing": 0},
+        "healing": {"workers": [], "damaged": 0, "damaged_rows": 0, "missing": 0, **tallies},
         "condition": {"slow": None, "read_only": "", "blocked": None, "standstills": 0},
         "replication": {"quarantined": 0, "lost": 0},
         "full": "",

@@ -1,0 +1,208 @@
+"""Sums up and words the four ways in which the cluster heals itself, for `atoll top` and the web UI. No I/O.
+
+Totals come from each member's last report, however old, so they stay while a member is away. A member's share begins at
+0 when it restarts. What waits or happens now comes only from living members.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from peer.base.times import SECOND_US
+from peer.base.words import counted, seconds_text
+from peer.reports.records import Mechanism, Node
+from peer.reports.report import HealingReport, Report, TallyReport, WorkerReport
+from peer.status.node_status import CAUTION, FINE
+
+RECENT_S: Final = 5.0
+"""A mechanism counts as active for this long after a repair."""
+MAX_NAMES: Final = 17
+"""Names that take more characters are replaced by their number, so that a text fits its column."""
+
+
+class _Peer(NamedTuple):
+    name: str
+    is_living: bool
+    healing: HealingReport
+
+
+class _Total(NamedTuple):
+    """The sum of one tally over all peers."""
+
+    done: int | None
+    """None if it is 0, but older peers may have made repairs that they do not count."""
+    is_partial: bool
+    ago_s: float
+
+    @property
+    def is_recent(self) -> bool:
+        return bool(self.done) and self.ago_s < RECENT_S
+
+    def text(self, adjective: str) -> str:
+        """As in "5 stale copies, the last 3 s ago". A plus sign says that older peers may have done more."""
+        if not self.done:
+            return "" if self.done is None else "none so far"
+        ago = f"{max(1, round(self.ago_s))} s" if self.ago_s < 10 else seconds_text(self.ago_s)
+        if self.done == 1 and not self.is_partial:
+            return f"1 {adjective} copy, {ago} ago"
+        return f"{self.done:,}{'+' if self.is_partial else ''} {adjective} copies, the last {ago} ago"
+
+
+def mechanisms(nodes: Sequence[Node], reports: Mapping[str, Report], now_us: int) -> list[Mechanism]:
+    """Hinted handoff, read repair, anti-entropy and moving data. `reports` has the members' last reports by id."""
+    peers = [
+        _Peer(node["name"], _is_living(node), reports[node["id"]]["healing"])
+        for node in nodes
+        if "healing" in reports.get(node["id"], {})
+    ]
+    return [
+        _hinted_handoff(peers, nodes, hints_by_target(nodes, reports)),
+        _read_repair(peers, now_us),
+        _anti_entropy(peers, now_us),
+        _moving_data(peers, _moving_partitions(nodes, reports)),
+    ]
+
+
+def hints_by_target(nodes: Sequence[Node], reports: Mapping[str, Report]) -> Counter[str]:
+    """The number of hints that the living members keep, by the id of the member that missed the writes."""
+    hints: Counter[str] = Counter()
+    for report in _of_living(nodes, reports):
+        hints += Counter(report.get("healing", {}).get("hints", {}))
+    return hints
+
+
+def _hinted_handoff(peers: Sequence[_Peer], nodes: Sequence[Node], hints: Counter[str]) -> Mechanism:
+    waiting = hints.total()
+    # The targets count deliveries. A keeper's own count includes the hints that it redirects after a change of the ring.
+    done = _done(peers, "hints")
+    targets = [node for node in nodes if node["id"] in hints]
+    is_paused = any(peer.name == node["name"] for peer in _paused(peers, "hints") for node in targets)
+    now = "nothing waits"
+    if waiting:
+        whom = _who([node["name"] for node in targets]) if targets else "a former member"
+        now = f"{counted(waiting, 'hint waits', 'hints wait')} for {whom}{' (paused)' if is_paused else ''}"
+    return {
+        "name": "hinted_handoff",
+        "title": "hinted handoff",
+        "purpose": "Peers note each write that another one misses. It fetches them on return.",
+        "waiting": waiting,
+        "done": done,
+        "now": now,
+        "total": f"{counted(done, 'hint')} delivered" if done else "none so far",
+        "active": waiting > 0,
+        "look": CAUTION if is_paused or not all(map(_is_living, targets)) else FINE,
+    }
+
+
+def _read_repair(peers: Sequence[_Peer], now_us: int) -> Mechanism:
+    total = _total([peer.healing.get("read_repairs") for peer in peers], now_us)
+    now = "reads are repairing stale copies" if total.is_recent else "reads find nothing stale"
+    return {
+        "name": "read_repair",
+        "title": "read repair",
+        "purpose": "A read that finds a stale, missing or damaged copy has it replaced.",
+        "waiting": None if total.done is None else 0,
+        "done": total.done,
+        "now": "" if total.done is None else now,
+        "total": total.text("stale"),
+        "active": total.is_recent,
+        "look": FINE,
+    }
+
+
+def _anti_entropy(peers: Sequence[_Peer], now_us: int) -> Mechanism:
+    total = _total([peer.healing.get("fetched") for peer in peers], now_us)
+    living = [peer for peer in peers if peer.is_living]
+    # Its queue holds partitions to compare, nearly all of which are equal. So only failed fetches count as waiting.
+    missing = sum(peer.healing.get("missing", 0) for peer in living)
+    behind = [peer.name for peer in living if peer.healing.get("behind") and not peer.healing.get("new")]
+    paused = _paused(peers, "anti-entropy")
+    if paused:
+        now = f"paused on {_who([peer.name for peer in paused])}"
+    elif missing:
+        now = f"{counted(missing, 'chunk')} could not be fetched"
+    elif total.is_recent:
+        now = "fetching missing copies"
+    elif behind:
+        now = f"checking the copies of {_who(behind)}"
+    else:
+        now = "" if total.done is None else "nothing to fetch"
+    return {
+        "name": "anti_entropy",
+        "title": "anti-entropy",
+        "purpose": "Every minute, peers compare what they hold, and fetch what they lack.",
+        "waiting": missing,
+        "done": total.done,
+        "now": now,
+        "total": total.text("fetched"),
+        "active": bool(missing or behind or total.is_recent),
+        "look": CAUTION if paused or missing else FINE,
+    }
+
+
+def _moving_data(peers: Sequence[_Peer], partitions: int) -> Mechanism:
+    done = _done(peers, "transition")
+    codings = [peer.healing["coding"] for peer in peers if peer.is_living and "coding" in peer.healing]
+    fragments = sum(coding["misplaced"] for coding in codings)
+    is_paused = partitions > 0 and bool(_paused(peers, "transition") or _paused(peers, "anti-entropy"))
+    if partitions:
+        now = f"{counted(partitions, 'partition')} to move{' (paused)' if is_paused else ''}"
+    else:
+        now = f"{counted(fragments, 'fragment')} to move" if fragments else "nothing moves"
+    return {
+        "name": "moving_data",
+        "title": "moving data",
+        "purpose": "When a peer joins or is removed, partitions move to their new owners.",
+        "waiting": partitions,
+        "done": done,
+        "now": now,
+        "total": f"{counted(done, 'partition')} taken over" if done else "none so far",
+        "active": bool(partitions or fragments),
+        "look": CAUTION if is_paused else FINE,
+    }
+
+
+def _moving_partitions(nodes: Sequence[Node], reports: Mapping[str, Report]) -> int:
+    """A partition that moves to several members counts once."""
+    bits = 0
+    for report in _of_living(nodes, reports):
+        bits |= int.from_bytes(report.get("pending", b""), "little")
+    return bits.bit_count()
+
+
+def _total(tallies: Sequence[TallyReport | None], now_us: int) -> _Total:
+    """`tallies` has None for each peer whose version does not count these repairs."""
+    known = [tally for tally in tallies if tally is not None]
+    is_partial = len(known) < len(tallies)
+    count = sum(tally["count"] for tally in known)
+    last_us = max((tally["last_us"] for tally in known), default=0)
+    return _Total(None if is_partial and not count else count, is_partial, (now_us - last_us) / SECOND_US)
+
+
+def _done(peers: Sequence[_Peer], worker: str) -> int:
+    return sum(status["done"] for peer in peers if (status := worker_in(peer.healing, worker)))
+
+
+def _paused(peers: Sequence[_Peer], worker: str) -> list[_Peer]:
+    statuses = [(peer, worker_in(peer.healing, worker)) for peer in peers if peer.is_living]
+    return [peer for peer, status in statuses if status and status["state"] == "paused"]
+
+
+def worker_in(healing: HealingReport, name: str) -> WorkerReport | None:
+    return next((worker for worker in healing.get("workers", ()) if worker["name"] == name), None)
+
+
+def _of_living(nodes: Sequence[Node], reports: Mapping[str, Report]) -> list[Report]:
+    return [reports.get(node["id"], {}) for node in nodes if _is_living(node)]
+
+
+def _is_living(node: Node) -> bool:
+    return node["state"] in ("alive", "suspect")
+
+
+def _who(names: Sequence[str]) -> str:
+    """The names of one or two peers if they are short, else their number."""
+    text = " and ".join(names)
+    return text if len(text) <= MAX_NAMES and len(names) <= 2 else counted(len(names), "peer")
