@@ -153,7 +153,7 @@ def test_a_peer_is_removed_only_after_its_exact_name_is_typed() -> None:
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await opened(app, pilot, "2", "down", "X", shows="Type peer-2 to confirm")
         await until(pilot, lambda: "8,192 copies" in screen(app))
-        await pilot.press("shift+tab", *"peer-", "enter")
+        await pilot.press(*"peer-", "enter")
         assert isinstance(app.screen, ActionDialog) and len(client.asked) == 1
         await pilot.press("2", "tab", "tab", "enter")
         await until(pilot, lambda: ("remove", TWO, False) in client.asked)
@@ -175,7 +175,7 @@ def test_enter_does_nothing_before_the_plan_arrives_or_while_the_action_runs() -
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await opened(app, pilot, "2", "down", "X", shows="Asking for the plan")
-        await pilot.press("shift+tab", *"peer-2", "enter")
+        await pilot.press(*"peer-2", "enter")
         planned.set()
         await until(pilot, lambda: "8,192 copies" in screen(app))
         assert "That is not" not in screen(app) and len(client.asked) == 1
@@ -199,7 +199,7 @@ def test_a_refused_plan_or_action_shows_the_message_of_the_server(when: str) -> 
         await pilot.press("2", "down", "X")
         if when == "remove":
             await until(pilot, lambda: "8,192 copies" in screen(app))
-            await pilot.press("shift+tab", *"peer-2", "enter")
+            await pilot.press(*"peer-2", "enter")
         await until(pilot, lambda: "Refused" in screen(app))
         text = " ".join(screen(app).replace("│", " ").split())
         assert REFUSAL in text and "Close" in text and "Remove" not in text.partition("?")[2]

@@ -1,4 +1,4 @@
-"""Dialogs: Cancel is preselected, Escape cancels, and a required word must be typed exactly."""
+"""Dialogs: the field or else Cancel has the focus, Escape cancels, and a required word must be typed exactly."""
 
 from __future__ import annotations
 
@@ -53,17 +53,18 @@ def test_enter_and_escape_cancel_unless_the_other_button_is_focused(keys: list[s
 @pytest.mark.parametrize(
     ("keys", "answer"),
     only(
-        [(["left", *"peer-2", "enter"], True), (["left", *"peer-3", "enter"], "open")],
+        [([*"peer-2", "enter"], True), ([*"peer-3", "enter"], "open")],
         [
-            (["enter"], False),
-            (["shift+tab", *"peer-2", "tab", "tab", "enter"], True),
-            (["left", *"peer-3", "tab", "tab", "enter"], "open"),
-            (["left", *"peer-2", "tab", "enter"], False),
+            (["enter"], "open"),
+            (["escape"], False),
+            ([*"peer-2", "tab", "tab", "enter"], True),
+            ([*"peer-3", "tab", "tab", "enter"], "open"),
+            ([*"peer-2", "tab", "enter"], False),
         ],
     ),
 )
 def test_a_required_word_must_be_typed_before_confirming(keys: list[str], answer: object) -> None:
-    """Goal: a dialog with a required word can be confirmed only after it was typed."""
+    """Goal: a dialog with a required word takes the letters at once, and can be confirmed only with that word."""
     given, seen = answers(Confirm("Remove peer-2?", LINES, "peer-2", yes="Remove it"), *keys)
     assert "Type peer-2 to confirm:" in seen
     assert given == answer
@@ -105,11 +106,12 @@ def test_the_buttons_stay_visible_with_a_long_text(size: tuple[int, int], unicod
     assert given == "open"
 
 
-def test_arrow_and_page_keys_scroll_a_long_text() -> None:
-    """Goal: arrow and page keys scroll a long text."""
+@pytest.mark.parametrize("word", [None, "peer-2"])
+def test_arrow_and_page_keys_scroll_a_long_text(word: str | None) -> None:
+    """Goal: arrow and page keys scroll a long text, also while the field has the focus."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
-        app.push_screen(Confirm("?", [f"line {number}" for number in range(50)]))
+        app.push_screen(Confirm("?", [f"line {number}" for number in range(50)], word))
         await pilot.pause()
         assert "line 49" not in screen(app)
         await pilot.press(*["pagedown"] * 6)

@@ -32,7 +32,8 @@ class Dialog(ModalScreen[T]):
         Binding("right", "app.focus_next", show=False),
         *(Binding(key, f"scroll('{key}')", show=False) for key in ("up", "down", "pageup", "pagedown")),
     ]
-    AUTO_FOCUS: ClassVar[str | None] = "#dialog-cancel"
+    # The first that exists. A button would swallow the letters that the dialog asks for.
+    AUTO_FOCUS: ClassVar[str | None] = "#dialog-input, #dialog-cancel"
 
     def __init__(self, title: str, lines: Lines, yes: str) -> None:
         super().__init__()
@@ -95,7 +96,7 @@ def _joined(lines: Lines) -> Text:
 
 class Confirm(Dialog[bool]):
     """Ask yes or no. The result is True only if the user accepts. With `word`, the user must first type exactly that
-    word. The button Cancel has the focus.
+    word, and its field has the focus. Otherwise the button Cancel has it.
 
     Args:
         title: the question.
@@ -148,8 +149,6 @@ class Ask(Dialog[str | None]):
         check: says what is wrong with an answer, which is not accepted then.
         yes: the label of the accepting button.
     """
-
-    AUTO_FOCUS: ClassVar[str | None] = "#dialog-input"
 
     def __init__(
         self, title: str, lines: Lines, default: str = "", *, check: Check = lambda _: "", yes: str = "OK"
