@@ -381,6 +381,29 @@ def test_o_highlights_the_partitions_of_each_peer_in_turn() -> None:
     play(events(), story, size=LARGE)
 
 
+@pytest.mark.parametrize("members", [4, 12])
+def test_a_new_peer_whose_name_sorts_first_leaves_the_others_in_their_places(members: int) -> None:
+    """Goal: 4 peers have bands, and 12 have bars. In both, a join changes only what the new peer has taken."""
+    old = [list(row) for row in combinations(range(members), 3)] * 4
+    new = [[members, *row[1:]] if part < len(old) // 4 else row for part, row in enumerate(old)]
+    joined = nodes(members + 1)
+    joined["nodes"][-1]["name"] = "extra"
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        def places() -> list[list[str]]:
+            return [[cell[0].member for cell in lane] for lane in app.query_one(MapView)._cells]
+
+        await shown(app, pilot, "3")
+        earlier, extra = places(), joined["nodes"][-1]["id"]
+        await tell(app, pilot, Event("cluster", joined), Event("ring", wide_ring(0, members + 1, owners=new)))
+        assert "extra" in drawn(app) and app.query_one(MapView).has_bands == (members == 4)
+        for before, now in zip(earlier, places(), strict=False):
+            assert all(member in (was, extra) for was, member in zip(before, now, strict=False))
+        assert extra not in {lane[0] for lane in places()[:members]}
+
+    play(events(nodes(members), wide_ring(0, members, owners=old)), story, size=LARGE)
+
+
 @pytest.mark.parametrize("field", ["before", "former"])
 def test_a_join_shows_who_gives_what_and_a_death_meanwhile_stands_out(field: str) -> None:
     """Goal: the new peer lacks copies, as in a real join. That is counted as degraded, but drawn as a move."""

@@ -2,7 +2,7 @@
 
 In the order of their hashes, neighbouring partitions have unrelated owners, which looks like noise. So partitions with
 the same owners are put side by side, and a peer keeps to one band where it can. Under an erasure code, the fragments take
-the place of the copies.
+the place of the copies. Once the bands are drawn, they are not sorted anew: that would look as if all data had moved.
 """
 
 from __future__ import annotations
@@ -30,6 +30,14 @@ class Copy(NamedTuple):
     partition: int
     member: str
     giver: str | None = None
+
+
+class Run(NamedTuple):
+    """Neighbouring partitions that have the same member in each band, before and after the current move."""
+
+    before: Row
+    after: Row
+    partitions: list[int]
 
 
 def groups_of(table: Ownership, moves: Moves, members: Sequence[str]) -> Groups:
@@ -61,21 +69,71 @@ def groups_of(table: Ownership, moves: Moves, members: Sequence[str]) -> Groups:
     return {key: groups[key] for key in keys}
 
 
-def bands_fit(groups: Groups, width: int, height: int) -> bool:
-    """Whether the bands, and the line of health below them, are legible in so many columns and lines."""
-    return 0 < len(groups) * MIN_GROUP_COLUMNS <= width and all(len(row) < height for row, _ in groups)
+def runs_of(groups: Groups, drawn: Sequence[Run], width: int, height: int) -> list[Run]:
+    """The runs from left to right; none if bands would not be legible in so many columns and lines.
+
+    Copies that have not moved keep the place that they have in `drawn`. Every change of the ring splits the runs
+    further, so they are sorted anew once there are more of them than columns.
+    """
+    band_count = max((len(after) for _, after in groups), default=height)
+    if band_count >= height:  # the health needs a line too
+        return []
+    same_bands = bool(drawn) and len(drawn[0].after) == band_count
+    if same_bands and sum(len(run.partitions) for run in drawn) == sum(map(len, groups.values())):
+        runs = _split(drawn, groups)
+        if len(runs) <= width:
+            return runs
+    return _sorted_anew(groups) if len(groups) * MIN_GROUP_COLUMNS <= width else []
 
 
-def bands_of(groups: Groups, ranks: bytes, pending: Collection[int]) -> list[list[Copy]]:
-    """A lane for each replica. All have the partitions in the same order."""
-    rest, columns = list(groups), []
+def _sorted_anew(groups: Groups) -> list[Run]:
+    rest, runs = list(groups), []
     while rest:
         before, after = rest.pop(0)
-        for partition in sorted(groups[before, after], key=lambda part: (part in pending, ranks[part])):
-            columns.append(_copies(partition, before, after, pending))
+        runs.append(Run(before, after, list(groups[before, after])))
         # The most similar group comes next, so that runs of one colour continue.
         differences = {key: sum(map(ne, key[0] + key[1], before + after)) for key in rest}
         rest.sort(key=differences.__getitem__)
+    return runs
+
+
+def _split(drawn: Sequence[Run], groups: Groups) -> list[Run]:
+    """Divide each run by the owners that its partitions have now. Equal neighbours become one run."""
+    group_of = {partition: key for key, partitions in groups.items() for partition in partitions}
+    runs: list[Run] = []
+    for old in drawn:
+        by_group = defaultdict(list)
+        for partition in old.partitions:
+            by_group[group_of[partition]].append(partition)
+        parts = [_in_bands_of(old, Run(*key, partitions)) for key, partitions in by_group.items()]
+        for part in sorted(parts, key=lambda run: list(map(ne, run.after, old.after))):
+            if runs and (runs[-1].before, runs[-1].after) == (part.before, part.after):
+                runs[-1].partitions.extend(part.partitions)
+            else:
+                runs.append(part)
+    return runs
+
+
+def _in_bands_of(old: Run, new: Run) -> Run:
+    """Put the members that stay into their bands of `old`, and the others into the bands that became free."""
+    unplaced = list(zip(new.before, new.after, strict=True))
+    placed = {}
+    for band, member in enumerate(old.after):
+        if pair := next((pair for pair in unplaced if pair[1] == member), None):
+            placed[band] = pair
+            unplaced.remove(pair)
+    row = [placed.get(band) or unplaced.pop(0) for band in range(len(old.after))]
+    before, after = zip(*row, strict=True)
+    return Run(before, after, new.partitions)
+
+
+def bands_of(runs: Sequence[Run], ranks: bytes, pending: Collection[int]) -> list[list[Copy]]:
+    """A lane for each replica. All have the partitions in the same order."""
+    columns = [
+        _copies(partition, run.before, run.after, pending)
+        for run in runs
+        for partition in sorted(run.partitions, key=lambda part: (part in pending, ranks[part]))
+    ]
     return [list(band) for band in zip(*columns, strict=True)]
 
 

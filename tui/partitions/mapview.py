@@ -21,7 +21,7 @@ from textual.strip import Strip
 from textual.widget import Widget
 
 from peer.status.placement.partitions import UNKNOWN
-from tui.partitions.bands import NOBODY, Copy, Groups, bands_fit, bands_of, bars_of, cells_of
+from tui.partitions.bands import NOBODY, Copy, Groups, Run, bands_of, bars_of, cells_of, runs_of
 from tui.partitions.heatmap import (
     COLOURS,
     FILLS,
@@ -94,6 +94,7 @@ class MapView(Widget, can_focus=True):
         self.has_bands = True
         self._ranks = b""
         self._marks = Marks()
+        self._runs: list[Run] = []
         self._cells: list[list[list[Copy]]] = []
         self._tiles: list[list[Tile]] = []
         self._spots: dict[tuple[int, int], str] = {}
@@ -116,9 +117,10 @@ class MapView(Widget, can_focus=True):
         # A page that is just being shown has no size yet, and draws one frame before it has.
         self._room = self.size or self._room or self.screen.size
         marks, ranks, (width, height) = self._marks, self._ranks, self._room
-        self.has_bands = bands_fit(marks.groups, width - AXIS, height)
+        self._runs = runs_of(marks.groups, self._runs, width - AXIS, height)
+        self.has_bands = bool(self._runs)
         if self.has_bands:
-            lanes = bands_of(marks.groups, ranks, marks.pending)
+            lanes = bands_of(self._runs, ranks, marks.pending)
         else:
             lanes = bars_of(marks.groups, ranks, marks.pending, [member for member, _ in marks.tiles], height)
         self._cells = cells_of(lanes, max(1, width - self._axis))

@@ -119,7 +119,10 @@ class Ring(Page):
     def _update_map_data(self, state: State) -> None:
         """Compute ranks and owners. Keep the epoch's peak of pending partitions, for the progress bar."""
         former_ids = list(self._peers)
-        self._peers, self._ranking = {peer.id: peer for peer in state.peers}, state.ranking()
+        # A new peer comes last, whatever its name, so that the others keep their bars and their places in the legend.
+        place = {peer_id: index for index, peer_id in enumerate(former_ids)}
+        peers = sorted(state.peers, key=lambda peer: place.get(peer.id, len(place)))
+        self._peers, self._ranking = {peer.id: peer for peer in peers}, state.ranking()
         epoch, pending = state.ring and state.ring["epoch"], len(self._ranking.pending)
         self._peak_pending = max(self._peak_pending, pending) if pending and epoch == self._epoch else pending
         self._epoch = epoch
@@ -139,7 +142,7 @@ class Ring(Page):
         is_planned = state.cluster is not None and is_only_moving(state.cluster.record)
         if is_planned:
             # Nobody has failed, so a peer that counts as down is joining and was not heard yet.
-            self._peers = {peer.id: as_up(peer) for peer in state.peers}
+            self._peers = {peer.id: as_up(peer) for peer in peers}
             standing = Standing(frozenset(self._peers), frozenset(self._peers))
             unfinished = [part for part, rank in enumerate(self._drawn_ranks) if class_of(rank) >= MOVING]
             self._drawn_ranks = with_pending(ranks_of(table, standing), unfinished)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from base64 import b64encode
+from itertools import combinations
+from operator import ne
 from typing import Any
 
 from hypothesis import given
@@ -30,7 +32,7 @@ from peer.status.placement.partitions import (
 from tests.support.terminal.canned import JSON, cluster, node, ring
 from tui import reading
 from tui.model import cluster_of
-from tui.partitions.bands import bands_of, bars_of, cells_of, groups_of
+from tui.partitions.bands import Run, bands_of, bars_of, cells_of, groups_of, runs_of
 from tui.partitions.heatmap import next_trouble
 from tui.partitions.owners import moves_of
 from tui.partitions.ringwords import hash_range
@@ -169,7 +171,8 @@ def test_bands_and_bars_have_every_copy_once_and_their_cells_omit_none(
         for index in row
     )
     groups = groups_of(table, moves_of(table), members)
-    bands, bars = bands_of(groups, bytes(8), pending), bars_of(groups, bytes(8), pending, members, height)
+    bands = bands_of(runs_of(groups, [], 80, 24), bytes(8), pending)
+    bars = bars_of(groups, bytes(8), pending, members, height)
     assert len(bars) <= height
     assert all(len({copy.partition for copy in column}) == 1 for column in zip(*bands, strict=True))
     for lanes in (bands, bars):
@@ -177,6 +180,46 @@ def test_bands_and_bars_have_every_copy_once_and_their_cells_omit_none(
         assert {copy.partition for lane in lanes for copy in lane if copy.giver is not None} <= pending
         for lane, cells in zip(lanes, cells_of(lanes, width), strict=True):
             assert len(cells) <= width and all(cells) and set().union(*cells) == set(lane)
+
+
+def arranged(told: dict[str, Any], drawn: list[Run], order: list[int], width: int = 80) -> list[Run]:
+    """The runs of a ring whose members, by their names, have this order."""
+    table = table_of(told)
+    groups = groups_of(table, moves_of(table), [table.members[index][0] for index in order])
+    return runs_of(groups, drawn, width, 24)
+
+
+@given(OWNERS, st.lists(st.tuples(OWNERS, st.permutations(range(5)), st.booleans()), min_size=1, max_size=3))
+def test_only_copies_that_moved_change_the_bands_whatever_the_names(
+    owners: list[Any], changes: list[tuple[list[Any], list[int], bool]]
+) -> None:
+    """Goal: through any changes of the ring, seen under way or only afterwards, as many places of the map get another
+    peer as copies have moved, and each column shows the owners of its partition."""
+
+    def columns(runs: list[Run]) -> list[tuple[str, ...]]:
+        return [run.after for run in runs for _ in run.partitions]
+
+    runs = arranged(five(owners), [], list(range(5)))
+    for new, order, is_seen_under_way in changes:
+        earlier = columns(runs)
+        if is_seen_under_way:
+            runs = arranged(five(new, before=owners), runs, order)
+        runs = arranged(five(new), runs, order)
+        moved = sum(len(set(now) - set(before)) for now, before in zip(new, owners, strict=True))
+        pairs = zip(earlier, columns(runs), strict=True)
+        assert sum(sum(map(ne, *pair)) for pair in pairs) == moved
+        for run in runs:
+            assert {ids(*(index + 1 for index in new[part])) for part in run.partitions} == {
+                frozenset(run.after)
+            }
+        owners = new
+
+
+def test_the_bands_are_sorted_anew_if_their_shape_changes_or_they_became_too_fine() -> None:
+    order = list(range(5))
+    drawn = arranged(five([list(row) for row in combinations(order, 3)]), [], order)
+    for owners, width in (([[0, 1]] * 10, 80), ([[0, 1, 2]] * 16, 80), ([[0, 1, 2], [0, 3, 4]] * 5, 6)):
+        assert arranged(five(owners), drawn, order, width) == arranged(five(owners), [], order, width) != []
 
 
 def test_hash_ranges_of_partitions_adjoin_and_end_at_the_highest_hash() -> None:
