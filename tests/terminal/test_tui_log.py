@@ -15,7 +15,8 @@ from tests.support.terminal.canned import TERMINALS, Clock, healthy_events, play
 from tui.app import TopApp
 from tui.journal import KEPT, entry_of
 from tui.logs.log import LogRows
-from tui.logs.logrows import detail_words, log_rows, matching, moment_words
+from tui.logs.logrows import detail_words, log_rows, matching, moment_words, plain_message
+from tui.widgets.newest import folded
 
 NOON = datetime(2026, 11, 21, 12, 0, tzinfo=UTC)
 
@@ -56,14 +57,14 @@ def test_an_event_must_match_every_field_and_word_of_a_filter(
     words: str, levels: tuple[str, ...], numbers: list[int]
 ) -> None:
     """Goal: a filter can name fields and contain other words. All of them must match."""
-    entries = [entry_of(entry(number)) for number in range(6)]
-    assert [each.id for each in matching(entries, words, levels)] == [f"a-1-{number}" for number in numbers]
+    events = folded([entry_of(entry(number)) for number in range(6)], KEPT)
+    assert [each.entry.id for each in matching(events, words, levels)] == [f"a-1-{number}" for number in numbers]
 
 
 @given(st.text(max_size=20))
 def test_no_filter_text_raises_an_error(words: str) -> None:
     """Goal: no text as a filter raises an error."""
-    assert len(matching([entry_of(entry(1)), entry_of({})], words, ())) <= 2
+    assert len(matching(folded([entry_of(entry(1)), entry_of({})], KEPT), words, ())) <= 2
 
 
 def test_times_are_local_and_have_a_date_unless_they_are_of_today(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -75,12 +76,12 @@ def test_times_are_local_and_have_a_date_unless_they_are_of_today(monkeypatch: p
     try:
         today = entry_of(entry(0, time="2026-11-21T11:30:00Z"))
         before = entry_of(entry(1, time="2026-11-21T10:30:00Z"))
-        rows = log_rows([before, today], NOON, unicode=True)
+        rows = log_rows(folded([before, today], KEPT), NOON, unicode=True)
         assert [moment_words(row.entry.at, dated=row.dated) for row in rows] == [
             "Nov 21 23:30:00",
             "00:30:00",
         ]
-        assert detail_words(before)[0][0].startswith("2026-11-21 23:30:00.000000 NZDT  peer-2")
+        assert detail_words(rows[0])[0][0].startswith("2026-11-21 23:30:00.000000 NZDT  repair")
     finally:
         monkeypatch.undo()
         time.tzset()
@@ -97,11 +98,45 @@ def test_every_usual_size_shows_the_newest_events_and_details_of_the_last(
         await tell(app, pilot)
         text = screen(app)
         assert "following" in text and "100 of 100 lines" in text and "sentence number 99" in text
-        assert "peer-1  repair  info (scrub_done)" in " ".join(text.split("\n")) or size[0] < 80
+        assert ("repair  info (scrub_done)" in text and "seen by peer-1" in text) or size[0] < 80
         assert "sentence number 0 " not in text
         assert unicode or text.isascii()
 
     play(story_of(100), story, size=size, unicode=unicode)
+
+
+def test_an_event_is_one_row_that_counts_its_witnesses_and_is_found_by_any_of_them() -> None:
+    """Goal: at 80 columns, an event of three peers is one row with 55 characters of its message. A later witness adds no
+    row, and details, filter and clipboard know all three."""
+    message = "peer-4 (192.168.1.14:7402) is alive again: it restarted"
+    first, second, third = (Event("log", entry(number, level="info", message=message)) for number in (2, 4, 6))
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await pilot.press("6")
+        await tell(app, pilot, first, second, Event("log", entry(5)))
+        assert f"2 peers   {message}" in screen(app) and screen(app).count("peer-4") == 1
+        await pilot.press("up")
+        await tell(app, pilot, third)
+        assert "nothing new below" in screen(app) and "seen by peer-1, peer-2 and peer-3" in screen(app)
+        await pilot.press("slash", *"peer:peer-1", "enter")
+        await tell(app, pilot)
+        assert f"3 peers   {message}" in screen(app) and "1 of 2 lines" in screen(app)
+        await pilot.press("c")
+        assert app.clipboard == f"2026-11-21T11:00:02Z info peer-1,peer-2,peer-3 membership: {message}"
+
+    play(healthy_events(), story)
+
+
+@pytest.mark.parametrize(
+    ("kind", "message", "shown"),
+    [
+        ("ring", "the ring is settled (epoch 0.7, 5 members)", "the ring is settled (5 members)"),
+        ("ring", "the ring is being changed (epoch 0.6): a joins", "the ring is being changed: a joins"),
+        ("admin", "model (epoch 0.6) was deleted", "model (epoch 0.6) was deleted"),
+    ],
+)
+def test_a_row_about_the_ring_names_no_epoch(kind: str, message: str, shown: str) -> None:
+    assert plain_message(entry_of(entry(0, kind=kind, message=message))) == shown
 
 
 def test_the_page_follows_new_events_until_the_user_scrolls_up() -> None:

@@ -9,6 +9,7 @@ from typing import ClassVar
 from rich.text import Text
 from textual.app import ComposeResult, SystemCommand
 from textual.binding import Binding, BindingType
+from textual.containers import Container
 from textual.message import Message
 from textual.widgets import Static
 
@@ -16,9 +17,11 @@ from tui.journal import KEPT, Entry
 from tui.logs.logrows import LEVEL_CHOICES, LogRow, detail_words, log_columns, log_rows, matching
 from tui.page import Page
 from tui.state import State
+from tui.widgets.newest import folded
 from tui.widgets.rows import Rows
 
 MEANING = (
+    "An event that several peers saw is one line, and the details below the table name them.\n\n"
     "The newest line is the last. The view follows it until you scroll up; f or End follows again. The filter takes words"
     " and level:, kind:, peer: or code: with values, say: level:error,warning peer:peer-2 disk."
 )
@@ -54,7 +57,7 @@ class LogRows(Rows[LogRow]):
 
 
 class Log(Page):
-    """One row for each entry. The selected entry is shown in full below the table."""
+    """One row for each event, however many peers saw it. The selected one is shown in full below the table."""
 
     TITLE: ClassVar[str] = "Log"
     PROMPT: ClassVar[str] = "words, level:error, kind:repair, peer:peer-2, code:..."
@@ -71,11 +74,17 @@ class Log(Page):
         """The last entry at the time when the user scrolled away from the end."""
         self._drawn: object = None
         self._dated = False
+        self._event_count = 0
 
     def compose(self) -> ComposeResult:
-        yield Static(id="log-state")
-        yield LogRows(log_columns(dated=False), key=lambda row: row.entry.id, empty="nothing found", id="log")
+        with Container(id="log-list"):
+            yield Static(id="log-state")
+            yield LogRows(log_columns(dated=False), key=lambda row: row.entry.id, empty="nothing found", id="log")
         yield Static(id="entry")
+
+    def on_mount(self) -> None:
+        self.query_one("#log-list").border_title = "Events"
+        self.query_one("#entry").border_title = "Details"
 
     @property
     def shows_journal(self) -> bool:
@@ -87,8 +96,10 @@ class Log(Page):
         rows = self.query_one(LogRows)
         if drawn != self._drawn:
             self._drawn = drawn
-            entries = matching(state.journal, self.filter, LEVEL_CHOICES[self._level_choice][1])
-            shown = log_rows(entries, state.wall(), unicode=self.unicode)
+            events = folded(list(state.journal), KEPT)
+            self._event_count = len(events)
+            events = matching(events, self.filter, LEVEL_CHOICES[self._level_choice][1])
+            shown = log_rows(events, state.wall(), unicode=self.unicode)
             if self._dated != any(row.dated for row in shown):
                 self._dated = not self._dated
                 rows.replace_columns(log_columns(dated=self._dated))
@@ -112,7 +123,7 @@ class Log(Page):
             )
             text.append(f"{below:,} new below" if below else "nothing new below", style="bold yellow")
             text.append(" (f follows)")
-        text.append(f"   {len(rows):,} of {len(self.top.state.journal):,} lines")
+        text.append(f"   {len(rows):,} of {self._event_count:,} lines")
         if len(self.top.state.journal) >= KEPT:
             text.append(", older ones are forgotten")
         text.append(f"   {LEVEL_CHOICES[self._level_choice][0]}", style="bold" if self._level_choice else "")
@@ -121,8 +132,7 @@ class Log(Page):
         self.query_one("#log-state", Static).update(text, layout=False)
 
     def _show_entry(self) -> None:
-        current = self.query_one(LogRows).current
-        text = Text.assemble(*detail_words(current.entry if current is not None else None))
+        text = Text.assemble(*detail_words(self.query_one(LogRows).current))
         self.query_one("#entry", Static).update(text)
 
     # --- following
@@ -162,4 +172,4 @@ class Log(Page):
         yield SystemCommand("Level", "all, warnings and errors, errors only (l)", self.action_level)
 
     def copied(self) -> str:
-        return "\n".join(row.entry.text for row in self.query_one(LogRows).rows)
+        return "\n".join(row.text for row in self.query_one(LogRows).rows)

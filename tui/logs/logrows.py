@@ -1,24 +1,29 @@
-"""Journal entries as rows of a table, and the filter of the log. Pure.
+"""The events of the journals as rows of a table, and the filter of the log. Pure.
 
 All words of a filter must match. `level:`, `kind:`, `peer:` and `code:` compare the beginning of that field with the values
-that follow, separated by commas, of which one must match. Any other word may occur anywhere in the entry.
+that follow, separated by commas, of which one must match. Any other word may occur anywhere in the entry. `peer:` matches
+any witness.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, time, timedelta
 
+from peer.base.words import listed
 from tui.journal import Entry
+from tui.model import natural
 from tui.page import matches
+from tui.widgets.newest import FoldedEntry
 from tui.widgets.rows import Cell, Column
 
-FIELDS: dict[str, Callable[[Entry], str]] = {
-    "level": lambda entry: entry.level,
-    "kind": lambda entry: entry.kind,
-    "peer": lambda entry: entry.node,
-    "code": lambda entry: entry.code,
+FIELDS: dict[str, Callable[[FoldedEntry], Collection[str]]] = {
+    "level": lambda event: [event.entry.level],
+    "kind": lambda event: [event.entry.kind],
+    "peer": lambda event: event.nodes,
+    "code": lambda event: [event.entry.code],
 }
 EVERYTHING: Collection[str] = ()
 LEVEL_CHOICES: Sequence[tuple[str, Collection[str]]] = (
@@ -32,41 +37,50 @@ MARKS = {"info": ("·", "."), "good": ("●", "+"), "warning": ("▲", "!"), "er
 
 @dataclass(frozen=True, slots=True)
 class LogRow:
-    """`dated`: the entry is not from today, so its date is shown."""
+    """An event: the first entry about it, and all peers that wrote one. `dated`: it is not from today."""
 
     entry: Entry
+    witnesses: Sequence[str]
     unicode: bool
     dated: bool
 
+    @property
+    def text(self) -> str:
+        """One line for the clipboard."""
+        return replace(self.entry, node=",".join(self.witnesses)).text
 
-def matching(entries: Iterable[Entry], words: str, levels: Collection[str]) -> list[Entry]:
-    """The entries of these `levels` (empty: of any level) that match every word of the filter."""
-    if not words.strip() and not levels:
-        return list(entries)
-    named: list[tuple[Callable[[Entry], str], list[str]]] = []
-    plain: list[str] = []
+
+def matching(events: Iterable[FoldedEntry], words: str, levels: Collection[str]) -> list[FoldedEntry]:
+    """The events of these `levels` (empty: of any level) that match every word of the filter."""
+    kept = [event for event in events if not levels or event.entry.level in levels]
     for word in words.lower().split():
-        name, colon, values = word.partition(":")
-        if colon and name in FIELDS:
-            named.append((FIELDS[name], values.split(",")))
-        else:
-            plain.append(word)
-    anywhere = " ".join(plain)
+        kept = [event for event in kept if _matches_word(event, word)]
+    return kept
+
+
+def _matches_word(event: FoldedEntry, word: str) -> bool:
+    name, colon, values = word.partition(":")
+    if colon and name in FIELDS:
+        beginnings = tuple(values.split(","))
+        return any(text.lower().startswith(beginnings) for text in FIELDS[name](event))
+    entry = event.entry
+    return matches(word, entry.message, entry.kind, entry.level, entry.code, *event.nodes)
+
+
+def log_rows(events: Iterable[FoldedEntry], now: datetime, *, unicode: bool) -> list[LogRow]:
+    today = now.astimezone().date()
+    begins, ends = (datetime.combine(day, time()).astimezone() for day in (today, today + timedelta(days=1)))
     return [
-        entry
-        for entry in entries
-        if (not levels or entry.level in levels)
-        and all(any(field(entry).lower().startswith(value) for value in values) for field, values in named)
-        and (
-            not anywhere or matches(anywhere, entry.message, entry.node, entry.kind, entry.level, entry.code)
-        )
+        LogRow(event.entry, sorted(event.nodes, key=natural), unicode, not begins <= event.entry.at < ends)
+        for event in events
     ]
 
 
-def log_rows(entries: Iterable[Entry], now: datetime, *, unicode: bool) -> list[LogRow]:
-    today = now.astimezone().date()
-    begins, ends = (datetime.combine(day, time()).astimezone() for day in (today, today + timedelta(days=1)))
-    return [LogRow(entry, unicode, not begins <= entry.at < ends) for entry in entries]
+def plain_message(entry: Entry) -> str:
+    """The message without the number of the ring's version, which only somebody who debugs the ring needs."""
+    if entry.kind != "ring":
+        return entry.message
+    return re.sub(r" \(epoch [\d.]+\)|(?<=\()epoch [\d.]+, ", "", entry.message)
 
 
 def moment_words(at: datetime, *, dated: bool) -> str:
@@ -78,23 +92,28 @@ def log_columns(*, dated: bool) -> Sequence[Column[LogRow]]:
     return (
         Column("time", 15 if dated else 8, 0, lambda row: (moment_words(row.entry.at, dated=row.dated), "")),
         Column("", 1, 0, _mark),
-        Column("level", 7, 3, lambda row: (row.entry.level, row.entry.colour)),
-        Column("peer", 9, 1, lambda row: (row.entry.node, "bold")),
-        Column("kind", 10, 2, lambda row: (row.entry.kind, "")),
-        Column("what happened", 20, 0, lambda row: (row.entry.message, row.entry.colour), grows=True),
+        Column("seen by", 9, 1, _seen_by),
+        Column("what happened", 20, 0, lambda row: (plain_message(row.entry), row.entry.colour), grows=True),
     )
 
 
-def detail_words(entry: Entry | None) -> list[tuple[str, str]]:
-    """An entry in full, as (text, style) parts."""
-    if entry is None:
+def detail_words(row: LogRow | None) -> list[tuple[str, str]]:
+    """An event in full, as (text, style) parts."""
+    if row is None:
         return []
+    entry = row.entry
     when = entry.at.astimezone().strftime("%Y-%m-%d %H:%M:%S.%f %Z")
     code = f" ({entry.code})" if entry.code else ""
     return [
-        (f"{when}  {entry.node}  {entry.kind}  {entry.level}{code}\n", "bold"),
+        (f"{when}  {entry.kind}  {entry.level}{code}\n", "bright_black"),
         (entry.message, entry.colour),
+        ("\nseen by ", "bright_black"),
+        (listed(row.witnesses), ""),
     ]
+
+
+def _seen_by(row: LogRow) -> Cell:
+    return (row.entry.node if len(row.witnesses) == 1 else f"{len(row.witnesses)} peers"), "bold"
 
 
 def _mark(row: LogRow) -> Cell:
