@@ -298,13 +298,13 @@ def test_a_ring_change_shows_moving_partitions_and_both_owner_sets_until_it_ends
         after = draining(range(0))["owners"]
         final = wide_ring(owners=after, epoch={"generation": 1, "number": 5, "kind": "final"})
         await tell(app, pilot, Event("ring", final))
-        assert "this is the ring of epoch 1.5; that of 1.4 is not known yet" in screen(app)
+        assert "the ring has just changed" in screen(app)
         await tell(app, pilot, Event("cluster", nodes(5, epoch=final["epoch"])))
         text = screen(app)
         assert (
             "moving" not in text
             and "moved" not in text
-            and "is not known yet" not in text
+            and "has just changed" not in text
             and "before" not in text
         )
 
@@ -342,7 +342,7 @@ def test_keys_and_mouse_move_the_cursor_and_n_jumps_to_the_next_problem() -> Non
         view.go(4094)
         text = await shown(app, pilot, "full_stop", "full_stop")
         assert (
-            "partition 4,095" in text and "hash fff00000 to ffffffff" in text and 4095 in view.cell_partitions
+            "partition 4,095" in text and "hash" not in text and 4095 in view.cell_partitions
         )
         await shown(app, pilot, "home", "down")
         assert view.cursor == 0
@@ -564,14 +564,14 @@ def test_m_pages_through_chunks_and_a_failed_refresh_shows_the_age_of_the_lookup
         ) and "m more chunks" in screen(app)
         await pilot.press("m")
         await answered(app, pilot, lambda: rows()[-1].what == "chunk 6")
-        assert "chunks 4 to 6" in screen(app)
+        assert "chunks 4 to 6" in screen(app) and " ago" not in screen(app)
         await pilot.press("m")
         await answered(app, pilot, lambda: rows()[-1].what == "chunk 3")
         client.answers = [Unavailable("no peer can be reached now")]
         clock.now += 5
         await answered(app, pilot, lambda: len(client.calls) == 4)
         text = screen(app)
-        assert "told 5.0 s ago" in text and "no peer can be reached now" in text and "owner 1" in text
+        assert "as of 5.0 s ago" in text and "no peer can be reached now" in text and "owner 1" in text
         client.answers = [NotFound("there is no key a/b.jpg in photos")]
         clock.now += 5
         await answered(app, pilot, lambda: len(client.calls) == 5)

@@ -183,6 +183,10 @@ def test_every_size_shows_summary_matrix_and_the_selected_pair(size: tuple[int, 
         assert "does not answer" in row(app, "2 peer-2") and f"{dead} dead" in text
         assert "peer-3 considers peer-1 dead" in text and "\\ itself" in text
         assert text.isascii() or unicode
+        if size[1] >= 24:
+            lines = text.splitlines()
+            above = next(number for number, line in enumerate(lines) if "its view" in line)
+            assert lines[above].index("its view of peer") == lines[above + 1].index("1 2 3 4 5")
         await pilot.press("down", "down")
         await tell(app, pilot)
         assert "peer-3 considers peer-1 dead, and last saw it 70 s" in " ".join(screen(app).split())

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 MAX_NAME_WIDTH = 16
 MIN_GRID_WIDTH = 18
-CAPTION = "what it thinks of peer  "
+CAPTION = "its view of peer"
 ITSELF = "\\"
 NO_VIEW = {False: "does not answer", True: "reports no view"}
 
@@ -144,9 +144,13 @@ class Matrix(ScrollView, can_focus=True):
         return self.scrollable_content_region.size
 
     @property
+    def _caption_lines(self) -> int:
+        return 0 if self.screen.has_class("-low") else 1
+
+    @property
     def _heading_lines(self) -> int:
-        """Lines above the first row: the labels, written downwards, and the marks."""
-        return (len(self._labels[0]) if self._labels else 1) + 1
+        """Lines above the first row: the caption, the labels, written downwards, and the marks."""
+        return self._caption_lines + (len(self._labels[0]) if self._labels else 1) + 1
 
     @property
     def _grid_left(self) -> int:
@@ -205,18 +209,19 @@ class Matrix(ScrollView, can_focus=True):
         return range(first, min(first + count, len(shown.columns)))
 
     def _heading(self, shown: Shown, y: int) -> list[tuple[str, str]]:
-        """Line `y` of the heading, as (text, style): the labels of the columns, or the marks of differences."""
+        """Line `y` of the heading, as (text, style): the caption, the columns' labels, or the marks of differences."""
+        if y < self._caption_lines:
+            return [(" " * self._grid_left + CAPTION, "bold")]
         marks, step = y == self._heading_lines - 1, self._step
         if marks:
             titles = self._fact_cells(lambda fact: (fact.title, "bold"))
             cells = [(set_cell_size("    peer", self._name_width), "bold"), *titles]
         else:
-            caption = CAPTION if y == 0 and len(CAPTION) <= self._grid_left else ""
-            cells = [(caption.rjust(self._grid_left), "dim")]
+            cells = [(" " * self._grid_left, "")]
         for column in self._visible_columns(shown):
             member = shown.columns[column]
             disputed = shown.views[member]["id"] in shown.differences.disputed
-            words = ("!" if disputed else " ") if marks else self._labels[member][y]
+            words = ("!" if disputed else " ") if marks else self._labels[member][y - self._caption_lines]
             is_current = column == self._cursor[1] and self.has_focus
             style = " ".join(
                 filter(None, ("bold", "yellow" if disputed else "", "underline" if is_current else ""))

@@ -81,7 +81,7 @@ class Gossip(Page):
             self._changes = list(changes_in(state.journal))
             self._histories = histories(list(state.journal), state.answering)
         self._draw_summary(state)
-        self.set_class(len(state.peers) + 12 <= self.size.height, "roomy")
+        self.set_class(len(state.peers) + 13 <= self.size.height, "roomy")
         self.query_one(Matrix).show(self._shown(state), dim=state.stale)
         self._draw_pair()
         has_machines = state.cluster is not None and "machines" in state.cluster.record

@@ -51,7 +51,7 @@ MEANING = (
     " copy, sorted by peer, not by hash or seat. If bands would not be legible, each peer gets a bar. Faint copies are"
     " moving, shaded ones are catching up, and those of a peer that is down are struck out.\n\n"
     "- may lack a copy   ! too few peers are up   ? owners not known\n\n"
-    "A cell of several partitions has the health of the worst. Arrows move the cursor; comma and full stop move it by one"
+    "A cell of several partitions shows the worst of them. Arrows move the cursor; comma and full stop move it by one"
     " partition."
 )
 
@@ -224,10 +224,8 @@ class Ring(Page):
             self._ranking,
             partition,
             self._described_ranks[partition],
-            view.cell_partitions,
             self._peers,
             lines.size.width,
-            worst=not view.exact,
             unicode=self.unicode,
         )
         if lines.content != text:
@@ -240,7 +238,8 @@ class Ring(Page):
             if result is not None:
                 words, colour = summary(result, unicode=self.unicode)
                 text.append(words, style=colour)
-                text.append(f"  told {age_words(self._lookup.age_s)} ago", style="bright_black")
+                if self._lookup.problem:
+                    text.append(f"  as of {age_words(self._lookup.age_s)} ago", style="yellow")
             if self._lookup.problem:
                 text.append("\n" if text else "")
                 text.append(clean(self._lookup.problem, unicode=self.unicode), style="red")

@@ -22,7 +22,7 @@ from peer.status.placement.partitions import (
     live_of,
 )
 from tui.clean import clean
-from tui.model import LOOKS, Peer, epoch_words, numbers_of
+from tui.model import LOOKS, Peer, numbers_of
 from tui.partitions.heatmap import COLOURS, MISSING, SIGNS, WORDS, colour_of
 from tui.partitions.owners import badge
 
@@ -81,17 +81,12 @@ def describe_partition(
     ranking: Ranking,
     partition: int,
     rank: int,
-    cell: Collection[int],
     peers: Mapping[str, Peer],
     width: int,
     *,
-    worst: bool,
     unicode: bool,
 ) -> Text:
-    """Describe a partition: its state, owners and range of hashes.
-
-    `rank` encodes its class of health and its live replicas. `worst`: it was chosen as the worst of its `cell`.
-    """
+    """Describe a partition: its state and owners. `rank` encodes its class of health and its live replicas."""
     table = ranking.table
     assert table is not None
     text = Text(f"partition {partition:,}  ", style="bold")
@@ -115,17 +110,7 @@ def describe_partition(
     if holders := table.holders(partition):
         text.append("\nseats  ")
         text.append_text(_seats(holders, table.k, peers, unicode=unicode))
-    first, last = hash_range(partition, (table.partitions - 1).bit_length())
-    where = f"\nhash {first} to {last}"
-    if len(cell) > 1:
-        where += f", {'the worst' if worst else 'one'} of {len(cell):,} at the cursor"
-    return text.append(where, style="not bold bright_black")
-
-
-def hash_range(partition: int, power: int) -> tuple[str, str]:
-    """The first and the last hash of a partition in a ring of 2**`power`, as their first 32 bits in hexadecimal."""
-    shift = max(0, 32 - power)
-    return f"{partition << shift:08x}", f"{((partition + 1) << shift) - 1:08x}"
+    return text
 
 
 def _state(rank: int, table: Ownership, up: int) -> str:
@@ -175,6 +160,6 @@ def _append_owners(
 
 def epoch_note(table: Ownership, newest: tuple[int, int] | None) -> str:
     """A note if the table's epoch is known to differ from the cluster's (`newest`); else ""."""
-    if newest is None or (shown := numbers_of(table.epoch)) in (None, newest):
+    if newest is None or numbers_of(table.epoch) in (None, newest):
         return ""
-    return f"this is the ring of epoch {epoch_words(shown)}; that of {epoch_words(newest)} is not known yet"
+    return "the ring has just changed, and not all figures here show that yet"

@@ -35,7 +35,6 @@ from tui.model import cluster_of
 from tui.partitions.bands import Run, bands_of, bars_of, cells_of, groups_of, runs_of
 from tui.partitions.heatmap import next_trouble
 from tui.partitions.owners import moves_of
-from tui.partitions.ringwords import hash_range
 
 PLACES = st.integers(1, 260)
 
@@ -220,13 +219,6 @@ def test_the_bands_are_sorted_anew_if_their_shape_changes_or_they_became_too_fin
     drawn = arranged(five([list(row) for row in combinations(order, 3)]), [], order)
     for owners, width in (([[0, 1]] * 10, 80), ([[0, 1, 2]] * 16, 80), ([[0, 1, 2], [0, 3, 4]] * 5, 6)):
         assert arranged(five(owners), drawn, order, width) == arranged(five(owners), [], order, width) != []
-
-
-def test_hash_ranges_of_partitions_adjoin_and_end_at_the_highest_hash() -> None:
-    """Goal: the hash ranges of the partitions adjoin, and the last one ends at the highest hash."""
-    assert hash_range(0, 12) == ("00000000", "000fffff")
-    assert hash_range(1, 12) == ("00100000", "001fffff")
-    assert hash_range(65_535, 16) == ("ffff0000", "ffffffff")
 
 
 @given(OWNERS, OWNERS, st.integers(0, 3), st.sampled_from(["before", "former"]))
