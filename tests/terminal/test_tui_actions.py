@@ -201,7 +201,9 @@ def test_a_refused_plan_or_action_shows_the_message_of_the_server(when: str) -> 
             await until(pilot, lambda: "8,192 copies" in screen(app))
             await pilot.press(*"peer-2", "enter")
         await until(pilot, lambda: "Refused" in screen(app))
-        text = " ".join(screen(app).replace("│", " ").split())
+        box = app.screen.query_one("#dialog").content_region
+        lines = [line[box.x : box.right] for line in screen(app).splitlines()[box.y : box.bottom]]
+        text = " ".join(" ".join(lines).split())
         assert REFUSAL in text and "Close" in text and "Remove" not in text.partition("?")[2]
         await pilot.press("enter")
         assert not isinstance(app.screen, ActionDialog)

@@ -58,7 +58,9 @@ def test_an_event_must_match_every_field_and_word_of_a_filter(
 ) -> None:
     """Goal: a filter can name fields and contain other words. All of them must match."""
     events = folded([entry_of(entry(number)) for number in range(6)], KEPT)
-    assert [each.entry.id for each in matching(events, words, levels)] == [f"a-1-{number}" for number in numbers]
+    assert [each.entry.id for each in matching(events, words, levels)] == [
+        f"a-1-{number}" for number in numbers
+    ]
 
 
 @given(st.text(max_size=20))
@@ -109,7 +111,9 @@ def test_an_event_is_one_row_that_counts_its_witnesses_and_is_found_by_any_of_th
     """Goal: at 80 columns, an event of three peers is one row with 55 characters of its message. A later witness adds no
     row, and details, filter and clipboard know all three."""
     message = "peer-4 (192.168.1.14:7402) is alive again: it restarted"
-    first, second, third = (Event("log", entry(number, level="info", message=message)) for number in (2, 4, 6))
+    first, second, third = (
+        Event("log", entry(number, level="info", message=message)) for number in (2, 4, 6)
+    )
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("6")

@@ -12,6 +12,7 @@ from textual.pilot import Pilot
 from peer.client import Event
 from peer.client.model import NodeInfo
 from peer.errors import NotFound, Unavailable
+from tests.support.status.machines import Machines
 from tests.support.terminal.canned import (
     JSON,
     Clock,
@@ -24,6 +25,7 @@ from tests.support.terminal.canned import (
     tell,
     until,
 )
+from tests.support.terminal.snapshots import told as recording
 from tui import reading
 from tui.app import TopApp
 from tui.members.peerfacts import flattened, page_of
@@ -99,10 +101,10 @@ def test_enter_opens_a_peer_and_escape_leads_back(size: tuple[int, int]) -> None
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("2", "down", "enter")
-        await until(pilot, lambda: "told 0.0 s ago" in screen(app))
+        await until(pilot, lambda: "has all copies  yes" in screen(app))
         text = screen(app)
         for words in (
-            "peer-2  alive",
+            "peer-2  ● alive",
             "has all copies  yes",
             "clock ahead by  -7.5 s",
         ):
@@ -127,6 +129,83 @@ def test_enter_opens_a_peer_and_escape_leads_back(size: tuple[int, int]) -> None
     play(events, story, size=size, client=client)
 
 
+@pytest.mark.parametrize(("size", "unicode"), [((80, 24), True), ((200, 60), False)])
+def test_framed_details_fill_the_page_and_follow_the_cursor_without_a_request(
+    size: tuple[int, int], unicode: bool
+) -> None:
+    """Goal: below the table are the selected peer's addresses, space, requests, who suspects it, and its events."""
+    client = Telling(full())
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await pilot.press("2")
+        await tell(app, pilot)
+        text = screen(app)
+        for words in ("API 127.0.0.1:16601", "6.3 MiB used", "9/s, 0 errors/s", "no peer suspects it"):
+            assert words in text, text
+        assert "is suspect" not in text, "its reports about others are not its events"
+        assert all(line[0] != " " and line[-1] != " " for line in text.splitlines()[3:-2]), text
+        assert text.isascii() or unicode
+        await pilot.press("down", "down")
+        await pilot.pause()
+        text = screen(app)
+        assert "peer-1, peer-2, peer-4 and peer-5 consider it dead" in text and "is suspect (4 peers" in text
+        assert "errors/s" not in text, "a dead peer has no rates, not rates of zero"
+        assert not client.asked
+        await pilot.press("enter", "c")
+        assert "addresses" in app.clipboard
+        assert "epoch" not in app.clipboard and "incarnation" not in app.clipboard
+
+    play(recording("killed", 12), story, size=size, unicode=unicode, client=client)
+
+
+def test_a_machine_has_its_sums_its_problems_and_the_events_of_its_peers() -> None:
+    world = Machines(2, 2, 2)
+    world.fail("m1-2")
+    world.disk("m1", "/mnt/disk3", "not_mounted")
+    rates = [{"id": peer.id, "all": 2.0} for name in ("m1", "m2") for peer in world.view.find_all(name)]
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await pilot.press("2")
+        await tell(app, pilot, log_of("m1-2", "it woke up"), log_of("m2-1", "zzz"))
+        await pilot.press("enter")
+        details = screen(app).partition("machine m1")[2].rpartition("╰")[0]
+        for words in (
+            "/mnt/disk2: it is failed",
+            "4/s",
+            "93 GiB used",
+            "✗ /mnt/disk2 disk failed",
+            "it woke up",
+        ):
+            assert words in details, details
+        assert "zzz" not in details
+        await pilot.press("down", "down", "down")
+        await tell(app, pilot)
+        assert "this disk is not part of the ring" in screen(app)
+
+    play([Event("cluster", world.told()), Event("requests", {"nodes": rates})], story, size=(100, 36))
+
+
+def test_a_name_in_a_title_is_not_taken_as_markup() -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await pilot.press("2")
+        await tell(app, pilot)
+        assert "[b]a[/]  ● alive ─" in screen(app)
+
+    play(healthy_events(cluster(nodes=[node(1, name="[b]a[/]")])), story)
+
+
+def test_a_low_terminal_has_no_frames_and_shows_the_table_or_one_peer() -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await pilot.press("2", "down")
+        await tell(app, pilot)
+        assert "peer-3" in screen(app) and "addresses" not in screen(app) and "│" not in screen(app)
+        await pilot.press("enter")
+        await tell(app, pilot)
+        assert "peer-2  ● alive" in screen(app) and "addresses" in screen(app) and "│" not in screen(app)
+
+    play(healthy_events(), story, size=(45, 14))
+
+
 def test_details_refresh_every_two_seconds_and_stay_with_their_age_if_that_fails() -> None:
     """Goal: a peer's details are requested every two seconds. If a request fails, the page keeps the last ones and shows
     their age."""
@@ -135,14 +214,16 @@ def test_details_refresh_every_two_seconds_and_stay_with_their_age_if_that_fails
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("2", "down", "enter")
-        await until(pilot, lambda: "told 0.0 s ago" in screen(app))
+        await until(pilot, lambda: "4,711" in screen(app))
         clock.now += 1
         await tell(app, pilot)
-        assert len(client.asked) == 1 and "told 1.0 s ago" in screen(app)
+        assert len(client.asked) == 1 and "s old" not in screen(app)
         clock.now += 1
         await tell(app, pilot)
         await until(pilot, lambda: "no peer answered in time" in screen(app))
-        assert "told 2.0 s ago" in screen(app) and "4,711" in screen(app)
+        clock.now += 2
+        await tell(app, pilot)
+        assert "Its own figures are 4.0 s old" in screen(app) and "4,711" in screen(app)
 
     play(healthy_events(), story, clock=clock, client=client, size=(120, 40))
 
@@ -160,7 +241,7 @@ def test_a_silent_peer_is_shown_with_the_error_and_what_others_know_of_it(answer
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("2", "down", "enter")
         await until(pilot, lambda: words in screen(app))
-        assert "✗ peer-2  dead" in screen(app) and "rack-2" in screen(app)
+        assert "peer-2  ✗ dead" in screen(app) and "rack-2" in screen(app)
 
     play(healthy_events(degraded()), story, client=Telling(answer))
 
@@ -173,7 +254,7 @@ def test_escape_returns_to_the_overview_if_the_peer_was_opened_there() -> None:
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("down", "down", "enter")
         await tell(app, pilot)
-        assert "peer-3  alive" in screen(app) and "This is a recording" in screen(app)
+        assert "peer-3  ● alive" in screen(app) and "This is a recording" in screen(app)
         await pilot.press("escape")
         await tell(app, pilot)
         assert app.page.TITLE == "Overview" and "partitions" in screen(app)
@@ -189,7 +270,7 @@ def test_the_page_of_a_removed_peer_says_that_it_is_no_member() -> None:
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("2", "down", "enter")
-        await until(pilot, lambda: "told" in screen(app))
+        await until(pilot, lambda: "has all copies  yes" in screen(app))
         await tell(app, pilot, Event("cluster", cluster(nodes=[node(1), node(3)])))
         assert "not a member any more" in screen(app)
 
@@ -235,7 +316,7 @@ def test_a_wide_table_shows_clock_skew_and_whether_a_peer_has_all_its_data() -> 
         await tell(app, pilot)
         row = next(line for line in screen(app).splitlines() if "peer-2" in line)
         assert "clock 7.5 s behind, lacks copies" in row
-        assert "ahead" not in screen(app)
+        assert screen(app).count("clock 7.5 s") == 1 and "s ahead" not in screen(app)
 
     play(healthy_events(cluster(nodes=nodes)), story, size=(140, 24))
 
@@ -247,7 +328,7 @@ def test_an_arbitrary_answer_of_a_peer_is_shown_without_control_characters(
 ) -> None:
     """Goal: any answer of a peer can be shown, without control characters."""
     for line in page_of(
-        told, reading.workers({"workers": [told, told | {"worker": "x"}]})["workers"], [], told, width
+        told, reading.workers({"workers": [told, told | {"worker": "x"}]})["workers"], told, width
     ):
         assert "\n" not in line.plain and "\x1b" not in line.plain
     assert all(isinstance(value, str) for _, value in flattened(told))

@@ -341,9 +341,7 @@ def test_keys_and_mouse_move_the_cursor_and_n_jumps_to_the_next_problem() -> Non
         view = app.query_one(MapView)
         view.go(4094)
         text = await shown(app, pilot, "full_stop", "full_stop")
-        assert (
-            "partition 4,095" in text and "hash" not in text and 4095 in view.cell_partitions
-        )
+        assert "partition 4,095" in text and "hash" not in text and 4095 in view.cell_partitions
         await shown(app, pilot, "home", "down")
         assert view.cursor == 0
         await shown(app, pilot, "right")

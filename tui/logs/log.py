@@ -79,7 +79,9 @@ class Log(Page):
     def compose(self) -> ComposeResult:
         with Container(id="log-list"):
             yield Static(id="log-state")
-            yield LogRows(log_columns(dated=False), key=lambda row: row.entry.id, empty="nothing found", id="log")
+            yield LogRows(
+                log_columns(dated=False), key=lambda row: row.entry.id, empty="nothing found", id="log"
+            )
         yield Static(id="entry")
 
     def on_mount(self) -> None:

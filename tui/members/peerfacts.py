@@ -1,4 +1,4 @@
-"""Everything known about one peer, as lines: GET /v1/cluster/nodes/{id}, its workers, its part of the journal. Pure.
+"""What is known about one peer beyond its `summary`, as lines: GET /v1/cluster/nodes/{id}, and its workers. Pure.
 
 Fields that a newer peer reports and this version does not know are shown under their names in the API.
 """
@@ -13,8 +13,8 @@ from rich.text import Text
 from peer.base.words import progress_text
 from tui.background.workers import look_of
 from tui.clean import clean, printable
-from tui.journal import Entry
-from tui.model import DASH, age_words, epoch_words, share_words, size_words
+from tui.members.summary import ADDRESSES
+from tui.model import DASH, age_words, share_words, size_words
 
 if TYPE_CHECKING:
     from peer.reports.records import Worker
@@ -23,59 +23,53 @@ CELL = 38
 """The width of one fact. As many as fit are shown side by side."""
 LABEL = 16
 COUNT_LABEL = 26
-MAX_ENTRIES = 12
 MAX_COUNTERS = 200
 """How many counters of one group are shown."""
 Fact = tuple[str, str]
 Fields = Mapping[str, object]
 
 FACTS: Mapping[str, str] = {
-    "state": "state",
     "ring": "on the ring",
     "whole": "has all copies",
     "flags": "flags",
     "last_heard_s": "last seen",
     "clock_skew_s": "clock ahead by",
-    "incarnation": "incarnation",
     "boot": "starts",
     "version": "version",
-    "epoch": "epoch",
     "zone": "zone",
-    "used_bytes": "used",
     "capacity_bytes": "capacity",
-    "share": "share",
     "owned_fair": "fair share",
     "partitions": "partitions",
     "seats": "seats",
-    "peer_address": "peers",
-    "api_url": "API",
-    "s3_url": "S3",
     "id": "id",
 }
 """Labels of the fields that every peer reports, by their names in the API, in the order of display."""
-SHOWN_ELSEWHERE: Mapping[str, str] = {"name": "", "self": "", "host": "", "standing": "", "disk": ""}
+SHOWN_ELSEWHERE = frozenset(
+    {
+        "name",
+        "self",
+        "host",
+        "state",
+        "standing",
+        "disk",
+        "used_bytes",
+        "free_bytes",
+        "share",
+        "epoch",
+        "incarnation",
+    }
+).union(ADDRESSES.values())
 
 
-def page_of(
-    fields: Fields, workers: Iterable[Worker], entries: Sequence[Entry], load: Fields, width: int
-) -> list[Text]:
+def page_of(fields: Fields, workers: Iterable[Worker], load: Fields, width: int) -> list[Text]:
     """The lines of a peer's page, laid out for `width` columns.
 
-    `fields` is the API's record of the peer. `entries` is its part of the journal, and `load` of the `requests` event.
+    `fields` is the API's record of the peer. `load` is its part of the `requests` event.
     """
     facts = [(label, _value_text(name, fields[name])) for name, label in FACTS.items() if name in fields]
     lines = _columns(facts, width, LABEL)
-    if isinstance(disk := fields.get("disk"), Mapping):
-        details = [str(disk.get(name) or "") for name in ("path", "problem")]
-        lines += [Text(), Text("Disk", style="bold"), *(Text(clean(text)) for text in details if text)]
-    lines += _section("Clients, a second", _load(load), width)
+    lines += _section("Requests a second, by kind", _load(load), width)
     lines += _workers(workers)
-    if entries:
-        lines += [Text(), Text("Journal", style="bold")]
-        lines += [
-            Text.assemble((f"{entry.clock} ", "bright_black"), (entry.message, entry.colour))
-            for entry in entries[-MAX_ENTRIES:]
-        ]
     for name, value in fields.items():
         if name in FACTS or name in SHOWN_ELSEWHERE:
             continue
@@ -96,14 +90,12 @@ def flattened(value: object, prefix: str = "") -> Iterator[Fact]:
 
 
 def _value_text(name: str, value: object) -> str:
-    """Format a field's value. Its name decides whether a number is a size, a duration, a percentage or an epoch."""
+    """Format a field's value. Its name decides whether a number is a size, a duration or a percentage."""
     if value is None or value == "":
         return DASH
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, list | tuple):
-        if name == "epoch" and len(value) == 2 and all(isinstance(item, int) for item in value):
-            return epoch_words((value[0], value[1]))
         return clean(", ".join(str(item) for item in value)) or DASH
     if isinstance(value, int | float):
         if name.endswith("_bytes") or name.startswith("bytes_"):
@@ -128,12 +120,10 @@ def _title(name: str) -> str:
 
 
 def _load(load: Fields) -> list[Fact]:
-    named = {"all": "requests", "errors": "errors", "bytes_in": "bytes in", "bytes_out": "bytes out"}
-    facts = [(label, _value_text(name, load[name])) for name, label in named.items() if name in load]
     kinds = load.get("per_second")
-    if isinstance(kinds, Mapping):
-        facts += [(str(kind), _value_text("", count)) for kind, count in sorted(kinds.items()) if count]
-    return facts
+    if not isinstance(kinds, Mapping):
+        return []
+    return [(clean(str(kind)), _value_text("", count)) for kind, count in sorted(kinds.items()) if count]
 
 
 def _section(title: str, facts: Sequence[Fact], width: int) -> list[Text]:
@@ -146,7 +136,7 @@ def _columns(facts: Sequence[Fact], width: int, label_width: int) -> list[Text]:
     """Facts in columns, to be read downwards. A fact that is too long for a column gets its own line at the end."""
     long = [fact for fact in facts if label_width + len(fact[1]) >= CELL or len(fact[0]) >= label_width]
     short = [fact for fact in facts if fact not in long]
-    across = max(1, width // CELL)
+    across = max(1, (width + 1) // CELL)  # the last column needs no gap
     rows = -(-len(short) // across)
     lines = []
     for row in range(rows):

@@ -1,4 +1,4 @@
-"""Page 2: the table of peers, whose states have a glyph, a word and a colour. Enter opens the page of one peer."""
+"""Page 2: the table of peers, and below it the selected one. Enter gives the whole page to that peer."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import Any, ClassVar
 
 from textual.app import ComposeResult, SystemCommand
 from textual.binding import Binding, BindingType
+from textual.containers import Container
 
 from peer.base.words import used_text
 from peer.status.node_status import free_bytes
@@ -167,14 +168,14 @@ def with_sort_arrow(by: str, *, backwards: bool, unicode: bool) -> list[Column[P
 
 
 MEANING = (
-    'Enter shows the details of a peer. "<" marks the peer whose view this is, and "last seen" is its last contact with'
+    'Enter shows all about a peer. "<" marks the peer whose view this is, and "last seen" is its last contact with'
     ' the other. "share" is the part of all copies that a peer owns. On the row of a machine, the actions apply to all'
     " its peers."
 )
 
 
 class Peers(ActsOnPeers):
-    """The table of peers, or one peer's page. The table is grouped by machine unless it is sorted or filtered."""
+    """The table of peers, and the selected one. The table is grouped by machine unless it is sorted or filtered."""
 
     TITLE: ClassVar[str] = "Peers"
     MEANING: ClassVar[str] = MEANING
@@ -193,15 +194,21 @@ class Peers(ActsOnPeers):
         self._back_to = 0
 
     def compose(self) -> ComposeResult:
-        yield Rows(PEER_COLUMNS, key=lambda row: row.id, empty="no peer is known yet", id="peers")
+        with Container(id="peer-list"):
+            yield Rows(PEER_COLUMNS, key=lambda row: row.id, empty="no peer is known yet", id="peers")
         yield PeerView(id="peer")
 
+    def on_mount(self) -> None:
+        self.query_one("#peer-list").border_title = "Peers"
+
     def show(self, state: State) -> None:
-        table, view = self.query_one(Rows), self.query_one(PeerView)
-        table.display, view.display = not self._opened, bool(self._opened)
-        if self._opened:
-            view.show(state)
-            return
+        self.set_class(bool(self._opened), "opened")
+        if not self._opened:
+            self._show_table(state)
+        self.query_one(PeerView).show(state, self.target)
+
+    def _show_table(self, state: State) -> None:
+        table = self.query_one(Rows)
         peers = [
             peer
             for peer in state.peers
@@ -214,6 +221,8 @@ class Peers(ActsOnPeers):
             columns = machine_columns(peers)
         table.replace_columns(columns)
         table.show(peer_rows(self.top, peers), dim=state.stale)
+        # The frame and the heading take three lines. The style sheet limits the height.
+        self.query_one("#peer-list").styles.height = max(1, len(peers)) + 3
 
     @property
     def target(self) -> Peer | None:
@@ -230,6 +239,9 @@ class Peers(ActsOnPeers):
         self.top.redraw_page()
         self.take_focus()
         self.refresh_bindings()
+
+    def on_rows_moved(self) -> None:
+        self.query_one(PeerView).show(self.top.state, self.target)
 
     def on_rows_chosen(self, message: Rows.Chosen) -> None:
         message.stop()

@@ -1,4 +1,4 @@
-"""The page of one peer: everything it reports about itself, requested every other second, with the age of the answer."""
+"""The details of the selected peer, and its latest events. A peer that is opened is asked for more every other second."""
 
 from __future__ import annotations
 
@@ -12,93 +12,120 @@ from textual.widgets import Static
 
 from peer.errors import AtollError
 from tui.background.workers import of_peer
+from tui.clean import clean
 from tui.members.peerfacts import Fields, page_of
+from tui.members.summary import events_of, summary_of
 from tui.model import Peer, age_words
 from tui.state import State
 from tui.top import Top
 from tui.troubles import ReportsWorkerErrors
+from tui.widgets.newest import MAX_ENTRIES, entry_lines, folded
 
 ASK_EVERY_S = 2.0
+STALE_S = 2 * ASK_EVERY_S
+MIN_SIDE_BY_SIDE_WIDTH = 150
 
 
 class PeerView(Container, ReportsWorkerErrors):
-    """`open` chooses the peer. `show` draws it, and requests its data again when that is due."""
+    """Two panels. `show` draws a row of the table in them, from the events alone unless its peer was opened."""
 
     def __init__(self, *, id: str | None = None) -> None:
         super().__init__(id=id)
+        self._peer: Peer | None = None
         self._peer_id = ""
+        """The peer that is opened, which may have left the cluster since."""
         self._fields: Fields = {}
         self._asked_at: float | None = None
         self._answered_at: float | None = None
         self._problem = ""
-        self._shows_problem = False
         self._asking = False
-        self._shown = ""
+        self._events = ""
 
     @property
     def _top(self) -> Top:
         return cast("Top", self.app)
 
     def compose(self) -> ComposeResult:
-        yield Static(id="peer-title")
-        with VerticalScroll(id="peer-body"):
-            yield Static(id="peer-facts")
+        with Container(id="peer-details"):
+            yield Static(id="peer-problem")
+            with VerticalScroll(id="peer-body", can_focus=False):
+                yield Static(id="peer-facts")
+        yield Static(id="peer-events")
+
+    def on_mount(self) -> None:
+        self.query_one("#peer-events").border_title = "Its events"
+
+    def on_resize(self) -> None:
+        self.set_class(self.size.width >= MIN_SIDE_BY_SIDE_WIDTH, "beside")
+        self.call_after_refresh(lambda: self.show(self._top.state, self._peer))
 
     def open(self, peer_id: str) -> None:
-        """Choose the peer that `show` draws ("" for none). The caller shows or hides the widget."""
+        """Choose the peer that `show` asks for all its figures ("" for none)."""
         if peer_id != self._peer_id:
             self._peer_id, self._fields, self._problem = peer_id, {}, ""
             self._asked_at = self._answered_at = None
-            self._shown = ""
-        self.query_one(VerticalScroll).scroll_home(animate=False)
+        body = self.query_one(VerticalScroll)
+        body.scroll_home(animate=False)
+        body.can_focus = bool(peer_id)
 
-    def show(self, state: State) -> None:
-        now = self._top.clock()
-        if not self._asking and (self._asked_at is None or now - self._asked_at >= ASK_EVERY_S):
+    def show(self, state: State, peer: Peer | None) -> None:
+        self._peer, now = peer, self._top.clock()
+        is_due = self._asked_at is None or now - self._asked_at >= ASK_EVERY_S
+        if self._peer_id and is_due and not self._asking:
             self._ask(now)
-        peer = next((peer for peer in state.peers if peer.id == self._peer_id), None)
-        line = self.query_one("#peer-title", Static)
-        line.update(self._title(peer, now), layout=bool(self._problem) != self._shows_problem)
-        self._shows_problem = bool(self._problem)
-        known: Fields = peer.node if peer is not None else self._fields
-        fields = {**known, **self._fields}
-        if peer is not None:  # newer: reported every second
-            fields |= {name: peer.node.get(name) for name in ("last_heard_s", "used_bytes")}
-        name = str(fields.get("name") or "")
-        rates: Sequence[Fields] = state.requests["nodes"] if state.requests is not None else ()
-        lines = page_of(
-            fields,
-            of_peer(state.repair, self._peer_id),
-            [entry for entry in state.journal if entry.node == name],
-            next((rate for rate in rates if rate["id"] == self._peer_id), {}),
-            max(20, self.size.width - 3),
-        )
-        text = Text("\n").join(lines)
-        if text.plain != self._shown:
-            same_height = text.plain.count("\n") == self._shown.count("\n")
-            self._shown = text.plain
-            self.query_one("#peer-facts", Static).update(text, layout=not same_height)
+        panel = self.query_one("#peer-details")
+        panel.border_title = title = self._title(peer)
+        can_open = not self._peer_id and peer is not None and peer.kind == "peer"
+        panel.border_subtitle = "Enter shows all" if can_open else ""
+        # A low terminal has no frame to bear the title.
+        notes = [title] if self.screen.has_class("-low") else []
+        notes += self._problem_lines(now)
+        self.set_class(bool(notes), "noted")
+        self._write("#peer-problem", notes)
+        self._write("#peer-facts", self._facts(state, peer))
+        events = folded(events_of(peer, state.journal) if peer else [], MAX_ENTRIES)
+        room = max(1, self.query_one("#peer-events").size.height)
+        self._write("#peer-events", [entry_lines(events[-room:]) or Text("none lately", "bright_black")])
+        self._events = entry_lines(events).plain
+        self.set_class(state.stale, "stale")
 
     def copied(self) -> str:
-        return self._shown
+        facts = self.query_one("#peer-facts", Static).content
+        return f"{self._title(self._peer)}\n{facts}\n\n{self._events}"
 
-    def _title(self, peer: Peer | None, now: float) -> Text:
-        """The peer's name and state, and the age of the last answer. A second line says why data is missing or old."""
-        text = Text()
+    def _write(self, selector: str, lines: Sequence[Text]) -> None:
+        widget, text = self.query_one(selector, Static), Text("\n").join(lines)
+        if widget.content != text:
+            widget.update(text)
+
+    def _facts(self, state: State, peer: Peer | None) -> list[Text]:
+        lines = summary_of(peer, state, unicode=self._top.unicode) if peer is not None else []
+        if peer is not None and peer.kind != "peer":
+            return lines
+        fields, peer_id = self._fields, self._peer_id
+        if peer is not None:  # its last contact is newer in the events
+            fields, peer_id = {**peer.node, **fields, "last_heard_s": peer.node["last_heard_s"]}, peer.id
+        rates: Sequence[Fields] = state.requests["nodes"] if state.requests is not None else ()
+        load = next((rate for rate in rates if rate["id"] == peer_id), {})
+        width = max(20, self.query_one("#peer-facts").size.width)
+        return [*lines, *page_of(fields, of_peer(state.repair, peer_id), load, width)]
+
+    def _title(self, peer: Peer | None) -> Text:
         if peer is None:
-            text.append("not a member any more" if self._fields else "not known", style="bold yellow")
-        else:
-            look = peer.look
-            text.append(
-                f"{look.sign(self._top.unicode)} {peer.name}  {look.word}", style=f"bold {look.colour}"
-            )
-        if self._answered_at is not None:
-            text.append(f"  told {age_words(now - self._answered_at)} ago", style="bright_black")
-        elif self._asking:
-            text.append("  asking it ...", style="bright_black")
-        if self._problem:
-            text.append(f"\n{self._problem}", style="yellow")
-        return text
+            return Text("not a member any more" if self._peer_id else "No peer is selected")
+        look, unicode = peer.look, self._top.unicode
+        name = {"peer": f"{peer.name} {peer.path}", "machine": f"machine {peer.name}", "disk": peer.name}[
+            peer.kind
+        ]
+        state = clean(f"{look.sign(unicode)} {look.word}", unicode=unicode)
+        return Text.assemble(clean(name.strip(), unicode=unicode), "  ", (state, look.colour))
+
+    def _problem_lines(self, now: float) -> list[Text]:
+        """Why figures are missing, and their age if they are stale."""
+        lines = [self._problem] if self._problem else []
+        if self._answered_at is not None and (age_s := now - self._answered_at) >= STALE_S:
+            lines.append(f"Its own figures are {age_words(age_s)} old.")
+        return [Text(line, style="yellow") for line in lines]
 
     def _ask(self, now: float) -> None:
         client = self._top.source.client()
