@@ -40,7 +40,7 @@ from tui.partitions.heatmap import (
 
 AXIS = 9
 """Columns for the names of the bands."""
-MAX_LANE_LINES = 6
+MAX_LANE_LINES = 12
 
 
 @dataclass(frozen=True, slots=True)
