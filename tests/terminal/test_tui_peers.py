@@ -194,6 +194,10 @@ def test_a_name_in_a_title_is_not_taken_as_markup() -> None:
     play(healthy_events(cluster(nodes=[node(1, name="[b]a[/]")])), story)
 
 
+def test_a_tiny_negative_time_has_no_sign() -> None:
+    assert list(flattened({"skew_s": -0.01})) == [("skew", "0.0 s")]
+
+
 def test_a_low_terminal_has_no_frames_and_shows_the_table_or_one_peer() -> None:
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("2", "down")

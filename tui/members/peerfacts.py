@@ -101,7 +101,7 @@ def _value_text(name: str, value: object) -> str:
         if name.endswith("_bytes") or name.startswith("bytes_"):
             return size_words(int(value))
         if name.endswith("_s"):
-            return f"-{age_words(-value)}" if value <= -0.05 else age_words(value)
+            return f"-{age_words(-value)}" if value <= -0.05 else age_words(abs(value))
         if name in ("share", "owned_fair"):
             return share_words(float(value))
         return f"{value:,}" if isinstance(value, int) else f"{value:,.4g}"
