@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 from textual.pilot import Pilot
+from textual.widgets import Input
 
 from tests.support.effort import only
 from tests.support.terminal.canned import play, screen, tell, until
@@ -54,6 +55,7 @@ def test_the_removal_dialog_during_a_drain_matches_its_picture() -> None:
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("2", "down", "X")
         await until(pilot, lambda: "8,192 copies" in screen(app))
+        app.screen.query_one(Input).cursor_blink = False
         await tell(app, pilot)
         check_picture(app, "peers-remove")
 
