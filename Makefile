@@ -160,14 +160,16 @@ guest:
 .venv-guest/initramfs: tests/support/guest/build.sh tests/support/guest/init.sh
 	tests/support/guest/build.sh .venv-guest
 
+# Runs in another folder. The quotes are for a checkout with a space in its path.
+DENO := "$(abspath $(BIN))/deno"
 lint: $(DEV)
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	cd peer/console/web && $(abspath $(BIN))/deno fmt --quiet --check . && $(abspath $(BIN))/deno lint --quiet .
+	cd peer/console/web && $(DENO) fmt --quiet --check . && $(DENO) lint --quiet .
 
 types: $(DEV)
 	$(BIN)/mypy
-	cd peer/console/web && $(abspath $(BIN))/deno check --quiet . && $(abspath $(BIN))/deno test --quiet .
+	cd peer/console/web && $(DENO) check --quiet . && $(DENO) test --quiet .
 
 # The pictures in README and docs, taken of live clusters of five (ports from 7500 on).
 picture: $(DEV)
@@ -207,22 +209,29 @@ lock: $(DEV)
 $(VENV)/bin/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
 	  echo "Atoll needs Python 3.11 or newer; '$(PYTHON)' is $$($(PYTHON) -V). Try: make PYTHON=python$(firstword $(TESTED)) $(MAKECMDGOALS)"; exit 1; }
-	$(PYTHON) -m venv $(VENV)
+	@echo "Creating $(VENV), a Python environment for Atoll alone, with $(PYTHON)."
+	@$(PYTHON) -m venv $(VENV)
 
 # The locked versions, and nothing else: the project itself is added without looking at its dependencies.
 INSTALL := $(BIN)/python -m pip install --quiet
 # setuptools warns about folders called as packages are, which these are meant to be.
 PROJECT := PYTHONWARNINGS=ignore $(INSTALL) --no-deps --no-build-isolation --editable .
+# $(call announce,WHAT,FILE): pip is quiet, because it would print hundreds of lines.
+announce = echo "Installing $1 into $(VENV), as listed in $2. This can take a minute."
 $(STAMP): $(VENV)/bin/python pyproject.toml peer/__init__.py requirements.txt requirements-media.txt
-	$(INSTALL) --require-hashes --requirement requirements.txt
-	$(INSTALL) --require-hashes --only-binary :all: --requirement requirements-media.txt \
+	@$(call announce,Atoll's dependencies,requirements.txt)
+	@$(INSTALL) --require-hashes --requirement requirements.txt
+	@$(call announce,the decoders for previews,requirements-media.txt)
+	@$(INSTALL) --require-hashes --only-binary :all: --requirement requirements-media.txt \
 	  || echo "Atoll runs without previews of HEIC and videos: their decoders could not be installed."
-	$(PROJECT)
+	@echo "Installing the command $(BIN)/atoll. The next start skips these steps."
+	@$(PROJECT)
 	@touch $@
 
 $(DEV): $(VENV)/bin/python pyproject.toml peer/__init__.py requirements-dev.txt
-	$(INSTALL) --require-hashes --requirement requirements-dev.txt
-	$(PROJECT)
+	@$(call announce,Atoll's dependencies and the test tools,requirements-dev.txt)
+	@$(INSTALL) --require-hashes --requirement requirements-dev.txt
+	@$(PROJECT)
 	@touch $@ $(STAMP)
 
 $(FUZZ): requirements-fuzz.txt | $(DEV)

@@ -242,7 +242,7 @@ def test_a_hook_gets_the_code_as_json_on_stdin_or_by_post(tmp_path: Path) -> Non
     user = User(b"u" * 8, "ann", "", "+43 1 234567", "", USER, b"", 0)
     wanted = {"user": "ann", "phone": "+43 1 234567", "code": "012345"}
     told = tmp_path / "told"
-    command = f"{sys.executable} -c \"import sys; open('{told}', 'w').write(sys.stdin.read())\""
+    command = f"'{sys.executable}' -c \"import sys; open('{told}', 'w').write(sys.stdin.read())\""
     posted: list[object] = []
 
     async def answer(request: web.Request) -> web.Response:
@@ -252,7 +252,7 @@ def test_a_hook_gets_the_code_as_json_on_stdin_or_by_post(tmp_path: Path) -> Non
     async def run() -> None:
         await CodeHook(command).send(user, "012345")
         assert "exit code 1" in str(
-            await error_of(CodeHook(f"{sys.executable} -c 'exit(1)'").send(user, "0"))
+            await error_of(CodeHook(f"'{sys.executable}' -c 'exit(1)'").send(user, "0"))
         )
         assert "No such file" in str(await error_of(CodeHook(str(tmp_path / "none")).send(user, "0")))
         assert "empty" in str(await error_of(CodeHook(" ").send(user, "0")))

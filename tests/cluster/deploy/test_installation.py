@@ -19,8 +19,8 @@ from tests.support.cluster.machine_world import MachineWorld
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
 
-WORKS = f'exec {sys.executable} "$@"'
-LACKS_PACKAGES = f'exec {sys.executable} -S "$@"'
+WORKS = f'exec "{sys.executable}" "$@"'
+LACKS_PACKAGES = f'exec "{sys.executable}" -S "$@"'
 """As when `python3` becomes another version, which looks for packages in another folder."""
 
 
