@@ -21,7 +21,17 @@ from gossip.record import Record
 from peer import __version__
 from peer.base.addresses import address_text
 from peer.base.rootkey import new_root_key
-from peer.errors import AtollError, Conflict, Full, Invalid, NotFound, Refused, StartupError, Unavailable
+from peer.errors import (
+    AtollError,
+    Conflict,
+    Full,
+    Invalid,
+    NotFound,
+    ProtocolError,
+    Refused,
+    StartupError,
+    Unavailable,
+)
 from peer.membership.service import Membership
 from peer.replication import messages
 from peer.replication.agreement.removal import admit_all
@@ -213,6 +223,8 @@ async def ask(
     seed = address_text(host, port)
     try:
         reply = Join.reply_in(await peers.call_address(host, port, message, within_s))
+    except ProtocolError as error:
+        return Unavailable(f"{error} {port_advice(host, port)}")
     except (AtollError, OSError) as error:
         if isinstance(error, Refused) and error.code != "Busy":
             raise StartupError(f"{seed} refused this peer: {error}") from error
@@ -224,6 +236,15 @@ async def ask(
     if reply.code not in _LATER:
         raise NotAdmitted(f"{seed} refused this peer: {reply.text}", reply.code)
     return Unavailable(str(reply.text), code=reply.code)
+
+
+def port_advice(host: str, port: int) -> str:
+    """Guess the peer port of a seed whose `port` speaks another protocol. Ports usually count up from a round number."""
+    kind = {0: "S3", 1: "API"}.get(port % 10)
+    if kind is None:
+        return "The peer port is the seed's --port plus 2, by default 7402"
+    likely = address_text(host, port - port % 10 + 2)
+    return f"Port {port} is probably its {kind} port: try --join {likely}"
 
 
 async def check_seeds(

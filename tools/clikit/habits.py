@@ -10,6 +10,11 @@ from contextlib import suppress
 
 from peer.errors import AtollError, NotFound
 
+JOIN = (
+    "a new peer joins when you start it: use `atoll peer --data DIR --join HOST:7402 --cluster-key-file FILE`."
+    " For a whole machine, see --invite in `atoll setup --help`; for a local test cluster, use `atoll dev add`"
+)
+
 COMMANDS = {
     "s3": "leave out `s3`, as in `atoll ls s3://BUCKET`",
     "s3api": 'run `eval "$(atoll env)"`; then `aws s3api` works with this cluster',
@@ -49,6 +54,7 @@ COMMANDS = {
     "replicate": "use `atoll backup add` to keep a copy in another store",
     "idp": "use `atoll provider`",
     "ping, ready": "use `atoll health`",
+    "join, node join, node add, cluster join": JOIN,
     "server": "use `atoll serve DIR`",
     "info, admin info": "use `atoll status`",
     "admin": "leave out `admin`, as in `atoll user`, `atoll group`, `atoll policy` and `atoll top`",
@@ -75,6 +81,7 @@ OPTIONS = {
     "--json": "use `-o json`",
     "--query": "use `-o json`, and filter with jq",
     "--endpoint-url": "use --endpoint, with the API port (7401) instead of the S3 port",
+    "--seed, --seeds, --bootstrap": "`atoll peer` and `atoll serve` take a seed with --join, as in --join HOST:7402",
     "--region": "Atoll needs no region; leave it out",
     "--no-verify-ssl, --insecure, --no-check-certificate, --ca-bundle": "give the cluster's ca.pem with --ca-file",
     "--dryrun, --dry-run, -n": "`atoll sync` has --dry-run; `atoll ls -r BUCKET/PREFIX` shows what -r would include",

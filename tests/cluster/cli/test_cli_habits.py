@@ -184,6 +184,12 @@ def test_a_habit_that_fails_names_the_way(atoll: Atoll, line: str, code: int, sa
     assert atoll("ls", "-r", "box", "-o", "name").lines == ["k"] and Path("a.txt").read_text() == "a"
 
 
+@pytest.mark.parametrize("line", ["join", "node add", "peer --seed a:7402", "serve --seeds=a"])
+def test_other_ways_to_join_point_to_the_option(atoll: Atoll, line: str) -> None:
+    ran = atoll(*line.split())
+    assert ran.code == 2 and "--join HOST:7402" in ran.err
+
+
 def test_the_advice_names_commands_and_options_that_exist(atoll: Atoll) -> None:
     known = every_option()
     for advice in (*habits.COMMANDS.values(), *habits.OPTIONS.values(), habits.NO_WILDCARDS):

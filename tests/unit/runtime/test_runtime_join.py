@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from peer.base import logs
-from peer.errors import Refused, StartupError, Unavailable
+from peer.errors import ProtocolError, Refused, StartupError, Unavailable
 from peer.replication.fragments.memory import parity_buffer_bytes
 from peer.replication.messages import FAILED, OK
 from peer.runtime import join
@@ -81,6 +81,22 @@ def test_silent_members_delay_a_start_by_one_timeout_in_total() -> None:
         elapsed_s, error = await took(check_membership(RING, ME, few, PLACES))
         assert error is None and elapsed_s <= SEED_CALL_S + 0.1
         assert sorted(few.asked) == [port(number) for number in range(2, 25)] and few.under_way == 0
+
+    simulate(scenario, 0, founded=False)
+
+
+@pytest.mark.parametrize(
+    ("host", "given", "advice"),
+    [
+        ("nas", 7401, "API port: try --join nas:7402"),
+        ("::1", 9000, "S3 port: try --join [::1]:9002"),
+        ("nas", 443, "by default 7402"),
+    ],
+)
+def test_a_seed_at_a_port_for_clients_gets_its_likely_peer_port(host: str, given: int, advice: str) -> None:
+    async def scenario(world: SimPeers) -> None:
+        seed = Others({given: ProtocolError("it speaks another protocol")})
+        assert str(await join.ask(seed, host, given, (), SEED_CALL_S)).endswith(advice)
 
     simulate(scenario, 0, founded=False)
 
