@@ -61,8 +61,10 @@ class Atoll:
         urls = [cluster.api_url(peer) for peer in peers or range(3)]
         write_profile("real", urls, *cluster.credentials, True)
 
-    def __call__(self, *arguments: str, stdin: bytes = b"") -> Ran:
+    def __call__(self, *arguments: str, stdin: bytes = b"", on_terminal: bool = False) -> Ran:
         with _streams(stdin) as (out, err):
+            if on_terminal:
+                sys.stdout.isatty = lambda: True  # type: ignore[method-assign]
             code = run(list(arguments))
             sys.stdout.flush()
             sys.stderr.flush()

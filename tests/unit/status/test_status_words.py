@@ -28,6 +28,15 @@ def test_only_scripts_get_the_verdict_that_repeats_the_title(peers: int) -> None
     assert "\nhealthy: " in "\n".join(text.summary(cluster))
 
 
+def test_only_scripts_read_that_no_scrub_has_finished() -> None:
+    cluster = Machines(3, served=False).told()
+    cluster["losses"] = {"objects": 0, "checking": False, "scrubbed": None}
+    assert "scrub" not in " ".join(text.summary(cluster, for_people=True))
+    assert "Last scrub: not every peer has finished one yet." in text.summary(cluster)
+    cluster["losses"]["scrubbed"] = "2027-01-04T12:00:00.000000Z"
+    assert "Last scrub: ended 2027-01-04 12:00:00Z." in text.summary(cluster, for_people=True)
+
+
 @pytest.mark.parametrize("served", [True, False])
 def test_a_table_of_80_columns_has_whole_urls(
     served: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, cast
 import click
 
 from peer.base.bandwidths import bandwidth_text, parse_bandwidth
-from peer.base.words import listed, progress_text, rate_text, seconds_text
+from peer.base.words import counted, listed, progress_text, rate_text, seconds_text
 from peer.client.model import parse_time
 from peer.client.sync import Client
 from peer.errors import Invalid
@@ -21,7 +21,7 @@ from tools.clikit.candidates import peers
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.damaged import each_damaged
 from tools.clikit.exits import PARTLY
-from tools.clikit.output import Column, clean, emit, size_text, time_text, write
+from tools.clikit.output import Column, clean, emit, is_for_people, size_text, time_text, write
 from tools.clikit.session import connect, note
 
 if TYPE_CHECKING:
@@ -72,7 +72,10 @@ def repair() -> None:
 @lists
 @connects
 def repair_status() -> int:
-    """Show the workers of every peer that answers: queue, rate, progress, time left and last error."""
+    """Show the workers of every peer that answers: queue, rate, progress, time left and last error.
+
+    On a terminal, idle workers are only counted.
+    """
     with connect() as client:
         answer = client.workers()
         cluster = cast("Cluster", client.cluster().raw) if current().output == "table" else None
@@ -82,7 +85,20 @@ def repair_status() -> int:
     if cluster and answer.get("bytes_per_s"):
         write(clean(_limit_text(answer)))
         write("")
-    return _show(answer)
+    return _show_active(answer) if is_for_people() else _show(answer)
+
+
+def _show_active(answer: dict[str, Any]) -> int:
+    workers = answer.get("workers", [])
+    active = [row for row in workers if _state(row) != "idle" or row.get("queue") or row.get("last_error")]
+    if active:
+        _emit_workers(active)
+        write("")
+    if idle := len(workers) - len(active):
+        write(
+            f"Idle: {idle} of {counted(len(workers), 'worker')}. `atoll repair status | cat` lists them all."
+        )
+    return _note_failures(answer)
 
 
 def _limit_text(answer: dict[str, Any]) -> str:
@@ -96,8 +112,15 @@ def _limit_text(answer: dict[str, Any]) -> str:
 
 
 def _show(answer: dict[str, Any]) -> int:
-    emit(answer.get("workers", []), COLUMNS, lambda row: f"{row['node'].get('name')}/{row.get('worker')}")
+    _emit_workers(answer.get("workers", []))
     return _note_failures(answer)
+
+
+def _emit_workers(rows: list[dict[str, Any]]) -> None:
+    columns = list(COLUMNS)
+    if rows and is_for_people():  # columns without a value would make the others wrap
+        columns = [column for column in COLUMNS if any(column.text(row) not in ("", "?") for row in rows)]
+    emit(rows, columns, lambda row: f"{row['node'].get('name')}/{row.get('worker')}")
 
 
 def _note_failures(answer: dict[str, Any]) -> int:
@@ -247,4 +270,9 @@ def _limit_bandwidth(rate: str, worker: str, node: str | None) -> int:
 
 def _command(verb: str, worker: str, node: str | None, per_second: float | None = None) -> int:
     with connect() as client:
-        return _show(client.command_workers(verb, worker, node=node, per_second=per_second))
+        answer = client.command_workers(verb, worker, node=node, per_second=per_second)
+    if worker == "all" and verb != "throttle" and is_for_people():
+        workers = counted(len(answer.get("workers", [])), "worker")
+        write(f"Told {workers} to {verb}. `atoll repair status` shows what they do.")
+        return _note_failures(answer)
+    return _show(answer)

@@ -19,7 +19,7 @@ from ring.levels import READS
 from tools.clikit.candidates import peers, peers_and_machines
 from tools.clikit.common_options import F, confirms, connects, current, lists
 from tools.clikit.exits import UnsafeRefusal
-from tools.clikit.output import Column, clean, emit_one, print_table, size_text
+from tools.clikit.output import Column, clean, emit_one, is_for_people, print_table, size_text, write
 from tools.clikit.rules import COMMAND, needs
 from tools.clikit.session import can_ask, confirm, connect, note
 
@@ -198,7 +198,7 @@ def _change(send: Send, question: str, plan: bool, ask_user: Callable[[], None] 
     """
     with connect() as client:
         planned = send(client, True)
-        if plan:
+        if plan and not is_for_people():
             _show(planned)
         else:
             note(_sentence(planned))
@@ -207,6 +207,8 @@ def _change(send: Send, question: str, plan: bool, ask_user: Callable[[], None] 
         for warning in filter(None, map(planned.get("outlook", {}).get, ("overfull", "afterwards"))):
             note(warning)
         if plan:
+            if is_for_people():  # the outcome comes last
+                _show(planned)
             return
         ask_user() if ask_user is not None else confirm(question)
         _show(send(client, False))
@@ -224,7 +226,7 @@ def _confirm_name(name: str, typed: str | None) -> None:
 
 def _sentence(answer: Answer) -> str:
     copies, size = answer.get("copies", 0), size_text(answer.get("bytes"))
-    if not (answer.get("bytes") if _has_code(answer) else copies):
+    if not (answer.get("bytes") if _goes_by_bytes(answer) else copies):
         what = "only metadata and small objects move" if copies else "nothing has to move"
         return f"{answer.get('change')}: {what}"
     if _has_code(answer):
@@ -238,6 +240,11 @@ def _has_code(answer: Answer) -> bool:
     return "after" in answer.get("outlook", {})
 
 
+def _goes_by_bytes(answer: Answer) -> bool:
+    """Whether figures are left out if no chunk moves. For plain copies, scripts expect them even then."""
+    return _has_code(answer) or is_for_people()
+
+
 def _comparison(outlook: Answer) -> list[str]:
     """The lines of a table: the ring before and after a change."""
     rows = [("", "stored as", "usable space", "data survives the loss of")]
@@ -249,12 +256,23 @@ def _comparison(outlook: Answer) -> list[str]:
     return ["", *lines, "", f"About {size_text(size)} are stored." if size else "No chunks are stored yet."]
 
 
+def _outcome(answer: Answer) -> str:
+    if not answer.get("applied"):
+        return "This is only the plan. Nothing was changed."
+    if answer.get("copies") or answer.get("bytes") or answer["epoch"]["kind"] == "joint":
+        return "The change has begun, and goes on in the background. `atoll status` shows its progress."
+    return "Done."
+
+
 def _show(answer: Answer) -> None:
-    lines = [("change", str(answer.get("change"))), ("applied", "yes" if answer.get("applied") else "no")]
-    lines += [("partitions", str(answer.get("partitions"))), ("to copy", size_text(answer.get("bytes")))]
-    emit_one(answer, str(answer.get("change")), lines)
+    if is_for_people():
+        write(_outcome(answer))
+    else:
+        lines = [("change", str(answer.get("change"))), ("applied", "yes" if answer.get("applied") else "no")]
+        lines += [("partitions", str(answer.get("partitions"))), ("to copy", size_text(answer.get("bytes")))]
+        emit_one(answer, str(answer.get("change")), lines)
     rows = answer.get("nodes") or ()
-    if current().output == "table" and rows and (answer.get("bytes") or not _has_code(answer)):
+    if current().output == "table" and rows and (answer.get("bytes") or not _goes_by_bytes(answer)):
         columns = [Column("TO", str), Column("COPIES", str, right=True), Column("BYTES", str, right=True)]
         cells = [[str(r["name"]), str(r["copies"]), size_text(r["bytes"])] for r in rows]
         if "fragments" in answer:

@@ -47,11 +47,13 @@ def _headline(cluster: Cluster) -> str:
     return f"moving: {cluster['summary']['tolerance']}" if is_only_moving(cluster) else verdict(cluster)
 
 
-def scrubbed(cluster: Cluster) -> str:
+def scrubbed(cluster: Cluster, *, for_people: bool = False) -> str:
     """When all stored data was last verified; "" if the peer does not report it."""
     if "losses" not in cluster:
         return ""
     ended = cluster["losses"]["scrubbed"]
+    if for_people and not ended:  # normal in a new cluster, but it reads like a fault
+        return ""
     return f"Last scrub: {f'ended {time_text(parse_time(ended))}' if ended else 'not every peer has finished one yet'}."
 
 
@@ -167,7 +169,7 @@ def summary(cluster: Cluster, *, for_people: bool = False) -> Iterator[str]:
     }
     later -= {remedy["remedy"] for remedy in overview["remedies"][:1]}
     yield from (f"To do: {line}" for line in overview["advice"] if line not in later)
-    yield from filter(None, [space(cluster), scrubbed(cluster), round_trips(cluster)])
+    yield from filter(None, [space(cluster), scrubbed(cluster, for_people=for_people), round_trips(cluster)])
     yield from (f"backup {backup['name']}: {backup['message']}" for backup in cluster.get("backups", ()))
     is_brief = for_people and bool(overview["title"])
     warnings = [warning for warning in cluster["warnings"] if not (is_brief and repeats_tolerance(warning))]
