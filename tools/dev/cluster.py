@@ -2,7 +2,7 @@
 
 A peer that dies stays dead, unless it only gave up waiting for its turn to join. If another process starts a peer on its
 directory (`atoll dev start`, `atoll peer --data`), this one finds it by its pid file and adopts it: it is shown, and stopped
-with the rest.
+with the rest. A peer that was removed from the ring is started only on request.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ LAUNCH_S = 30.0
 JOINS_MOST = 20
 """How often a new peer is started while it is not admitted. The ring admits one at a time, and each start waits 30 s."""
 REMOVED = "removed from the ring"
-"""The `detail` of a peer that has ended at an operator's request."""
+"""The `detail` of a peer that has ended and is no member any more."""
 LAUNCHER = Path(__file__).with_name("launch.py")
 FORMING = frozenset(
     {"ring_changing", "chunks_moving", "catching_up", "changes_missed", "not_ready", "peer_down", "silent"}
@@ -85,7 +85,7 @@ class Peer:
     def news(self) -> str:
         """Its name, state and detail in a line."""
         if self.detail == REMOVED:
-            return f"{self.place.name} {REMOVED}"
+            return f"{self.place.name} {REMOVED}; `atoll dev start {self.place.name}` adds it again"
         return f"{self.place.name} {self.state}" + (f": {self.detail}" if self.detail else "")
 
 
@@ -142,7 +142,7 @@ class DevCluster:
         self._reported: set[str] = set()
 
     async def start(self, deadline_s: float = 60.0) -> None:
-        """Save the layout and start every peer. Returns when each is ready, dead, or unready only for a full disk.
+        """Save the layout and start its members. Returns when each is ready, dead, or unready only for a full disk.
 
         Raises:
             DevError: the founder or every peer died, or for `deadline_s` seconds no further one became ready or asked anew
@@ -162,8 +162,9 @@ class DevCluster:
             raise DevError(f"not ready after {deadline_s:g} s: {'; '.join(waiting)}") from None
 
     async def _start_all(self) -> None:
-        """Start all peers, after founding the cluster if it is new. Raises DevError if the founding fails."""
-        first, *others = self.peers
+        """Start all members, after founding the cluster if it is new. Raises DevError if the founding fails."""
+        self._mark_removed(self.peers)
+        first, *others = (peer for peer in self.peers if peer.detail != REMOVED)
         is_new = not (first.place.initialised or any(peer.place.log.exists() for peer in others))
         if is_new and self._command is peer_command:
             await self._found()
@@ -230,6 +231,8 @@ class DevCluster:
             await asyncio.sleep(WATCH_POLL_S)
             self._adopt_added()
             await asyncio.gather(*(self._update(peer) for peer in self.peers))
+            if failed := [peer for peer in self.peers if peer.failed]:
+                self._mark_removed(failed)
 
     async def kill(self, peer: Peer, deadline_s: float = KILL_S) -> None:
         """Send SIGKILL to a peer, wait up to `deadline_s` for its end, and mark it as dead if it has ended."""
@@ -327,6 +330,12 @@ class DevCluster:
             if saved is not None and saved.peers > self.layout.peers:
                 self.layout = saved
                 self.peers += [Peer(place) for place in saved.places[len(self.peers) :]]
+
+    def _mark_removed(self, peers: list[Peer]) -> None:
+        members = self.layout.members
+        for peer in peers:
+            if peer.place not in members:
+                self._set(peer, "dead", REMOVED)
 
     # --- one peer
 
@@ -469,10 +478,10 @@ class DevCluster:
             return 0, {}
 
     def _set(self, peer: Peer, state: str, detail: str, *, quietly: bool = False) -> None:
-        """Set a peer's state and detail. Calls `on_change` if the state or the reason for being unready has changed, unless
-        `quietly`."""
+        """Set a peer's state and detail. Calls `on_change` if the state or the reason for being unready has changed, or
+        the peer was removed, unless `quietly`."""
         if (peer.state, peer.detail) != (state, detail):
-            changed = (peer.state != state or state == "unready") and not quietly
+            changed = (peer.state != state or state == "unready" or detail == REMOVED) and not quietly
             peer.state, peer.detail = state, detail
             if changed:
                 self._on_change(peer)

@@ -4,6 +4,7 @@ purpose."""
 from __future__ import annotations
 
 import random
+import shlex
 import signal
 from collections.abc import Callable
 from contextlib import suppress
@@ -114,7 +115,8 @@ def dev(
     """Start a test cluster on this machine, and run it until Ctrl-C.
 
     Peers are peer-1, peer-2, ... in DATA/peer-1, ...; their data stays when they stop. A peer that dies stays dead
-    until `atoll dev start PEER`. Creates or replaces the profile "dev", the default while the cluster runs.
+    until `atoll dev start PEER`, and a removed one stays out, also at the next run.
+    Creates or replaces the profile "dev", the default while the cluster runs.
     The ATOLL_ variables of `atoll peer` apply to every peer, except those for names, addresses and the first user.
     """
     if context.invoked_subcommand is None:
@@ -126,7 +128,7 @@ def dev(
 @dev.command()
 @_of_peer
 def start(layout: Layout, place: Place) -> None:
-    """Bring a peer back: start a dead one, resume a frozen one, undo `cut` and `fill`.
+    """Bring a peer back: start a dead or removed one, resume a frozen one, undo `cut` and `fill`.
 
     A dead peer is started only while `atoll dev` runs, which shows it and stops it with the others.
     """
@@ -281,5 +283,5 @@ def _must_run(layout: Layout) -> None:
     if not is_running(layout.data):
         raise DevError(
             f"no dev cluster is running in {layout.data}: "
-            f"`atoll dev --data {layout.data}` starts it with all its peers"
+            f"`atoll dev --data {shlex.quote(str(layout.data))}` starts it with all its peers"
         )

@@ -6,7 +6,7 @@ import time
 from typing import TYPE_CHECKING
 
 from peer.errors import AtollError, Denied, NotFound
-from tools.dev.layout import DevError, Layout, is_awake
+from tools.dev.layout import DevError, Layout, first_awake
 
 if TYPE_CHECKING:
     from peer.client import SignInLink
@@ -24,11 +24,10 @@ def make_link(layout: Layout, wait_s: float = 0.0) -> SignInLink:
     wait for an operator that does not exist yet. Raises DevError."""
     from peer.client import Client
 
-    alive = next((place for place in layout.places if is_awake(place)), layout.places[0])
     access, secret = layout.operator()
     end_s = time.monotonic() + wait_s
     with Client(
-        alive.api_url,
+        first_awake(layout).api_url,
         access_key=access,
         secret_key=secret,
         tls=layout.trust(),

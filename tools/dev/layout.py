@@ -17,7 +17,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
@@ -89,10 +89,22 @@ class Place:
     @property
     def removed(self) -> bool:
         """Whether the peer has left the ring at an operator's request."""
+        return bool(self.document("cluster.json").get("left"))
+
+    def document(self, name: str) -> dict[str, Any]:
+        """A JSON file of the peer's directory; empty if it cannot be read."""
         try:
-            return bool(json.loads((self.directory / "cluster.json").read_bytes()).get("left"))
-        except (OSError, ValueError, AttributeError):
+            return dict(json.loads((self.directory / name).read_bytes()))
+        except (OSError, ValueError, TypeError):
+            return {}
+
+    def stays_out(self, member_ids: Sequence[str]) -> bool:
+        """Whether the peer was removed from the ring of these members, and nobody has started it again."""
+        if live_pid(self) is not None or (self.directory / "return.json").exists():
             return False
+        # A peer that was dead when it was removed does not know of it.
+        own_id = self.document("peer.json").get("id")
+        return self.removed or bool(own_id and member_ids and own_id not in member_ids)
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +131,14 @@ class Layout:
         )
 
     @property
+    def members(self) -> tuple[Place, ...]:
+        """The places without those of removed peers; all places if none would be left. Reads the peers' files."""
+        rings = [place.document("cluster.json") for place in self.places]
+        newest = max(rings, key=lambda ring: ring.get("epoch", []))
+        member_ids = newest.get("members", [])
+        return tuple(place for place in self.places if not place.stays_out(member_ids)) or self.places
+
+    @property
     def ca_file(self) -> Path | None:
         """The path of the certificate of the cluster's own authority; None without TLS. The file exists only after a
         peer has started."""
@@ -135,8 +155,9 @@ class Layout:
 
     @property
     def credentials_file(self) -> Path:
-        """The path of `root.json` in the first peer's directory."""
-        return self.places[0].directory / "root.json"
+        """The path of `root.json` in the first member that has one. Only members learn of a new root key."""
+        files = (place.directory / "root.json" for place in self.members)
+        return next((file for file in files if file.exists()), self.places[0].directory / "root.json")
 
     @property
     def admin_file(self) -> Path:
@@ -159,7 +180,7 @@ class Layout:
             return keys
         from tools.clikit.local_peer import machine_pass
 
-        return machine_pass(self.places[0].directory)
+        return machine_pass(self.members[0].directory)
 
     def place(self, name: str) -> Place:
         """The Place of the peer with this name or number, as in "peer-2" or "2". Raises DevError if there is none."""
@@ -209,7 +230,7 @@ def settle(
     data: Path, peers: int | None, port: int | None, replicas: int | None, tls: bool | None = None
 ) -> Layout:
     """The layout to run: the saved one, or for a new cluster the given values (None: the default). Later starts may
-    only add peers and change TLS. Saves nothing.
+    only add peers and change TLS. `peers` does not count removed ones. Saves nothing.
 
     Raises:
         DevError: a given value contradicts the existing cluster, or the saved layout cannot be read.
@@ -223,13 +244,15 @@ def settle(
                 f"the cluster in {data} was founded with --{what} {kept}: "
                 f"leave --{what} out, or choose another --data for a new cluster"
             )
-    if peers is not None and peers < saved.peers:
+    present = len(saved.members)
+    added = 0 if peers is None else peers - present
+    if added < 0:
         raise DevError(
-            f"the cluster in {data} has {saved.peers} peers: start them all (`atoll dev kill` ends one), "
+            f"the cluster in {data} has {present} peers: start them all (`atoll dev kill` ends one), "
             "or choose another --data for a smaller cluster"
         )
     chosen = saved.tls if tls is None else "auto" if tls else "off"
-    return Layout(data, peers or saved.peers, saved.port, saved.replicas, chosen)
+    return Layout(data, saved.peers + added, saved.port, saved.replicas, chosen)
 
 
 def peer_command(place: Place, layout: Layout, *, replaces: bool = False) -> list[str]:
@@ -245,7 +268,7 @@ def peer_command(place: Place, layout: Layout, *, replaces: bool = False) -> lis
         command += ["--replace", place.name]
     elif place == first:
         return [*command, "--found", "--replicas", str(layout.replicas)]
-    seeds = [seed for seed in layout.places if seed != place and (seed == first or seed.initialised)]
+    seeds = [seed for seed in layout.members if seed != place and (seed == first or seed.initialised)]
     for seed in seeds:
         command += ["--join", f"{seed.host}:{seed.peer_port}"]
     return [*command, "--cluster-key-file", str(seeds[0].directory / "cluster.key")]
@@ -436,6 +459,12 @@ def is_awake(place: Place) -> bool:
     """Whether a peer runs in `place` and is not frozen."""
     pid = live_pid(place)
     return pid is not None and not is_frozen(pid)
+
+
+def first_awake(layout: Layout) -> Place:
+    """The first member that runs and is not frozen; the first member if there is none."""
+    members = layout.members
+    return next(filter(is_awake, members), members[0])
 
 
 def open_log(place: Place) -> BinaryIO:

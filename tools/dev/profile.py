@@ -111,7 +111,7 @@ def _tell_how_to_reach(data: Path, say: Callable[[str], None]) -> None:
         if (layout := load(data)) is not None:
             options = [
                 "--endpoint",
-                layout.places[0].api_url,
+                layout.members[0].api_url,
                 "--credentials-file",
                 str(layout.credentials_file),
             ]
@@ -124,7 +124,7 @@ def _name(layout: Layout, keys: Keys) -> str | None:
     the previous default; None if there was none."""
     from tools.clikit.profiles import keep_file, write_profile
 
-    endpoints = [place.api_url for place in layout.places]
+    endpoints = [place.api_url for place in layout.members]
     ca_file = str(layout.ca_file) if layout.ca_file is not None else None
     before = write_profile(PROFILE, endpoints, *keys, make_default=True, ca_file=ca_file)
     keep_file(PLACE_FILE, os.fsencode(layout.data) + b"\n")

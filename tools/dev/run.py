@@ -64,7 +64,7 @@ def run(
     try:
         try:
             layout = settle(data, peers, port, replicas, tls)
-            check_ports([place for place in layout.places if live_pid(place) is None])
+            check_ports([place for place in layout.members if live_pid(place) is None])
         except DevError:
             if new:
                 give_up_lock(data)
@@ -146,7 +146,7 @@ async def _live(layout: Layout) -> None:
         there = layout.credentials_file.exists() and (layout.ca_file is None or layout.ca_file.exists())
         return layout.operator() if there and not forming else None
 
-    source = Live([place.api_url for place in layout.places], credentials, tls=layout.trust)
+    source = Live([place.api_url for place in layout.members], credentials, tls=layout.trust)
     app = TopApp(source, title="atoll dev", unicode=can_unicode(), panel=STARTING)
 
     async def serve() -> None:
@@ -202,7 +202,7 @@ async def _follow_mails(layout: Layout, view: MailView, say: Callable[[str], Non
 
     try:
         access, secret = layout.operator()
-        urls = [place.api_url for place in layout.places]
+        urls = [place.api_url for place in layout.members]
         async with (
             AsyncClient(urls, access_key=access, secret_key=secret, tls=layout.trust()) as client,
             aclosing(client.events(["log"])) as events,  # type: ignore[type-var]

@@ -270,7 +270,8 @@ class DevServer:
 
     def _members(self) -> list[Peer]:
         """The peers without those that have ended because they were removed from the ring: that is no fault."""
-        return [one for one in self._cluster.peers if not (one.place.removed and self._word(one) == "dead")]
+        members = self._cluster.layout.members
+        return [peer for peer in self._cluster.peers if peer.place in members]
 
     def _state(self, name: str) -> State:
         """The recorded faults of the peer with this name; an entry without faults is created on first use."""

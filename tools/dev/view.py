@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import shutil
 import sys
 import time
@@ -15,9 +16,9 @@ import click
 
 from peer.base.rootkey import ROOT_OFF
 from tools.clikit.output import clean
-from tools.dev.cluster import Peer
+from tools.dev.cluster import REMOVED, Peer
 from tools.dev.firstlink import ADMIN
-from tools.dev.layout import DevError, Layout, Place
+from tools.dev.layout import DevError, Layout, Place, first_awake
 
 if TYPE_CHECKING:
     from peer.client import SignInLink
@@ -26,13 +27,14 @@ STARTING = (("starting", "addresses and commands appear here when the cluster is
 
 
 def atoll_command() -> str:
-    """The command that runs this installation of Atoll from another terminal, whatever its PATH is."""
+    """The command that runs this installation of Atoll from another terminal, whatever its PATH is. It is quoted
+    for a shell."""
     script = Path(sys.argv[0])
     if script.parent == Path(sys.prefix, "libexec"):  # behind the launcher of `make install`
         script = Path(sys.prefix, "bin", script.name)
     if script.name == "atoll" and script.exists():
-        return "atoll" if _on_every_path(script) else str(script.absolute())
-    return f"{sys.executable} -m atoll"
+        return "atoll" if _on_every_path(script) else shlex.quote(str(script.absolute()))
+    return shlex.join([sys.executable, "-m", "atoll"])
 
 
 def _on_every_path(script: Path) -> bool:
@@ -45,8 +47,8 @@ def _on_every_path(script: Path) -> bool:
 def try_commands(atoll: str) -> list[str]:
     """Commands to paste that store a file and list it. They are short, because a wrapped line cannot be pasted.
     `atoll`: the result of `atoll_command`; unless that is plain "atoll", a first line sets an alias or PATH."""
-    script = Path(atoll)
-    named = [] if atoll == "atoll" else [f"alias atoll='{atoll}'"]
+    script = Path(shlex.split(atoll)[0])
+    named = [] if atoll == "atoll" else [f"alias atoll={shlex.quote(atoll)}"]
     if script.is_absolute() and script.name == "atoll":
         named = [f'export PATH="{script.parent}:$PATH"']
     return [
@@ -58,23 +60,34 @@ def try_commands(atoll: str) -> list[str]:
 
 def start_command(atoll: str, layout: Layout, place: Place) -> str:
     """The command that brings one peer back; with --data unless the cluster is in the default directory."""
-    elsewhere = "" if layout.data == Path("atoll-data").absolute() else f" --data {layout.data}"
+    is_default = layout.data == Path("atoll-data").absolute()
+    elsewhere = "" if is_default else f" --data {shlex.quote(str(layout.data))}"
     return f"{atoll} dev start {place.name}{elsewhere}"
 
 
-def browser_lines(layout: Layout, link: SignInLink | None) -> list[tuple[str, str]]:
+def browser_lines(layout: Layout, link: SignInLink | None, *, brief: bool = False) -> list[tuple[str, str]]:
     """Lines as (heading, text) with the address for browsers and how to sign in: by `link`, if it is given, and by the
-    operator's password, in clear text, if its file can be read."""
+    operator's password, in clear text, if its file can be read. `brief`: in two lines at most."""
     try:
         password = layout.admin_file.read_text().strip()
     except OSError:
         password = ""
-    if link is None:
+    if link is None or not any(link.url.startswith(f"{place.api_url}/") for place in layout.members):
         who = f"   sign in as {ADMIN}, password {password}" if password else ""
-        return [("browser", layout.places[0].api_url + who)]
+        return [("browser", first_awake(layout).api_url + who)]
     until = link.expires.astimezone().strftime("%H:%M")
+    if brief and password:
+        return [
+            ("browser", link.url),
+            ("", f"works once, until {until}; or sign in as {ADMIN} with {password}"),
+        ]
     later = [("", f"or sign in as {ADMIN} with {password}")] if password else []
     return [("browser", link.url), ("", f"works once, until {until}; `atoll dev link` makes another"), *later]
+
+
+def _seed_line(layout: Layout) -> tuple[str, str]:
+    seed = first_awake(layout)
+    return "seed", f"{seed.host}:{seed.peer_port}   a new peer names it with --join"
 
 
 def _key_lines(layout: Layout, remark: str) -> list[tuple[str, str]]:
@@ -82,11 +95,9 @@ def _key_lines(layout: Layout, remark: str) -> list[tuple[str, str]]:
     atoll = atoll_command()
     with suppress(DevError):
         if layout.credentials()[0] == ROOT_OFF:
+            directory = shlex.quote(str(first_awake(layout).directory))
             return [
-                (
-                    "credentials",
-                    f"the root key is off; `atoll recover root --data {layout.places[0].directory}` makes one",
-                ),
+                ("credentials", f"the root key is off; `atoll recover root --data {directory}` makes one"),
                 ("paste this", f"{atoll} login {ADMIN}"),
             ]
     first, *others = try_commands(atoll)
@@ -99,10 +110,12 @@ def _key_lines(layout: Layout, remark: str) -> list[tuple[str, str]]:
 
 def heading_lines(layout: Layout, link: SignInLink | None = None) -> list[tuple[str, str]]:
     """Endpoints, credentials and commands to paste, as (heading, words)."""
+    places = layout.members
     return [
         *browser_lines(layout, link),
-        ("API", "  ".join(place.api_url for place in layout.places)),
-        ("S3", "  ".join(place.s3_url for place in layout.places)),
+        ("API", "  ".join(place.api_url for place in places)),
+        ("S3", "  ".join(place.s3_url for place in places)),
+        _seed_line(layout),
         *_key_lines(layout, "  (profile dev, the default now)"),
     ]
 
@@ -112,7 +125,7 @@ def panel_lines(
 ) -> list[tuple[str, str]]:
     """The lines of `heading_lines` for the live view, which has less room. Dead peers come first, with the command that
     brings each back. A `mail` takes the place of the other lines."""
-    places = layout.places
+    places = layout.members
     api = " ".join([places[0].api_url, *(f":{place.api_port}" for place in places[1:])])
     dead = [
         (peer.place.name, f"{peer.detail}: {start_command('atoll', layout, peer.place)}")
@@ -127,8 +140,9 @@ def panel_lines(
         ]
     return [
         *dead,
-        *browser_lines(layout, link),
+        *browser_lines(layout, link, brief=True),
         ("API", f"{api}   S3 {' '.join(f':{place.port}' for place in places)}"),
+        _seed_line(layout),
         *_key_lines(layout, " (profile dev)"),
     ]
 
@@ -173,6 +187,7 @@ class PlainView(MailView):
         """Print how many peers are ready and after what time, then the `heading_lines`."""
         took = time.monotonic() - self.started
         serving = sum(peer.state == "ready" for peer in peers)
-        self.say(f"ready: {serving} of {len(peers)} peers after {took:.1f} s; Ctrl-C stops them")
+        members = sum(peer.detail != REMOVED for peer in peers)
+        self.say(f"ready: {serving} of {members} peers after {took:.1f} s; Ctrl-C stops them")
         for heading, words in heading_lines(self.layout, link):
             click.echo(f"  {heading:<12} {words}")
