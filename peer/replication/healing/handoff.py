@@ -145,9 +145,8 @@ class Handoff(Worker):
 
     @property
     def is_collecting(self) -> bool:
-        """Whether a living member has hints left for this peer, or is due to be asked for them."""
-        now = self.env.now()
-        keepers = [member for member, due_s in self._due_s.items() if due_s <= now or self._left.get(member)]
+        """Whether a living member has hints left for this peer, or was not asked since one of the two returned."""
+        keepers = [member for member, due_s in self._due_s.items() if not due_s or self._left.get(member)]
         return any(map(self._replica.may_be_alive, keepers))
 
     def due_s(self) -> float:

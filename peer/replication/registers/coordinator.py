@@ -290,6 +290,7 @@ class _Shared:
             "changes": 0, "reads": 0, "conflicts": 0, "identities": 0, "unknown": 0, "hedges": 0, "joint": 0, "turns": 0,
         }  # fmt: skip
         self.repairs = Tally(env)
+        self.started_us = env.wall_us()
 
     def may_be_in_flight(self, ballot: bytes) -> bool:
         return counter_of(ballot) > self.env.wall_us() - IN_FLIGHT_US
@@ -514,7 +515,9 @@ class _Change:
     def _found_stale(self, newest: bytes) -> list[str]:
         """The owners on which an identity change counts as a read repair. Owners also differ without any fault: while
         a write is in flight, and while new owners have yet to merge the partition."""
-        if not self.is_for_read or self.owners.joint or self.shared.may_be_in_flight(newest):
+        # A peer that restarts within a second has really missed the writes from before its start.
+        is_in_flight = self.shared.may_be_in_flight(newest) and counter_of(newest) > self.shared.started_us
+        if not self.is_for_read or self.owners.joint or is_in_flight:
             return []
         return [owner for owner, reply in self.prepared.oks if reply.ballot < newest]
 

@@ -58,7 +58,6 @@ class RepairJournal:
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
         self._hints, self._read_repairs, self._fetched = _Sum(), _Sum(), _Sum()
-        self._is_collecting = False
         self._hints_kept: dict[str, int] = {}
         self._away: dict[str, str] = {}
         """The names of the members that are dead or have stopped, by id."""
@@ -67,9 +66,8 @@ class RepairJournal:
 
     @property
     def has_unwritten(self) -> bool:
-        """Whether an entry will become due without further work, so that `check` is needed even on an idle peer."""
-        has_caught_up = self._hints.unwritten and not self._is_collecting
-        return bool(has_caught_up or self._read_repairs.unwritten or self._fetched.unwritten)
+        """Whether an entry may become due without further work, so that `check` is needed even on an idle peer."""
+        return bool(self._hints.unwritten or self._read_repairs.unwritten or self._fetched.unwritten)
 
     def member(self, view: MemberView) -> None:
         if view.state in ("dead", "left"):
@@ -93,9 +91,8 @@ class RepairJournal:
         self._note_kept_hints()
 
         handoff = worker_in(healing, "hints")
-        self._is_collecting = healing.get("collecting", False)
         self._hints.observe(handoff["done"] if handoff else 0, now_s)
-        if not self._is_collecting and (count := self._hints.take_if_due(now_s)):
+        if not healing.get("collecting") and (count := self._hints.take_if_due(now_s)):
             message = f"{name} has caught up on {counted(count, 'hint')} (hinted handoff)"
             self._journal.note(INFO, REPAIR, "hints_delivered", message, (name,))
 

@@ -30,3 +30,19 @@ def test_counts_of_former_members_are_dropped() -> None:
         one = f"id-{number}"
         rates.event("", [node(one)], {one: info(10.0, 100)})
     assert list(rates._last_counters) == ["id-99"]
+
+
+def test_the_latency_is_the_median_of_the_last_ten_seconds() -> None:
+    """Goal: older requests, and those from before a restart, do not count. Without requests the latency is null."""
+
+    def latency_ms(uptime_s: float, fast: int, slow: int) -> float | None:
+        durations = {"GET": [fast, 0, 0, 0, 0], "PUT": [0, 0, 0, 0, slow]}  # up to 0.5 ms; 5 to 10 ms
+        report = info(uptime_s, 0) | {"durations": durations}
+        return rates.event("", [node("a")], {"a": report})["nodes"][0]["latency_ms"]
+
+    rates = Rates()
+    assert latency_ms(100, fast=50, slow=0) is None
+    assert latency_ms(105, fast=90, slow=0) == 0.25
+    assert latency_ms(112, fast=90, slow=2) == 7.5
+    assert latency_ms(1, fast=0, slow=0) is None
+    assert rates.event("", [node("a")], {})["nodes"][0]["latency_ms"] is None

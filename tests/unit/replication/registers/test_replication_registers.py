@@ -4,6 +4,7 @@ its value is stored on one owner directly. All three peers own `KEY`."""
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 
 import pytest
 
@@ -125,6 +126,30 @@ def test_a_read_repairs_an_owner_that_lacks_the_value() -> None:
         assert c.counts["identities"] == 1
         assert c.stored() == b.stored()._replace(side_id=c.stored().side_id)
         assert c.disk.tables["side"][c.stored().side_id] == encode_side(KEY, b"inline")
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize(
+    ("age_s", "is_stored", "repairs"),
+    [(2.0, True, 1), (0.0, True, 0), (2.0, False, 0)],
+    ids=["a stale row", "a write in flight", "a repair that does not arrive"],
+)
+def test_only_completed_repairs_of_stale_rows_are_counted(
+    age_s: float, is_stored: bool, repairs: int
+) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        await asyncio.sleep(5)
+        second = a.replica.prefer(a.replica.owners_of_row(KEY).everyone)[1]
+        stale = b if b.replica.me == second else c
+        with world.lost(ACCEPT, to=stale):
+            await a.put(b"v")
+        await asyncio.sleep(age_s)
+        with nullcontext() if is_stored else world.lost(ACCEPT, to=stale):
+            assert await asyncio.gather(a.get(), a.get()) == [b"v", b"v"]
+            await asyncio.sleep(5)
+        assert a.counts["identities"] > 0
+        assert a.replica.registers.repairs.count == repairs
 
     simulate(scenario)
 
