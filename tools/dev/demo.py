@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 import click
 
 from peer.base.words import counted, listed, seconds_text
-from peer.client import AsyncClient, AtollError, ClusterInfo, NotFound
+from peer.client import AsyncClient, AtollError, ClusterInfo
 from tools.clikit.exits import sentence
 from tools.clikit.output import size_text, write
 from tools.dev.cluster import DevCluster, Peer
@@ -32,7 +32,9 @@ T = TypeVar("T")
 
 PEERS = COPIES = 3
 FILE, FILE_BYTES = "holiday.mp4", 12 << 20
-MISSED_FILE = "new.txt"
+MISSED_FILES = ("new-1.txt", "new-2.txt", "new-3.txt")
+OLD_NOTE, NEW_NOTE = b"version 1", b"version 2"
+REPAIR_WORKERS = ("hints", "anti-entropy")
 GOSSIP_STATES = {"peer_alive": "alive", "peer_suspect": "suspect", "peer_dead": "dead"}
 READING_S = 2.0
 """Pause for reading each step, on a terminal."""
@@ -140,20 +142,22 @@ class _Tour:
                         await user.buckets()
             guide.show("all three peers accept the access keys of ann and bob")
             async with self._client(keys[0]) as ann, self._client(keys[1]) as bob:
-                await self._privacy(ann, bob)
+                await self._store(ann, bob)
                 await guide.explain(
                     "A file is cut into chunks, and each chunk's hash picks a partition of the ring, which three peers own."
                 )
                 await self._show_chunks(operator)
-                await self._failure(operator, ann, peers[1])
-                await self._hints(operator, bob, peers[1])
+                victim = peers[1]
+                note = await self._prepare_stale_copy(operator, bob, victim)
+                await self._failure(operator, ann, victim)
+                await self._missed_writes(operator, bob, victim, note)
+                await self._read_repair(operator, keys[1], victim, note)
+                await self._handoff(operator, victim)
             await self._join(operator, keys[0])
         await guide.explain("The tour is over. The peers stop, and their folder is removed.")
         guide.show("`atoll dev` runs such a cluster and keeps its data")
 
-    async def _privacy(self, ann: AsyncClient, bob: AsyncClient) -> None:
-        """Have both users store a file. Raises DevError if a user sees another
-        bucket than their own, or if bob can see ann's file."""
+    async def _store(self, ann: AsyncClient, bob: AsyncClient) -> None:
         guide = self._guide
         await guide.explain("Each of them stores a file.")
         for name, client in (("ann", ann), ("bob", bob)):
@@ -162,17 +166,6 @@ class _Tour:
             stored = await client.put(f"{name}-files", FILE, self._file)
             took = seconds_text(time.monotonic() - began_s)
             guide.show(f"{name} stored {stored.bucket}/{stored.key}, {size_text(stored.size)}, in {took}")
-        await guide.explain("Neither of them sees the other's data.")
-        for name, client in (("ann", ann), ("bob", bob)):
-            seen = [bucket.name for bucket in await client.buckets()]
-            _expect(seen == [f"{name}-files"], f"{name} sees the buckets {seen}")
-            guide.show(f"{name} sees one bucket: {seen[0]}")
-        try:
-            await bob.stat("ann-files", FILE)
-        except NotFound:
-            guide.show("bob asks for ann's file, and the answer is that there is none")
-        else:
-            raise DevError("bob can see ann's file")
 
     async def _show_chunks(self, operator: AsyncClient) -> None:
         placement = await observe(
@@ -203,33 +196,79 @@ class _Tour:
                 observer, state = event["node"]["name"], GOSSIP_STATES[event["code"]]
                 guide.show(f"{seconds_text(after_s)} after the kill, {observer} considers {name} {state}")
 
-    async def _hints(self, operator: AsyncClient, bob: AsyncClient, victim: Peer) -> None:
+    async def _prepare_stale_copy(self, operator: AsyncClient, bob: AsyncClient, victim: Peer) -> str:
+        """Store the note of which the victim will have a stale copy, and return its name.
+
+        The victim's workers are paused, as they would repair it before anybody could look. A lookup reads the object,
+        too. So the note gets a name of which the victim is the last owner, whom the other peers' reads do not ask.
+        """
+        for worker in REPAIR_WORKERS:
+            await operator.command_workers("pause", worker, node=victim.place.name)
+        for note in (f"note-{number}.txt" for number in range(1, 100)):
+            if (await operator.lookup("bob-files", note))["owners"][-1]["name"] == victim.place.name:
+                break
+        await bob.put("bob-files", note, OLD_NOTE)
+        await self._wait_for_copies(operator, note)
+        return note
+
+    async def _missed_writes(self, operator: AsyncClient, bob: AsyncClient, victim: Peer, note: str) -> None:
         guide, name = self._guide, victim.place.name
         await guide.explain(
-            f"Writes go on, and each one that {name} misses leaves a note for it, called a hint."
+            f"Writes go on, as two of three copies are a majority. For each one that {name} misses, a peer keeps a hint."
         )
-        await bob.put("bob-files", MISSED_FILE, b"written while a peer was dead")
-        guide.show(f"bob stores {MISSED_FILE}: two of three copies are a majority")
-        workers = await observe(operator.workers, _waiting_hints, "no peer keeps a hint")
-        for keeper, count in _waiting_hints(workers).items():
-            guide.show(f"{keeper} keeps {counted(count, 'hint')}")
-        await guide.explain(f"{name} starts again, asks for its hints, and fetches what it has missed.")
-        began_s = time.monotonic()
+        await bob.put("bob-files", note, NEW_NOTE)
+        for file in MISSED_FILES:
+            await bob.put("bob-files", file, b"written while a peer was dead")
+        guide.show(f"bob changes {note} to version 2, and stores {listed(MISSED_FILES)}")
+        workers = await observe(
+            operator.workers, lambda answer: _waiting_hints(answer) > len(MISSED_FILES), "a hint is missing"
+        )
+        guide.show(f"{counted(_waiting_hints(workers), 'hint')} wait for {name}")
+
+    async def _read_repair(
+        self, operator: AsyncClient, bob_keys: Sequence[str], victim: Peer, note: str
+    ) -> None:
+        guide, name = self._guide, victim.place.name
+        await guide.explain(
+            f"{name} starts again, with its background repair paused for this step. A read that finds a stale copy"
+            " replaces it: that is read repair."
+        )
         await self._cluster.revive(victim, START_S)
-        await observe(
-            operator.workers,
-            lambda answer: not answer["failed"] and not _waiting_hints(answer),
-            "a hint is still waiting",
+        async with self._client(self._cluster.layout.credentials(), self._cluster.peers[0]) as witness:
+            stale = await observe(
+                lambda: witness.lookup("bob-files", note, chunks=True),
+                lambda answer: None not in [owner["holds"] for owner in answer["owners"]],
+                f"{name} does not answer",
+            )
+            guide.show(f"{note}: {_versions(stale)}")
+            async with self._client(bob_keys, victim) as bob:
+                content = await (await bob.get("bob-files", note)).read()
+            _expect(content == NEW_NOTE, "bob has read the stale copy")
+            guide.show(f"bob reads it through {name}, which asks a second owner, and gets version 2")
+            guide.show(f"{note}: {_versions(await self._wait_for_copies(witness, note))}")
+        guide.show(await _journal_entry(operator, "read_repaired", name))
+
+    async def _handoff(self, operator: AsyncClient, victim: Peer) -> None:
+        guide, name = self._guide, victim.place.name
+        await guide.explain(
+            f"Nobody has read the other files. {name} now asks for its hints, and fetches what they name:"
+            " that is hinted handoff."
         )
-        await observe(
-            lambda: operator.lookup("bob-files", MISSED_FILE, chunks=True),
-            lambda answer: _all_hold(answer["owners"]),
-            f"{MISSED_FILE} still lacks a copy",
-        )
-        guide.show(f"every hint is delivered, and {name} has {MISSED_FILE}")
+        await operator.command_workers("resume", "hints", node=name)
+        guide.show(await _journal_entry(operator, "hints_delivered", name))
+        for file in MISSED_FILES:
+            await self._wait_for_copies(operator, file)
+        guide.show(f"{name} has {listed(MISSED_FILES)}")
+        await operator.command_workers("resume", "anti-entropy", node=name)
         await observe(operator.cluster, lambda info: _is_whole(info, PEERS), "the cluster has not healed")
-        guide.show(
-            f"every object has its three copies again, after {seconds_text(time.monotonic() - began_s)}"
+        guide.show("every object has its three copies again")
+
+    async def _wait_for_copies(self, operator: AsyncClient, file: str) -> dict[str, Any]:
+        """Wait until all owners have the newest version of this file of bob, and return its lookup."""
+        return await observe(
+            lambda: operator.lookup("bob-files", file, chunks=True),
+            lambda answer: _all_hold(answer["owners"]),
+            f"{file} still lacks a copy",
         )
 
     async def _join(self, operator: AsyncClient, ann_keys: Sequence[str]) -> None:
@@ -297,10 +336,27 @@ def _is_dead_for_all(log: dict[str, Any], name: str) -> bool:
     return list(latest.values()) == ["peer_dead"] * (PEERS - 1)
 
 
-def _waiting_hints(workers: dict[str, Any]) -> dict[str, int]:
-    """The number of undelivered hints, by the name of each peer that has some."""
-    rows = [row for row in workers["workers"] if row["worker"] == "hints"]
-    return {row["node"]["name"]: row["queue"] for row in rows if row["queue"]}
+def _waiting_hints(workers: dict[str, Any]) -> int:
+    return sum(row["queue"] for row in workers["workers"] if row["worker"] == "hints")
+
+
+def _versions(lookup: dict[str, Any]) -> str:
+    """Which version of the note each owner has."""
+    fresh = sorted(owner["name"] for owner in lookup["owners"] if owner["holds"])
+    stale = sorted(owner["name"] for owner in lookup["owners"] if not owner["holds"])
+    return f"version 2 on {listed(fresh)}" + (f", but version 1 on {listed(stale)}" if stale else "")
+
+
+async def _journal_entry(operator: AsyncClient, code: str, name: str) -> str:
+    """Wait for an entry with this code about this peer, and return a line that quotes it."""
+
+    def messages(log: dict[str, Any]) -> list[str]:
+        return [
+            event["message"] for event in log["events"] if event["code"] == code and name in event["about"]
+        ]
+
+    log = await observe(operator.log, messages, f"the journal has no entry {code}")
+    return f"the journal says: {messages(log)[-1]}"
 
 
 def _is_whole(info: ClusterInfo, peers: int) -> bool:

@@ -47,12 +47,16 @@ def test_the_whole_tour_succeeds_and_leaves_no_files_or_processes(tmp_path: Path
         told, problem = tour.communicate(timeout=DEADLINE_S)
     assert tour.returncode == 0, told + problem
     observations = (
-        "bob asks for ann's file, and the answer is that there is none",
+        "bob stored bob-files/holiday.mp4",
         r"chunk 3 hashes to partition (\d+), on peer-1, peer-2 and peer-3",
         "considers peer-2 dead",
         "considers peer-2 dead",
-        r"peer-[13] keeps \d+ hint",
-        "every hint is delivered, and peer-2 has new.txt",
+        r"\d+ hints wait for peer-2",
+        "version 2 on peer-1 and peer-3, but version 1 on peer-2",
+        "bob reads it through peer-2",
+        "version 2 on peer-1, peer-2 and peer-3",
+        r"reads repaired \d+ stale cop",
+        r"peer-2 has caught up on \d+ hints",
         "three copies again",
         r"peer-4 2\d %",
         r"chunk 3 hashes to partition \1,",
