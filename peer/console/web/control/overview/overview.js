@@ -1,5 +1,5 @@
-/** The first page: four questions with their answers, what to do next, then the ring, the peers, the last hour and the
- * newest events. */
+/** The first page: four questions with their answers, what to do next, then the ring, the peers, self-healing,
+ * the last hour and the newest events. */
 
 import { now } from "../../core/clock.js";
 import { h, show, showFor } from "../../core/dom.js";
@@ -20,6 +20,7 @@ import { addButton, backButtons, dev } from "../lab/lab.js";
 import { whole } from "../peers/machines.js";
 import { peerTable } from "../peers/peers.js";
 import { replaceButton } from "../peers/replace.js";
+import { selfHealing } from "../repair/healing.js";
 import { requests } from "../requests/requests.js";
 import { ring } from "../ring/ring.js";
 import { advice, everybody, withCommands } from "../health/standing.js";
@@ -215,6 +216,7 @@ export function overview() {
       { class: () => (isOld() ? "rooms old" : "rooms") },
       showFor(h("section", { class: "map", "aria-label": "Ring" }), drawn, map),
       h("section", { class: "peers", "aria-label": "Peers" }, peerTable(lit)),
+      selfHealing(),
       requests(),
       happened(),
       growth(),

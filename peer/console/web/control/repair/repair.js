@@ -12,6 +12,7 @@ import { menuButton } from "../../ui/menu.js";
 import { fail, toast } from "../../ui/toast.js";
 import { mayAct } from "../ring/act.js";
 import { kindOf, workStanding } from "../health/judged.js";
+import { selfHealing } from "./healing.js";
 import { WORK } from "./work.js";
 
 /** @typedef {Record<string, any>} Told */
@@ -268,6 +269,7 @@ export function repair() {
           silent().length > NAMED_MOST ? ` and ${silent().length - NAMED_MOST} more` : ""
         }, which ${silent().length === 1 ? "does" : "do"} not answer.`,
     ),
+    selfHealing(),
     each(h("ul", { class: "works" }), kinds, (work) => work.worker, (work) => card(work, open)),
   ];
 }
