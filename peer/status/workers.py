@@ -6,6 +6,7 @@ with its error, and those that did not reply, where the command may or may not h
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import cast
@@ -28,6 +29,13 @@ from ring.members import Member
 COMMAND_DEADLINE_S = 5.0
 VERBS = ("pause", "resume", "start", "throttle")
 ALL = "all"
+MEMBER_ID = re.compile(r"\b[0-9a-f]{16}\b")
+
+
+def with_names(error: str, members: Sequence[Member]) -> str:
+    """Replace the members' ids in an error by their names, which the layers below do not use."""
+    names = {member.id: member.name for member in members} if error else {}
+    return MEMBER_ID.sub(lambda match: names.get(match[0], match[0]), error)
 
 
 class WorkersView:
@@ -98,10 +106,17 @@ class WorkersView:
             raise NotFound(
                 f"no command {verb[:80]!r} for workers; there are {', '.join(VERBS)}", code="NoSuchPath"
             )
-        names = list(self._workers.known) if worker == ALL else [worker]
-        if not set(names) <= set(self._workers.known):
-            known = ", ".join(self._workers.known)
-            raise NotFound(f"there is no worker {worker[:80]!r}; there are {known}", code="NoSuchWorker")
+        # Some workers run only on some peers, such as `adoption` and `compaction`.
+        reports = (await self._cluster.poll_reports()).values()
+        running = [
+            status["name"] for report in reports for status in report.get("healing", {}).get("workers", ())
+        ]
+        known = dict.fromkeys([*self._workers.known, *running])
+        if worker != ALL and worker not in known:
+            raise NotFound(
+                f"there is no worker {worker[:80]!r}; there are {', '.join(known)}", code="NoSuchWorker"
+            )
+        names = list(known) if worker == ALL else [worker]
         members = [self._cluster.find(node)] if node is not None else self._members()
         message = messages.Workers(0, verb, names, value)
         ids = [member.id for member in members]
@@ -127,13 +142,14 @@ class WorkersView:
     def _members(self) -> list[Member]:
         return in_order(self._replica.epoch.members)
 
-    @staticmethod
-    def _to_records(member: Member, statuses: Sequence[WorkerReport]) -> list[records.Worker]:
+    def _to_records(self, member: Member, statuses: Sequence[WorkerReport]) -> list[records.Worker]:
         node = {"id": member.id, "name": member.name}
         return [
             cast(
                 records.Worker,
-                {"worker": status["name"], "node": node} | {k: v for k, v in status.items() if k != "name"},
+                {"worker": status["name"], "node": node}
+                | {k: v for k, v in status.items() if k != "name"}
+                | {"last_error": with_names(status.get("last_error", ""), self._replica.epoch.members)},
             )
             for status in statuses
         ]

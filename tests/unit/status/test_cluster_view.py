@@ -20,7 +20,7 @@ from peer.status.cluster import ClusterView
 from peer.status.endpoints import Endpoints
 from peer.status.poller import offset_s
 from peer.status.verdict.answers import PAUSED
-from peer.status.workers import WorkersView
+from peer.status.workers import WorkersView, with_names
 
 PORTS = {"peer_port": 3, "s3_port": 1, "api_port": 2}
 NAMES = ("one", "two", "three")
@@ -513,12 +513,36 @@ def test_a_member_that_leaves_while_it_is_asked_is_not_found() -> None:
 def test_a_command_to_workers_says_why_it_failed_on_a_peer(reply: Any, message: str) -> None:
     """Goal: a peer that cannot execute a command is reported with its error, and not as silent."""
     peers = Peers()
-    peers.replica.send = lambda member, _, deadline_s, done: done(reply if member == "two" else (OK, []))
-    workers: Any = SimpleNamespace(known=["scrub"])
-    told = asyncio.run(
-        WorkersView(peers.replica, workers, peers.view, workers).command("pause", "scrub", None, 0.0)
-    )
+    told = command(peers, "scrub", lambda member, _: reply if member == "two" else (OK, []))
     assert told["failed"] == [{"node": "two", "message": message}]
+
+
+def command(peers: Peers, worker: str, answer: Any) -> Any:
+    """Resume a worker through a peer that itself has only `scrub`. `answer` replies for each member."""
+
+    def send(member: str, message: Any, deadline_s: float, done: Any) -> None:
+        done((OK, peers.infos[member]) if message[0] == INFO else answer(member, message))
+
+    peers.replica.send = send
+    workers: Any = SimpleNamespace(known=["scrub"])
+    return asyncio.run(
+        WorkersView(peers.replica, workers, peers.view, workers).command("resume", worker, None, 0.0)
+    )
+
+
+@pytest.mark.parametrize("worker", ["all", "adoption"])
+def test_a_command_reaches_a_worker_that_only_another_peer_has(worker: str) -> None:
+    peers, sent = Peers(), {}
+    peers.infos["two"]["healing"] = {"workers": [{"name": "adoption", "state": "paused"}]}
+    command(peers, worker, lambda member, message: sent.update({member: message}) or (OK, []))
+    assert "adoption" in sent["two"].workers
+
+
+def test_the_error_of_a_worker_names_members_instead_of_their_ids() -> None:
+    members: Any = [SimpleNamespace(id="ea5c" * 4, name="peer-2")]
+    unknown, chunk = "ab" * 8, "ea5c" * 16
+    error = f"chunk {chunk}: {'ea5c' * 4}: not running; {unknown}: full"
+    assert with_names(error, members) == f"chunk {chunk}: peer-2: not running; {unknown}: full"
 
 
 def test_the_overview_carries_the_judgements_that_clients_show() -> None:
