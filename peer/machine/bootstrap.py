@@ -38,7 +38,7 @@ from peer.replication import messages
 from peer.replication.env import Env, Reply, answer_later
 from peer.replication.messages import FOUNDING, Failed, FoundingOk
 from peer.rpc.sockets import NotListening
-from peer.runtime.join import Caller
+from peer.runtime.join import Caller, port_advice
 from ring.epoch import Epoch
 from ring.members import Member
 
@@ -331,6 +331,8 @@ def _describe_error(error: AtollError, entry: HostPort) -> WaitReason:
         return "it has another cluster key; give all machines the same --cluster-key-file"
     if isinstance(error, NotListening):
         return "nothing listens there yet"
+    if isinstance(error, ProtocolError):
+        return f"{error} {port_advice(*entry)}"
     unresolved = f"cannot resolve the peer address {address_text(*entry)}"
     return str(error).replace(unresolved, "its name does not resolve yet")
 

@@ -12,7 +12,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from peer.errors import AtollError, Refused, StartupError, Unavailable
+from peer.errors import AtollError, ProtocolError, Refused, StartupError, Unavailable
 from peer.machine.admission import plan_arrivals, wait_for_admission, with_unique_names
 from peer.machine.bootstrap import Bootstrap, Candidate, Cluster
 from peer.machine.first_epoch import code_problem
@@ -122,6 +122,10 @@ def test_lists_in_another_order_and_spelling_found_one_cluster() -> None:
         (
             Unavailable("cannot resolve the peer address b:7402: unknown"),
             "its name does not resolve yet: unknown",
+        ),
+        (
+            ProtocolError("is it the peer port?"),
+            "is it the peer port? The peer port is the seed's --port plus 2",
         ),
         (Refused("no", code="WrongKey"), "it has another cluster key"),
         ([(OK, None, [7])], "an offer: the field 'listed' is missing"),
