@@ -9,10 +9,10 @@ troubles, terminal, clean  errors; what the terminal can show; escaping text fro
 
 widgets/     what several pages use: tables, dialogs, header and footer
 commands/    actions on peers, and the command palette
-dashboard/   page 1, the overview
+dashboard/   page 1, the overview: `tiling` places the panels, and the other modules word them
 members/     pages 2 and 4: the peers, and which of them see each other
 partitions/  page 3: the map of partitions, and where a key is stored
-background/  page 5: repair and the other workers
+background/  page 5: self-healing and the workers
 logs/        page 6: the journals of all peers
 browser/     page 7: buckets, objects and downloads
 

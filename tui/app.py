@@ -1,5 +1,4 @@
-"""What `atoll top` and `atoll dev` show: a header with the verdict and the age of the data, and the pages behind the
-keys 1 to 7.
+"""What `atoll top` and `atoll dev` show: a header with the verdict, and the pages behind the keys 1 to 7.
 
 The app receives events from its source, applies them to a `State` and redraws the current page once a second, and
 sooner after an event that is `URGENT`. It sends no requests by itself: what the user does goes through
@@ -29,7 +28,7 @@ from tui.clean import NoControls
 from tui.commands import palette
 from tui.commands.acting import act
 from tui.commands.actions import ACTIONS, title
-from tui.dashboard.overview import Lines, Overview
+from tui.dashboard.overview import Lines
 from tui.members.peers import Peers
 from tui.page import Page
 from tui.pages import PAGES
@@ -38,7 +37,7 @@ from tui.state import State
 from tui.top import Top
 from tui.troubles import ReportsWorkerErrors
 from tui.widgets.footer import Keys
-from tui.widgets.header import page_line, verdict_line, view_line
+from tui.widgets.header import page_line, top_line, verdict_line
 from tui.widgets.help import HelpScreen
 from tui.widgets.newest import Newest
 
@@ -66,6 +65,7 @@ class TopApp(Top, ReportsWorkerErrors):
     """
 
     CSS_PATH = "top.tcss"
+    QUITTING: ClassVar[str] = "leave"
     COMMANDS = App.COMMANDS | {palette.PeerCommands}
     # Textual declares these two as instance variables, so they cannot be annotated as ClassVar.
     HORIZONTAL_BREAKPOINTS = [(0, "-tiny"), (50, "-narrow"), (112, "-wide")]  # noqa: RUF012
@@ -104,8 +104,6 @@ class TopApp(Top, ReportsWorkerErrors):
         self.unicode = unicode
         self.readonly = readonly
         self.panel = panel
-        if panel:  # it takes rows that the ring needs
-            self.VERTICAL_BREAKPOINTS = [(0, "-low"), (24, "-high")]
         self.clock = clock
         self.redraw_s = redraw_s
         self.state = state if state is not None else State()
@@ -182,13 +180,12 @@ class TopApp(Top, ReportsWorkerErrors):
             return
         base = self.screen_stack[0]
         header, state, now = base.query_one("#header", Static), self.state, self.clock()
-        width, reported_at = (
-            max(20, header.size.width - 2),
-            self._drawn_at if self.paused else state.reported_at,
-        )
+        width = max(20, self.size.width - 2)
+        reported_at = self._drawn_at if self.paused else state.reported_at
+        age_s = 0.0 if reported_at is None else now - reported_at
+        verdict = verdict_line(state, now, unicode=self.unicode)
         lines = [
-            view_line(self.top_title, state, now, reported_at=reported_at, paused=self.paused, width=width),
-            verdict_line(state, now, unicode=self.unicode),
+            top_line(self.top_title, verdict, state, age_s=age_s, paused=self.paused, width=width),
             page_line({number: page.title for number, page in PAGES.items()}, self._page_number, width=width),
         ]
         header.update(Text("\n", no_wrap=True, overflow="crop").join(lines), layout=False)
@@ -207,9 +204,7 @@ class TopApp(Top, ReportsWorkerErrors):
 
     def show_panel(self, lines: Lines) -> None:
         self.panel = lines
-        overview = self._pages.get(1)
-        if isinstance(overview, Overview) and overview.is_mounted:
-            overview.panel(lines)
+        self.redraw()
 
     # --- pages
 
@@ -249,7 +244,7 @@ class TopApp(Top, ReportsWorkerErrors):
         yield SystemCommand("Copy", "what the page shows, as text (c)", self.action_copy)
         yield SystemCommand("Theme", "light, dark and others", self.action_change_theme)
         yield SystemCommand("Help", "keys and what the drawings mean (?)", self.action_help)
-        yield SystemCommand("Quit", "leave (q)", self.action_quit)
+        yield SystemCommand("Quit", f"{self.QUITTING} (q)", self.action_quit)
 
     def action_command_palette(self) -> None:
         if not isinstance(self.screen, CommandPalette):
@@ -325,3 +320,10 @@ class TopApp(Top, ReportsWorkerErrors):
     def _close_filter(self) -> None:
         """The filter stays in effect."""
         self.query_one("#filter", Input).display = False
+
+
+class DevApp(TopApp):
+    """The live view of `atoll dev`, whose peers end with it."""
+
+    QUITTING: ClassVar[str] = "stop the cluster"
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("q", "quit", QUITTING)]

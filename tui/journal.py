@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from bisect import insort
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
@@ -34,6 +35,13 @@ class Entry:
     @property
     def clock(self) -> str:
         return self.at.astimezone().strftime("%H:%M:%S")
+
+    @property
+    def plain_message(self) -> str:
+        """The message without the number of the ring's version, which only somebody who debugs the ring needs."""
+        if self.kind != "ring":
+            return self.message
+        return re.sub(r" \(epoch [\d.]+\)|(?<=\()epoch [\d.]+, ", "", self.message)
 
     @property
     def colour(self) -> str:

@@ -236,8 +236,8 @@ age_words = partial(seconds_text, unknown=DASH)
 share_words = partial(share_text, unknown=DASH)
 
 
-def epoch_words(epoch: tuple[int, int] | None, kind: str = "final") -> str:
-    """Format an epoch as "1.7" or "1.7 joint"."""
-    if epoch is None:
+def rate_words(value: float | None) -> str:
+    """A decimal is shown only below 10."""
+    if value is None:
         return DASH
-    return f"{epoch[0]}.{epoch[1]}" + ("" if kind in ("final", "unknown") else f" {kind}")
+    return f"{value:,.0f}" if value >= 10 or value == int(value) else f"{value:.1f}"

@@ -25,8 +25,9 @@ if TYPE_CHECKING:
     from peer.reports.records import RequestsEvent, Ring, Views, Workers
 
 HISTORY = 600  # values, one a second
+PEER_HISTORY = 40
 MAX_FAILURES = 50
-RATES = ("all", "errors", "bytes_in", "bytes_out", "backlog")
+RATES = ("all", "errors", "bytes_in", "bytes_out")
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +57,8 @@ class State:
     history: dict[str, deque[float | None]] = field(
         default_factory=lambda: {name: deque(maxlen=HISTORY) for name in RATES}
     )
+    peer_history: dict[str, deque[float | None]] = field(default_factory=dict)
+    """The last rates of requests, by the ids of the present members."""
     changed: dict[str, int] = field(default_factory=dict)
     _ranking: Ranking = field(default_factory=Ranking)
     _overview: object = None  # the data of the last `cluster` event
@@ -113,9 +116,7 @@ class State:
                 self.requests, self.reported_at = reading.requests(data), now
                 if self.cluster is not None:
                     self.cluster = refreshed(self.cluster, self.requests)
-                for name, values in self.history.items():
-                    value = self.requests.get(name)
-                    values.append(float(value) if isinstance(value, int | float) else None)
+                self._add_to_history(self.requests)
             case "ring":
                 self.ring = reading.ring(data)
             case "views":
@@ -128,6 +129,15 @@ class State:
                 self.journal.add(entry_of(data))
             case "lost":
                 self.say(f"{data.get('events')} events were skipped, because they came too fast", "warning")
+
+    def _add_to_history(self, requests: RequestsEvent) -> None:
+        for name, values in self.history.items():
+            value = requests.get(name)
+            values.append(float(value) if isinstance(value, int | float) else None)
+        before, self.peer_history = self.peer_history, {}
+        for node in requests["nodes"]:
+            values = self.peer_history[node["id"]] = before.get(node["id"]) or deque(maxlen=PEER_HISTORY)
+            values.append(node["all"])
 
     def _connected(self, data: Mapping[str, Any]) -> None:
         url, previous_url, reason = str(data.get("url") or ""), data.get("before"), data.get("why")

@@ -38,8 +38,8 @@ from tui.widgets.rows import Rows
 
 
 @pytest.mark.parametrize("size", [(80, 24), (120, 40), (200, 60)])
-def test_every_usual_size_shows_verdict_reason_ring_peers_epoch_and_keys(size: tuple[int, int]) -> None:
-    """Goal: at every usual size the screen shows verdict, reason, ring, peers, epoch and keys."""
+def test_every_usual_size_shows_verdict_reason_ring_peers_and_keys(size: tuple[int, int]) -> None:
+    """Goal: at every usual size the screen shows verdict, reason, ring, peers and keys."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = screen(app)
@@ -49,19 +49,15 @@ def test_every_usual_size_shows_verdict_reason_ring_peers_epoch_and_keys(size: t
             "2 of 3",
             "● alive",
             "✗ dead",
-            "rack-3",
-            "954 MiB/465 GiB",
-            "33.3 %",
-            "75 s",
-            "0.1.0",
-            "epoch 1.3",
-            "age 0.0 s",
+            "954 MiB",
             "q quit",
-            "0 healthy, 4,096 degraded",
             "1 Overview",
             "2 Peers",
         ):
             assert words in text, words
+        assert " old" not in text and "epoch" not in text
+        assert size[0] < 120 or "0 healthy, 4,096 degraded" in text
+        assert size[0] < 200 or ("33.3 %" in text and "last seen 75 s ago" in text)
         assert any("⠀" < char <= "⣿" for char in text)
         assert max(len(line) for line in text.splitlines()) <= size[0]
 
@@ -130,7 +126,7 @@ def test_old_data_stays_with_its_age_until_a_peer_answers_again() -> None:
         await tell(app, pilot, Event("unreachable", {"failures": failures}))
         text = screen(app)
         assert "NO PEER ANSWERS for 12 s, still trying; what is below is old" in text
-        assert "age 12 s" in text and "peer-3" in text and f"{PEERS[1]}: connection refused" in text
+        assert "12 s old" in text and "peer-3" in text and f"{PEERS[1]}: connection refused" in text
         back = Event("connected", {"url": PEERS[0], "before": PEERS[0], "why": "x"})
         await tell(app, pilot, back, Event("cluster", cluster()))
         assert "HEALTHY" in screen(app) and "127.0.0.1:7401 answers again" in screen(app)
@@ -177,13 +173,13 @@ def test_keys_pause_the_display_open_the_help_and_quit() -> None:
         await pilot.press("p")
         clock.now += 20
         await tell(app, pilot, Event("cluster", degraded()))  # newer than the display, and not shown
-        assert "PAUSED" in screen(app) and "✗ dead" not in screen(app) and "age 20 s" in screen(app)
+        assert "PAUSED" in screen(app) and "✗ dead" not in screen(app) and "20 s old" in screen(app)
         await pilot.press("2")  # a page is drawn when it is opened
         await tell(app, pilot)
-        assert "PAUSED" in screen(app) and "✗ dead" in screen(app) and "age 0.0 s" in screen(app)
+        assert "PAUSED" in screen(app) and "✗ dead" in screen(app) and " old" not in screen(app)
         clock.now += 12
         await tell(app, pilot, Event("requests", {"nodes": []}))
-        assert "age 12 s" in screen(app)
+        assert "12 s old" in screen(app)
         await pilot.press("1")
         await pilot.press("p")
         await pilot.press("p")
@@ -262,7 +258,7 @@ def test_number_keys_switch_pages_and_slash_filters_until_escape() -> None:
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("2")
         await tell(app, pilot)
-        assert "partitions" not in screen(app) and "peer-3" in screen(app)
+        assert "Self-healing" not in screen(app) and "peer-3" in screen(app)
         await pilot.press("slash", *"dead")
         await tell(app, pilot)
         assert "peer-2" in screen(app) and "peer-3" not in screen(app)
@@ -274,7 +270,7 @@ def test_number_keys_switch_pages_and_slash_filters_until_escape() -> None:
         assert "peer-3" in screen(app)
         await pilot.press("1")
         await tell(app, pilot)
-        assert "partitions" in screen(app)
+        assert "Self-healing" in screen(app)
 
     play(healthy_events(degraded()), story)
 

@@ -15,7 +15,7 @@ from tests.support.terminal.canned import TERMINALS, Clock, healthy_events, play
 from tui.app import TopApp
 from tui.journal import KEPT, entry_of
 from tui.logs.log import LogRows
-from tui.logs.logrows import detail_words, log_rows, matching, moment_words, plain_message
+from tui.logs.logrows import detail_words, log_rows, matching, moment_words
 from tui.widgets.newest import folded
 
 NOON = datetime(2026, 11, 21, 12, 0, tzinfo=UTC)
@@ -140,7 +140,7 @@ def test_an_event_is_one_row_that_counts_its_witnesses_and_is_found_by_any_of_th
     ],
 )
 def test_a_row_about_the_ring_names_no_epoch(kind: str, message: str, shown: str) -> None:
-    assert plain_message(entry_of(entry(0, kind=kind, message=message))) == shown
+    assert entry_of(entry(0, kind=kind, message=message)).plain_message == shown
 
 
 def test_the_page_follows_new_events_until_the_user_scrolls_up() -> None:

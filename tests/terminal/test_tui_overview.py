@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from textual.geometry import Size
 from textual.pilot import Pilot
 
 from peer.client import Event
@@ -19,11 +20,12 @@ from tests.support.documents import health_codes
 from tests.support.terminal.canned import PEERS, cluster, degraded, healthy_events, node, play, screen, tell
 from tui import reading
 from tui.app import TopApp
-from tui.background.workers import in_short
+from tui.background.mechanisms import mechanism_lines
 from tui.dashboard.answers import answer_rows
 from tui.dashboard.circle import Arc, draw
 from tui.dashboard.facts import fact_lines
 from tui.dashboard.reasons import reason_lines
+from tui.dashboard.traffic import traffic_lines
 from tui.model import cluster_of, partition_words, refreshed
 from tui.state import State
 from tui.widgets.spark import bar, sparkline
@@ -208,27 +210,11 @@ def test_requests_events_update_last_heard_and_used_bytes_of_peers() -> None:
 def test_rates_show_the_newest_value_and_the_peak() -> None:
     """Goal: rates show the newest value and the peak. A value that was not reported is a dash."""
     state = state_of(rates(all=5, bytes_in=1024, bytes_out=1024), rates(all=2, bytes_in=0, bytes_out=0))
-    lines = fact_lines(state, 50, unicode=True)
-    assert re.search(r"▇▄ +2  peak 5$", lines["requests/s"].plain)
-    assert re.search(r"▇▁ +0 B  peak 2.0 KiB$", lines["bytes/s"].plain)
+    requests, transferred, _ = (line.plain for line in traffic_lines(state, Size(50, 3), unicode=True))
+    assert re.fullmatch(r"requests/s +2  peak 5 +▇▄", requests)
+    assert re.fullmatch(r"bytes/s +0 B  peak 2.0 KiB +▇▁", transferred)
     state.apply(Event("requests", {}), 0.0)
-    assert re.search(r" -  peak 5$", fact_lines(state, 50, unicode=True)["requests/s"].plain)
-
-
-@pytest.mark.parametrize(
-    ("document", "words"),
-    [
-        (None, "-"),
-        (repair("idle", "idle"), "idle"),
-        (repair("idle", "busy", "busy", left_s=90), "90 s left; hints busy"),
-        (repair("idle", left_s=25), "25 s left; hints busy"),
-        (repair("paused", "failing"), "hints failing; hints paused"),
-        ({"workers": [None, {}]}, "-"),
-    ],
-)
-def test_healing_is_summarised_in_a_few_words_or_a_dash_if_unknown(document: Any, words: str) -> None:
-    """Goal: healing is described in a few words, or by a dash if nothing is known."""
-    assert in_short(document and reading.workers(document))[0] == words
+    assert " -  peak 5" in traffic_lines(state, Size(50, 3), unicode=True)[0].plain
 
 
 JSON = st.recursive(
@@ -242,7 +228,7 @@ JSON = st.recursive(
     st.sampled_from(["cluster", "repair", "requests"]),
     st.dictionaries(
         st.sampled_from(
-            ["redundancy", "reasons", "warnings", "workers", "nodes", "all", "bytes_in", "backlog"]
+            ["redundancy", "reasons", "warnings", "workers", "nodes", "all", "bytes_in", "self_healing"]
         ),
         JSON,
     ),
@@ -251,7 +237,8 @@ JSON = st.recursive(
 def test_arbitrary_json_in_an_event_raises_no_error(kind: str, document: dict[str, Any]) -> None:
     """Goal: no JSON that a peer sends makes the page fail."""
     state = state_of(Event("cluster", cluster()), Event(kind, document))
-    assert fact_lines(state, 50, unicode=True)
+    assert fact_lines(state, 50, unicode=True) and traffic_lines(state, Size(50, 9), unicode=True)
+    assert mechanism_lines(state, Size(50, 4), unicode=True)
     told(state)
 
 
@@ -314,8 +301,9 @@ def test_every_size_shows_verdict_reasons_remedy_peers_and_the_newest_event(
             assert words in text, words
         assert all(re.search(rf"^ {n} peer-{n}", text, re.M) or f" {n} peer-{n} " in text for n in (1, 2, 3))
         if size[0] >= 80:
-            for words in ("requests/s", "40 s left; hints busy", "peak", "4,096 degraded", "2 of 3"):
-                assert words in text, words
+            assert "2 of 3" in text and "hinted handoff" in text
+        if size[1] >= 30:
+            assert "requests/s" in text and "peak" in text and "4,096 degraded" in text
         if not unicode:
             assert text.isascii()
 
@@ -329,7 +317,7 @@ def test_with_300_peers_the_dead_one_and_the_figures_stay_visible(size: tuple[in
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = screen(app)
-        assert "✗ dead" in text and "requests/s" in text and "peer-299" not in text and "q quit" in text
+        assert "✗ dead" in text and "read repair" in text and "peer-299" not in text and "q quit" in text
         await tell(app, pilot, Event("cluster", cluster(nodes=nodes[:3])))
         await tell(app, pilot)
         assert "2 of 3" not in screen(app) and "3 of 3" in screen(app)

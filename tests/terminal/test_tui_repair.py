@@ -98,13 +98,13 @@ def test_the_line_of_a_worker_sums_all_peers_and_shows_the_worst_state() -> None
     assert [line.worker for line in lines] == ["hints", "anti-entropy", ""]
     hints, entropy = cells(lines[0]), cells(lines[1])
     assert (hints["state"], hints["queue"], hints["oldest"]) == ("● 1 busy", "1,200", "75 s")
-    assert (hints["rate"], hints["left"], hints["moved"], hints["limit/s"]) == (
+    assert (hints["rate"], hints["left"], hints["moved"], hints["limit"]) == (
         "12/s",
         "100 s",
         "6.0 KiB",
         "",
     )
-    assert (entropy["state"], entropy["limit/s"]) == ("✗ 1 failing", "none-5")
+    assert (entropy["state"], entropy["limit"]) == ("✗ 1 failing", "varies")
     assert entropy["last error"] == "peer-3: no majority of the owners answered"
     assert cells(lines[2])["state"] == "○ idle"
 
@@ -241,7 +241,7 @@ def test_every_usual_size_shows_the_workers_and_their_failures(size: tuple[int, 
         if size[1] > 14:
             assert (
                 "About 12 of 60 objects lack a copy" in text
-                and "Not known of 1 peer that did not answer: peer-2" in text
+                and "These figures leave out peer-2, which did not answer." in text
             )
             assert "peer-3: last error: no majority" in text
         assert unicode or screen(app).isascii()

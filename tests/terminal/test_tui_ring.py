@@ -214,7 +214,7 @@ def test_one_bad_partition_among_thousands_shows_in_bands_and_in_bars(members: i
 def test_the_first_screen_of_dev_has_a_ring_and_all_peers_at_80_by_24() -> None:
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = await shown(app, pilot)
-        assert all(words in text for words in ("⣿", "3 of 3", "peer-3", "last seen")), text
+        assert all(words in text for words in ("⣿", "3 of 3", "peer-3", "read repair")), text
 
     play(healthy_events(), story, panel=[("API", PEERS[0])] * 9)
 

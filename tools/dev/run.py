@@ -94,7 +94,7 @@ async def _plain(layout: Layout) -> None:
 
 async def _live(layout: Layout) -> None:
     """Run the cluster with the live view, until its user quits or a signal comes. Then stop every peer."""
-    from tui.app import TopApp
+    from tui.app import DevApp
     from tui.source import Live
     from tui.terminal import can_unicode
 
@@ -147,7 +147,7 @@ async def _live(layout: Layout) -> None:
         return layout.operator() if there and not forming else None
 
     source = Live([place.api_url for place in layout.members], credentials, tls=layout.trust)
-    app = TopApp(source, title="atoll dev", unicode=can_unicode(), panel=STARTING)
+    app = DevApp(source, title="atoll dev", unicode=can_unicode(), panel=STARTING)
 
     async def serve() -> None:
         """Start the peers. Then watch them and renew the link until cancelled."""

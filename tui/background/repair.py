@@ -1,4 +1,4 @@
-"""Page 5: the background workers of every peer, and the actions on them."""
+"""Page 5: the mechanisms of self-healing, the background workers of every peer, and the actions on them."""
 
 from __future__ import annotations
 
@@ -9,30 +9,38 @@ from typing import TYPE_CHECKING, ClassVar
 from rich.text import Text
 from textual.app import ComposeResult, SystemCommand
 from textual.binding import Binding, BindingType
+from textual.containers import Vertical
+from textual.geometry import Size
+from textual.widget import Widget
 from textual.widgets import Static
 
 from peer.errors import AtollError
 from tui import reading
+from tui.background.mechanisms import mechanism_lines
 from tui.background.workercommands import VERBS, Verb, outcome, question, rate_problem, where
 from tui.background.workers import IDLE, WORKER_COLUMNS, Line, detail_lines, lines_of, silent_words, summary
 from tui.clean import one_line
 from tui.page import Page
 from tui.state import State
 from tui.widgets.dialog import Ask, Confirm
+from tui.widgets.newest import Newest
 from tui.widgets.rows import Rows, lines_text
 
 if TYPE_CHECKING:
     from peer.reports.records import Workers
 
+ROOMY_ROWS = 36
+"""In a terminal of this height, the page also lists the idle workers and the latest repairs."""
+MECHANISM_ROWS = 8
 MEANING = (
     'A line is a worker on all peers; Enter shows it peer by peer. "oldest" is how long the first item in the queue has'
-    ' waited, "limit/s" the limit that was set, "left" the time until the queue is empty at this rate. A command applies to'
+    ' waited, "limit" the rate that was set, "left" the time until the queue is empty at this rate. A command applies to'
     " the selected line: the worker on all peers, or on one."
 )
 
 
 class Repair(Page):
-    """The table of workers, with a summary above it and the details of the selected row below it."""
+    """Self-healing, the table of workers below its summary, the details of the selected row, and the latest repairs."""
 
     TITLE: ClassVar[str] = "Repair"
     MEANING: ClassVar[str] = MEANING
@@ -48,11 +56,28 @@ class Repair(Page):
         self._drawn: object = None
 
     def compose(self) -> ComposeResult:
-        yield Static(id="repair-sum")
-        yield Rows(WORKER_COLUMNS, key=lambda line: line.key, empty="no worker is known", id="workers")
-        yield Static(id="worker")
+        yield _panel(Static(id="mechanisms"), "Self-healing")
+        with _panel(Vertical(id="all-workers"), "Workers"):
+            yield Static(id="repair-sum")
+            yield Rows(WORKER_COLUMNS, key=lambda line: line.key, empty="no worker is known", id="workers")
+        yield _panel(Static(id="worker"), "Details")
+        yield _panel(Newest(id="repairs"), "Latest repairs")
 
     def show(self, state: State) -> None:
+        is_roomy = self.app.size.height >= ROOMY_ROWS
+        if is_roomy and not self.has_class("-box"):
+            self._unfolded.add(IDLE)
+        self.set_class(is_roomy, "-box")
+        self.set_class(not is_roomy, "-rule")
+        room = Size(self.app.size.width - (4 if is_roomy else 2), MECHANISM_ROWS)
+        mechanisms = mechanism_lines(state, room, unicode=self.unicode)
+        self.query_one("#mechanisms", Static).update(
+            Text("\n", style="dim" if state.stale else "").join(mechanisms)
+        )
+        self._show_workers(state)
+        self.query_one(Newest).show_entries([entry for entry in state.journal if entry.kind == "repair"], {})
+
+    def _show_workers(self, state: State) -> None:
         redundancy = state.cluster.record["redundancy"] if state.cluster is not None else None
         drawn = (state.changed.get("repair"), redundancy, self.filter, frozenset(self._unfolded), state.stale)
         if drawn == self._drawn:
@@ -154,3 +179,8 @@ class Repair(Page):
 
     def copied(self) -> str:
         return self.query_one(Rows).plain()
+
+
+def _panel(widget: Widget, title: str) -> Widget:
+    widget.border_title = title
+    return widget.add_class("tile")

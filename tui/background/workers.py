@@ -151,7 +151,7 @@ def summary(repair: Workers) -> list[tuple[str, str]]:
     """The line above the table, as (text, style) parts: the active workers, their queue and rate, and the time left."""
     reports, kinds = repair["workers"], repair["kinds"]
     if not reports and not repair["failed"]:
-        return [("the background workers are not known yet", "bright_black")]
+        return [("the background workers are not known yet", "dim")]
     parts = [(f"Background work on {counted(peers_in(repair), 'peer')}:", "bold")]
     active = [(look, group) for look, group in _by_state(reports) if look.word != "idle"]
     for look, group in active:
@@ -170,20 +170,6 @@ def summary(repair: Workers) -> list[tuple[str, str]]:
     return parts
 
 
-def in_short(repair: Workers | None) -> tuple[str, str]:
-    """What repair is doing, as one line and its style; a dash if that was not reported."""
-    if repair is None or not repair["workers"]:
-        return DASH, "bright_black"
-    active = [pair for pair in _by_state(repair["workers"]) if pair[0].word not in ("idle", "waiting")]
-    words = [
-        f"{printable(', '.join(sorted({report['worker'] for report in group})))} {look.word}"
-        for look, group in active
-    ]
-    if (left := left_s(report for _, group in active for report in group)) is not None:
-        words.insert(0, _left_words(left))
-    return "; ".join(words) or "idle", active[0][0].colour if active else ""
-
-
 def _by_state(reports: Iterable[Worker]) -> list[tuple[Look, list[Worker]]]:
     groups: dict[str, list[Worker]] = {word: [] for word in LOOKS}
     for report in reports:
@@ -197,7 +183,7 @@ def silent_words(repair: Workers) -> str:
     names = printable(", ".join(peer["node"] for peer in silent[:MAX_SILENT_NAMED]))
     more = len(silent) - MAX_SILENT_NAMED
     also = f" and {more:,} more (below)" if more > 0 else ""
-    return f"Not known of {counted(len(silent), 'peer')} that did not answer: {names}{also}"
+    return f"These figures leave out {names}{also}, which did not answer."
 
 
 def detail_lines(line: Line | None) -> list[tuple[str, str]]:
@@ -211,7 +197,7 @@ def detail_lines(line: Line | None) -> list[tuple[str, str]]:
     done = total(report.get("done") for report in line.reports)
     where = line.peer or counted(len(line.reports), "peer")
     pace = f", now {rate_words(rate)}" if (rate := _rate(line.reports)) else ""
-    pace += f", limit {limit}/s" if (limit := limits(line.reports)) else ""
+    pace += f", limit {limit}" if (limit := limits(line.reports)) else ""
     lines = [
         (
             f"{line.worker} on {where}: {_count_text(done)} done since the start{pace}{_counters(line.reports)}",
@@ -221,7 +207,7 @@ def detail_lines(line: Line | None) -> list[tuple[str, str]]:
     for report in line.reports:
         if report["last_error"]:
             prefix = "" if line.peer else f"{_peer(report)}: "
-            style = "red" if report["state"] == "failing" else "bright_black"
+            style = "red" if report["state"] == "failing" else "dim"
             lines.append((f"{prefix}last error: {printable(report['last_error'])}", style))
     if work["held_by"] and work["word"] != "failing":  # else it repeats an error
         lines.append((printable(work["held_by"]), "yellow"))
@@ -237,7 +223,7 @@ def _counters(reports: Sequence[Worker]) -> str:
     sums: Counter[str] = Counter()
     for report in reports:
         sums.update(report["detail"])
-    return "".join(f", {name.replace('_', ' ')} {count:,}" for name, count in sums.items())
+    return "".join(f", {name.replace('_', ' ')} {count:,}" for name, count in sums.items() if count)
 
 
 # --- cells
@@ -248,12 +234,11 @@ def rate_words(rate: float | None) -> str:
 
 
 def limits(reports: Iterable[Worker]) -> str:
-    """The configured rate limit; "" for none. If the peers' limits differ, a range such as "5-20" or "none-20"."""
+    """The configured rate limit; "" for none, and "varies" if the peers' limits differ."""
     rates = {report["per_second"] or 0.0 for report in reports}
     if rates <= {0.0}:
         return ""
-    low, high = (f"{value:g}" if value else "none" for value in (min(rates), max(rates)))
-    return high if low == high else f"{low}-{high}"
+    return f"{rates.pop():g}/s" if len(rates) == 1 else "varies"
 
 
 def _moved(reports: Iterable[Worker]) -> str:
@@ -293,7 +278,7 @@ def _error(line: Line) -> Cell:
     if shown is None:
         return line.reason, ""
     prefix = "" if line.peer else f"{_peer(shown)}: "
-    return prefix + printable(shown["last_error"]), "red" if failing else "bright_black"
+    return prefix + printable(shown["last_error"]), "red" if failing else "dim"
 
 
 def _reports_cell(text_of: Callable[[Sequence[Worker]], str]) -> Callable[[Line], Cell]:
@@ -315,7 +300,7 @@ WORKER_COLUMNS: Sequence[Column[Line]] = (
     Column("queue", 7, 0, _work_cell(lambda work: _count_text(work["queue"])), right=True),
     Column("oldest", 6, 4, _reports_cell(lambda reports: age_words(oldest(reports))), right=True),
     Column("rate", 7, 2, _reports_cell(lambda reports: rate_words(_rate(reports) or None)), right=True),
-    Column("limit/s", 7, 3, _reports_cell(limits), right=True),
+    Column("limit", 7, 3, _reports_cell(limits), right=True),
     Column("moved", 8, 5, _reports_cell(_moved), right=True),
     Column("done", 4, 2, _work_cell(lambda work: progress_text(work["part"], DASH)), right=True),
     Column("left", 6, 1, _work_cell(lambda work: age_words(work["left_s"])), right=True),

@@ -125,10 +125,8 @@ def _moves(plan: RingChange) -> list[str]:
     if not (plan.get("copies") or plan.get("fragments")):
         return ["Nothing has to move."]
     keeper = "owner or holder" if "fragments" in plan else "owner"
-    lines = [
-        f"{plan.get('partitions', 0):,} partitions get a new {keeper}: {_gained(plan)}, about"
-        f" {size_words(plan.get('bytes'))}, are made."
-    ]
+    size = f", about {size_words(plan['bytes'])}," if plan.get("bytes") else ""
+    lines = [f"{plan.get('partitions', 0):,} partitions get a new {keeper}: {_gained(plan)}{size} are made."]
     gains = sorted(plan["nodes"], key=lambda gain: -gain.get("bytes", 0))
     for gain in gains[:MAX_LISTED]:
         part = plan["outlook"]["fills"].get(gain["id"])
@@ -167,11 +165,7 @@ def outcome(action: Action, peer: Peer | None, answer: object) -> tuple[str, str
     subject = title(action, peer)
     if action.ring:
         change = reading.change(answer)
-        moving = (
-            f": about {size_words(change.get('bytes'))} move now"
-            if change.get("copies") or change.get("fragments")
-            else ""
-        )
+        moving = f": about {size_words(change.get('bytes'))} move now" if change.get("bytes") else ""
         return f"{subject}: accepted{moving}", "good"
     if failed := [f"{row['node']}: {row['message']}" for row in reading.workers(answer)["failed"]]:
         return f"{subject}: done, but not on {clean('; '.join(failed[:MAX_LISTED]))}", "error"

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from rich.text import Text
-from textual.widgets import Static
 
 from tui.clean import one_line
 from tui.model import colour_of
@@ -17,13 +16,18 @@ if TYPE_CHECKING:
 GAP = 3
 
 
-class Answers(Static):
-    """Shows the questions and their answers. Hidden if the peer reports none."""
-
-    def show(self, answers: Sequence[Answer]) -> None:
-        rows = answer_rows(answers, max(20, self.app.size.width - 2))
-        self.display = bool(rows)
-        self.update(Text("\n").join(rows), layout=True)
+def explained_rows(answers: Sequence[Answer]) -> list[Text]:
+    """A row for each question, with its answer and the reason for it, in columns."""
+    question_width = max((len(answer["question"]) for answer in answers), default=0) + GAP
+    answer_width = max((len(answer["answer"]) for answer in answers), default=0) + GAP
+    return [
+        Text.assemble(
+            one_line(answer["question"]).ljust(question_width),
+            (one_line(answer["answer"]).ljust(answer_width), f"bold {colour_of(answer['look'])}"),
+            one_line(answer["because"]),
+        )
+        for answer in answers
+    ]
 
 
 def answer_rows(answers: Sequence[Answer], width: int) -> list[Text]:

@@ -29,6 +29,7 @@ HEALTH_COLOURS = {
     "unknown": "bright_black",
 }
 TURN = 2 * pi
+MIN_ROWS_WITH_NAMES = 8
 MIN_ARC_DOTS = 5.0
 """An arc shorter than this many dots, as with hundreds of peers, gets neither a gap nor a label."""
 
@@ -41,6 +42,7 @@ class Arc:
     colour: str
     share: float
     texture: str = "solid"
+    name: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,16 +75,24 @@ def draw(
 
     `health` has the class of the partitions ("full", "degraded", ...) for each of equal parts of the circle, clockwise
     from the top. `middle` are short lines written in the centre. Without `braille` the band is made of the peers'
-    labels ('?' where chequered, 'x' where hollow), and `health` is not drawn.
+    labels ('?' where chequered, 'x' where hollow), and `health` is not drawn. The peers' names stand beside
+    their arcs if the circle need not shrink much for that.
     """
     cells = [[Cell() for _ in range(width)] for _ in range(height)]
     if width < 3 or height < 3:
         return cells
+    margin = 1 + max((len(arc.name) for arc in arcs), default=0)
+    rows_with_names = min(height, width // 2 - margin)
+    has_names = rows_with_names >= max(len(arcs), MIN_ROWS_WITH_NAMES, height * 3 // 4)
+    rows = rows_with_names if has_names else height
+    circle = cells[(height - rows) // 2 :][:rows]
     if braille:
-        _draw_dots(cells, arcs, health)
+        _draw_dots(circle, arcs, health)
     else:
-        _draw_labels(cells, arcs)
-    _write_middle(cells, middle)
+        _draw_labels(circle, arcs)
+    if has_names:
+        _write_names(circle, arcs)
+    _write_middle(circle, middle)
     return cells
 
 
@@ -163,6 +173,21 @@ def _draw_labels(cells: Drawing, arcs: Sequence[Arc]) -> None:
             arc = arcs[_arc_at(turn, bounds)]
             plain = {"solid": arc.label, "chequered": "?", "hollow": "x"}[arc.texture]
             cells[row][column] = Cell(plain, arc.colour)
+
+
+def _write_names(cells: Drawing, arcs: Sequence[Arc]) -> None:
+    """Write each name beside its arc. A row has room for one on each side."""
+    height = len(cells)
+    taken = set()
+    for arc, (start, end) in zip(arcs, _bounds(arcs), strict=True):
+        angle = (start + end) / 2 * TURN
+        row = int((1 - (1 + BAND_INNER) / 2 * cos(angle)) * height / 2)
+        is_right = angle <= pi
+        drawn = [column for column, cell in enumerate(cells[row]) if cell.char != " "]
+        if drawn and (row, is_right) not in taken:
+            taken.add((row, is_right))
+            first = drawn[-1] + 2 if is_right else drawn[0] - 1 - len(arc.name)
+            cells[row][first : first + len(arc.name)] = [Cell(char, arc.colour) for char in arc.name]
 
 
 def _write_middle(cells: Drawing, lines: Sequence[str]) -> None:

@@ -1,57 +1,35 @@
-"""The figures beside the ring: storage, partitions, repair, and the latest request rates."""
+"""The figures of the overview's Storage panel: space, backups and partitions. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from rich.text import Text
-from textual.widgets import Static
 
 from peer.base.words import used_text
 from peer.status.node_status import free_bytes, space_severity
-from tui.background.workers import in_short
 from tui.clean import clean
 from tui.model import DASH, Cluster, colour_of, partition_words, size_words
 from tui.state import State
-from tui.widgets.spark import bar, peak, sparkline
+from tui.widgets.spark import bar
 
 if TYPE_CHECKING:
     from peer.reports.records import Coding
 
 LABEL_WIDTH = 11
 MAX_BAR_WIDTH = 24
-NUMBERS_WIDTH = 24
-"""Columns for the newest value and the peak."""
-PRIORITY = (
-    "requests/s",
-    "code",
-    "backup",
-    "room",
-    "stored",
-    "repair",
-    "backlog",
-    "partitions",
-    "bytes/s",
-    "errors/s",
-    "fullest",
-)
+PRIORITY = ("code", "backup", "room", "stored", "partitions", "fullest")
 """The lines by importance. If not all fit, the last ones are left out."""
 
 
-class Facts(Static):
-    def show(self, state: State, *, unicode: bool) -> None:
-        lines = fact_lines(state, self.size.width, unicode=unicode)
-        height = self.size.height
-        kept = sorted(lines, key=lambda label: PRIORITY.index(label))[: max(height, 0)]
-        chosen = [line for label, line in lines.items() if label in kept]
-        if height > len(chosen):
-            chosen.insert(0, Text())
-        self.update(Text("\n").join(chosen), layout=False)
+def most_important(lines: Mapping[str, Text], count: int) -> list[Text]:
+    kept = sorted(lines, key=PRIORITY.index)[:count]
+    return [line for label, line in lines.items() if label in kept]
 
 
 def fact_lines(state: State, width: int, *, unicode: bool) -> dict[str, Text]:
-    """The lines by their labels, in the order of display. Until the cluster is known, there are only the sparklines."""
+    """The lines by their labels, in the order of display. There are none until the cluster is known."""
     texts: dict[str, Text] = {}
     if state.cluster is not None:
         if coding := state.cluster.record.get("coding"):
@@ -68,18 +46,8 @@ def fact_lines(state: State, width: int, *, unicode: bool) -> dict[str, Text]:
                 clean(room["message"].removeprefix("room ")), style="" if room["bytes"] else "red"
             )
         texts["fullest"] = _fullest(state.cluster)
-        texts["partitions"] = _partitions(state.cluster)
-        texts["repair"] = Text(*in_short(state.repair))
-    texts["requests/s"] = _rate(state, ("all",), width, _count, unicode=unicode)
-    texts["bytes/s"] = _rate(state, ("bytes_in", "bytes_out"), width, _size, unicode=unicode)
-    texts["errors/s"] = _rate(state, ("errors",), width, _count, unicode=unicode, bad=True)
-    texts["backlog"] = _rate(state, ("backlog",), width, _count, unicode=unicode)
-    dim = "dim" if state.stale else ""
-    lines = {}
-    for label, text in texts.items():
-        lines[label] = Text.assemble((label.ljust(LABEL_WIDTH), "bold"), text, style=dim)
-        lines[label].truncate(max(width, LABEL_WIDTH), overflow="crop")
-    return lines
+        texts["partitions"] = _partitions(state.cluster, width)
+    return {label: Text.assemble((label.ljust(LABEL_WIDTH), "bold"), text) for label, text in texts.items()}
 
 
 def _stored(cluster: Cluster, width: int, *, unicode: bool) -> Text:
@@ -125,51 +93,12 @@ def _fullest(cluster: Cluster) -> Text:
     return Text.assemble(clean(name), full, f", {size_words(free)} free")
 
 
-def _partitions(cluster: Cluster) -> Text:
+def _partitions(cluster: Cluster, width: int) -> Text:
+    """The number of partitions in each state, after their total and the number of replicas if those fit."""
     total, replicas = cluster.record["partitions"].get("total"), cluster.record.get("replicas")
-    text = Text(f"{total:,}" if total is not None else DASH)
-    text.append(f" x {replicas if replicas is not None else DASH}:")
-    for number, (count, colour) in enumerate(partition_words(cluster)):
-        text.append(f"{',' if number else ''} ")
-        text.append(count, style=colour)
-    return text
-
-
-def _rate(
-    state: State,
-    rates: Sequence[str],
-    width: int,
-    text_of: Callable[[float | None], str],
-    *,
-    unicode: bool,
-    bad: bool = False,
-) -> Text:
-    """A sparkline of the sum of `rates`, with its newest value and peak. With `bad`, values above zero are red."""
-    room = max(0, width - LABEL_WIDTH - NUMBERS_WIDTH)
-    values = [
-        _sum(second) for second in zip(*(state.recent(rate, max(room, 1)) for rate in rates), strict=False)
-    ]
-    newest = values[-1] if values else None
-    text = Text()
-    if room >= 6:
-        text.append(sparkline(values, room, unicode=unicode), style="red" if bad and peak(values) else "cyan")
-    text.append(f" {text_of(newest):>9}", style="bold red" if bad and newest else "bold")
-    return text.append(f"  peak {text_of(peak(values) if values else None)}", style="bright_black")
-
-
-def _sum(values: Sequence[float | None]) -> float | None:
-    known = [value for value in values if value is not None]
-    return sum(known) if len(known) == len(values) else None
-
-
-def _count(value: float | None) -> str:
-    return (
-        DASH if value is None else f"{value:,.0f}" if value >= 10 or value == int(value) else f"{value:.1f}"
-    )
-
-
-def _size(value: float | None) -> str:
-    return size_words(None if value is None else int(value))
+    whole = f"{DASH if total is None else f'{total:,}'} x {DASH if replicas is None else replicas}: "
+    counts = Text(", ").join(Text(*part) for part in partition_words(cluster))
+    return Text.assemble(whole if LABEL_WIDTH + len(whole) + counts.cell_len <= width else "", counts)
 
 
 def _percent(part: float) -> str:

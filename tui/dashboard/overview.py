@@ -1,22 +1,29 @@
-"""Page 1: whether the cluster is healthy, what is wrong, how far repair is, and what the user can do about it."""
+"""Page 1: a dashboard of the cluster's health, ring, peers, self-healing, storage, traffic and events."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import ClassVar
 
 from rich.text import Text
 from textual.app import ComposeResult
-from textual.containers import Container
+from textual.geometry import Region, Size
+from textual.widget import Widget
 from textual.widgets import Static
 
+from tui.background.mechanisms import mechanism_lines
 from tui.commands.acting import ActsOnPeers
-from tui.dashboard.answers import Answers
-from tui.dashboard.facts import Facts, fact_lines
-from tui.dashboard.reasons import Reasons, reason_lines
+from tui.dashboard.answers import explained_rows
+from tui.dashboard.facts import fact_lines, most_important
+from tui.dashboard.health import health_lines
+from tui.dashboard.load import load_columns
+from tui.dashboard.reasons import reason_lines
 from tui.dashboard.ringview import RingView
+from tui.dashboard.tiling import Frame, Needs, frame_for, inside, is_large, tile
+from tui.dashboard.traffic import traffic_lines
 from tui.members.machines import grouped
-from tui.members.peers import PEER_COLUMNS, PeerRow, machine_columns, ordered, peer_rows
+from tui.members.peers import PeerRow, ordered, peer_rows
 from tui.model import Peer, headline
 from tui.state import State
 from tui.widgets.newest import Newest
@@ -24,133 +31,149 @@ from tui.widgets.rows import Rows
 
 Lines = Sequence[tuple[str, str]]
 
-LOW, LOW_WITH_PANEL = 20, 30
-RING_ROWS = 7
-MIN_RING_ROWS = 5
-"""With fewer rows a ring cannot be recognised."""
-BESIDE_COLUMNS = 76
-"""The width that a small ring and the table need side by side."""
-REASONS_PART = 4
-"""The reasons may take one row in this many before they are shortened."""
-MAX_FACT_ROWS = 10
-MIN_TABLE_ROWS = 7
-"""The table of peers gets this many rows at the expense of the ring."""
+HEADER_AND_FOOTER_ROWS = 3
+MIN_HEALTH_ROOM = 8
+HEADING_WIDTH = 13
 COPY_WIDTH = 100
 """The width of the copied text."""
+TITLES = {
+    "health": "Health",
+    "ring": "Ring",
+    "peers": "Peers",
+    "healing": "Self-healing",
+    "storage": "Storage",
+    "traffic": "Traffic",
+    "addresses": "Addresses",
+    "events": "Events",
+}
 MEANING = (
     "The band of the ring shows how much each peer owns, with its number in the table: a solid part answers, a chequered one"
     " is suspected, a hollow one is dead. The thin circle shows the partitions: solid where every copy is there, dotted"
     " where one is missing or on its way, open where no majority answers.\n\n"
-    "Sparklines: a character a second, the newest at the right, full height for the peak of those shown. Backlog: what waits"
-    " in all queues of repair. An arrow marks what you can do."
+    'Graphs have the newest second at the right. "latency" is the median. "hints" are the notes that the other peers keep'
+    " of writes that a peer has missed; page 5 explains self-healing."
 )
 
 
 class Overview(ActsOnPeers):
-    """The ring with its figures, the peers, the lines of `atoll dev`, and the latest events."""
+    """Places its panels itself, so that it knows their sizes before Textual has laid them out."""
 
     TITLE: ClassVar[str] = "Overview"
     PROMPT: ClassVar[str] = ""
     MEANING: ClassVar[str] = MEANING
 
-    _layout = ""
+    def __init__(self, id: str | None = None) -> None:
+        super().__init__(id=id)
+        self._table: Rows[PeerRow] = Rows((), key=lambda row: row.id, id="overview-peers")
+        self._ring = RingView()
+        self._events = Newest()
+        self._texts = {name: Static() for name in ("health", "healing", "storage", "traffic", "addresses")}
+        self._panels: dict[str, Widget] = {
+            **self._texts,
+            "ring": self._ring,
+            "peers": self._table,
+            "events": self._events,
+        }
 
     def compose(self) -> ComposeResult:
-        yield Answers(id="answers")
-        yield Reasons(id="reasons")
-        with Container(id="body"):
-            yield RingView(id="ring")
-            yield Facts(id="facts")
-            yield Rows(PEER_COLUMNS, key=lambda peer: peer.id, id="overview-peers")
-        yield Static(id="panel")
-        yield Newest(id="latest")
+        self._ring.unicode = self.unicode
+        for name, panel in self._panels.items():
+            panel.border_title = TITLES[name]
+            yield panel.add_class("tile", name)
 
-    def on_mount(self) -> None:
-        self.query_one(RingView).unicode = self.unicode
-        self.panel(self.top.panel)
+    def on_resize(self) -> None:
+        if self.display:
+            self.top.redraw_page()
 
     @property
     def shows_journal(self) -> bool:
-        return not self.low
-
-    @property
-    def low(self) -> bool:
-        """Whether the terminal has few rows. Then the answers and the latest events are hidden, and reasons shortened."""
-        return self.app.size.height < (LOW_WITH_PANEL if self.top.panel else LOW)
+        return True
 
     def show(self, state: State) -> None:
-        self.set_class(self.low, "-short")
-        room = 0 if self.low else self.app.size.height // REASONS_PART
-        answers = () if self.low or state.stale or state.cluster is None else state.cluster.summary["answers"]
-        self.query_one(Answers).show(answers)
-        self.query_one(Reasons).show(state, unicode=self.unicode, room=room)
-        self._show_peers(state)
-        self.query_one(RingView).show(state)
-        self.query_one(Facts).show(state, unicode=self.unicode)
-        if self.shows_journal:
-            peers = state.peers if state.cluster is not None and "machines" in state.cluster.record else ()
-            self.query_one(Newest).show(state.journal, {peer.name: peer.node["zone"] for peer in peers})
+        size = Size(self.app.size.width, max(1, self.app.size.height - HEADER_AND_FOOTER_ROWS))
+        peers = _listed(state, max_rows=size.height // 2)
+        frame = frame_for(size, peers=len(peers), address_rows=len(self._addresses(size, Frame.NONE)))
+        addresses = self._addresses(size, frame)
+        facts = fact_lines(state, size.width, unicode=self.unicode)
+        needs = Needs(max(MIN_HEALTH_ROOM, size.height // 3), len(peers) + 1, len(facts), len(addresses))
+        # Health is worded for the most room that it could get. Then the others get the rows that it leaves.
+        health_room = inside(tile(size, frame, needs).get("health", Region()).size, frame)
+        health = health_lines(state, health_room, unicode=self.unicode, is_large=is_large(size))
+        regions = tile(size, frame, replace(needs, health=max(1, len(health))))
+        self._place(regions, frame)
 
-    def _show_peers(self, state: State) -> None:
-        """Fill the table of peers, and divide the height between it and the ring.
+        room = {name: inside(regions.get(name, Region()).size, frame) for name in TITLES}
+        facts = fact_lines(state, room["storage"].width, unicode=self.unicode)
+        self._write("health", health)
+        self._write("healing", mechanism_lines(state, room["healing"], unicode=self.unicode), dim=state.stale)
+        self._write("storage", most_important(facts, room["storage"].height), dim=state.stale)
+        self._write("traffic", traffic_lines(state, room["traffic"], unicode=self.unicode), dim=state.stale)
+        self._write("addresses", addresses)
+        self._ring.show(state)
+        self._show_peers(state, room["peers"])
+        machine_of = {peer.name: peer.node["zone"] for peer in state.peers} if _has_machines(state) else {}
+        self._events.show(state.journal, machine_of)
 
-        The table gets at most half, or MIN_TABLE_ROWS rows if that is more. If the peers need more rows, those in
-        trouble come first, and a healthy machine takes one row.
-        In a wide terminal the table also gets the rows that the facts leave. In any other the ring moves beside the
-        table if fewer than RING_ROWS rows are left above it.
-        """
-        cluster = state.cluster
-        peers: Sequence[Peer] = state.peers
-        body, rows = self.query_one("#body"), self.query_one("#overview-peers", Rows)
-        height, wide = body.size.height, self.screen.has_class("-wide")
-        # hundreds of peers must not hide what is above them
-        max_rows = max(MIN_TABLE_ROWS, height - MAX_FACT_ROWS if wide else 0, height // 2)
-        by_machine = cluster is not None and "machines" in cluster.record
-        if cluster is not None and by_machine:
-            peers = grouped(cluster)
-            peers = peers if len(peers) < max_rows else grouped(cluster, brief=True)
-        rows.replace_columns(machine_columns(peers) if by_machine else PEER_COLUMNS)
-        wanted = min(len(peers) + 1, max_rows if by_machine else max(MIN_TABLE_ROWS, height // 2))
-        above = height - wanted
-        layout = f"{max(1, min(above, MAX_FACT_ROWS))} 1fr" if wide else f"1fr {wanted}"
-        if layout != self._layout:
-            self._layout = body.styles.grid_rows = layout
-        is_cramped = above < RING_ROWS and not wide
-        fits_beside = height >= MIN_RING_ROWS and body.size.width >= BESIDE_COLUMNS
-        self.set_class(is_cramped and fits_beside, "-cramped")
-        self.set_class(is_cramped and not fits_beside, "-ringless")
-        # Compare with `wanted`, because the table gets its new height only later.
-        if height and len(peers) >= wanted and not by_machine:
-            peers = tuple(ordered(peers, "state"))
-        rows.show(peer_rows(self.top, peers), dim=state.stale)
+    def _addresses(self, size: Size, frame: Frame) -> list[Text]:
+        """The lines of `atoll dev`, wrapped."""
+        width = max(1, inside(size, frame).width)
+        lines = (
+            Text.assemble((heading.ljust(HEADING_WIDTH), "bold"), words) for heading, words in self.top.panel
+        )
+        return [row for line in lines for row in line.wrap(self.app.console, width, overflow="fold")]
+
+    def _place(self, regions: Mapping[str, Region], frame: Frame) -> None:
+        for kind in Frame:
+            self.set_class(kind is frame, f"-{kind.name.lower()}")
+        for name, panel in self._panels.items():
+            panel.display = name in regions
+            if region := regions.get(name):
+                panel.styles.offset = region.offset
+                panel.styles.width, panel.styles.height = region.size
+
+    def _write(self, name: str, lines: Iterable[Text], *, dim: bool = False) -> None:
+        self._texts[name].update(Text("\n", style="dim" if dim else "").join(lines), layout=False)
+
+    def _show_peers(self, state: State, room: Size) -> None:
+        peers = _listed(state, max_rows=room.height)
+        scrollbar_width = 1 if len(peers) >= room.height else 0
+        columns = load_columns(state, peers, room.width - scrollbar_width, by_machine=_has_machines(state))
+        self._table.replace_columns(columns)
+        self._table.show(peer_rows(self.top, peers), dim=state.stale)
+
+    def take_focus(self) -> None:
+        self._table.focus()
 
     @property
     def target(self) -> Peer | None:
-        row = self.query_one("#overview-peers", Rows).current
-        return row.peer if isinstance(row, PeerRow) else None
+        return row.peer if (row := self._table.current) else None
 
     async def on_rows_chosen(self, message: Rows.Chosen) -> None:
         message.stop()
         if (peer := self.target) is not None:
             await (self.top.open_peer(peer.id, back_to=1) if peer.kind == "peer" else self.top.action_page(2))
 
-    def panel(self, lines: Lines) -> None:
-        """Show the (heading, text) lines of `atoll dev` below the peers."""
-        panel = self.query_one("#panel", Static)
-        panel.set_class(bool(lines), "shown")
-        rows = (Text.assemble((f"{heading:<12} ", "bold"), words) for heading, words in lines)
-        panel.update(Text("\n", overflow="fold").join(rows))
-
     def copied(self) -> str:
         state = self.top.state
-        parts = []
-        if state.cluster is not None:
-            parts.append(headline(state.cluster))
-            parts += [
-                "{question} {answer}: {because}".format_map(answer)
-                for answer in state.cluster.summary["answers"]
-            ]
-        parts += [line for line, _ in reason_lines(state, COPY_WIDTH, unicode=self.unicode)]
-        parts += [line.plain for line in fact_lines(state, COPY_WIDTH, unicode=self.unicode).values()]
-        parts += [self.query_one("#overview-peers", Rows).plain()]
+        lines = [
+            *explained_rows(state.cluster.summary["answers"] if state.cluster is not None else ()),
+            *(Text(line) for line, _ in reason_lines(state, COPY_WIDTH, unicode=self.unicode)),
+            *mechanism_lines(state, Size(COPY_WIDTH, 4), unicode=self.unicode),
+            *fact_lines(state, COPY_WIDTH, unicode=self.unicode).values(),
+            *traffic_lines(state, Size(COPY_WIDTH, 3), unicode=self.unicode),
+        ]
+        parts = [headline(state.cluster)] if state.cluster is not None else []
+        parts += [*(line.plain for line in lines), self._table.plain()]
         return "\n".join(parts + [entry.text for entry in state.journal.newest(50)])
+
+
+def _has_machines(state: State) -> bool:
+    return state.cluster is not None and "machines" in state.cluster.record
+
+
+def _listed(state: State, *, max_rows: int) -> Sequence[Peer]:
+    """The table's entries. If they do not fit below the heading, the worst come first, and a healthy machine is one."""
+    if state.cluster is not None and _has_machines(state):
+        entries = grouped(state.cluster)
+        return entries if len(entries) < max_rows else grouped(state.cluster, brief=True)
+    return state.peers if len(state.peers) < max_rows else ordered(state.peers, "state")

@@ -6,12 +6,9 @@ from itertools import chain
 from textwrap import wrap
 from typing import TYPE_CHECKING
 
-from textual.widgets import Static
-
 from tui.clean import one_line
 from tui.model import colour_of
 from tui.state import State
-from tui.widgets.rows import lines_text
 
 if TYPE_CHECKING:
     from peer.reports.records import Reason, Redundancy
@@ -26,22 +23,6 @@ REDUNDANT_WARNING = "no_failures_tolerated"
 Line = tuple[str, str]
 """Text that fits one row, and its style."""
 Problem = tuple["Reason", str]
-
-
-class Reasons(Static):
-    """Takes as many rows as it needs, within the limits of `reason_lines`."""
-
-    def __init__(self, *, id: str | None = None) -> None:
-        super().__init__(id=id)
-        self._lines: list[Line] = []
-
-    def show(self, state: State, *, unicode: bool, room: int) -> None:
-        lines = reason_lines(state, max(20, self.app.size.width - 2), unicode=unicode, room=room)
-        if lines != self._lines:
-            same_height = len(lines) == len(self._lines)
-            self._lines = lines
-            self.display = bool(lines)
-            self.update(lines_text(lines), layout=not same_height)
 
 
 def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -> list[Line]:

@@ -8,6 +8,7 @@ from rich.text import Text
 from textual.widget import Widget
 
 from peer.status.placement.partitions import CLASSES, class_of
+from tui.clean import clean
 from tui.dashboard.circle import Arc, Drawing, draw, texture_of
 from tui.model import shares
 from tui.state import State
@@ -40,6 +41,7 @@ class RingView(Widget):
                     peer.look.colour if peer.standing["down"] else peer.colour,
                     share,
                     texture_of(peer.node["state"]),
+                    clean(peer.name, unicode=False),  # one cell for each character
                 )
                 for peer, share in shares(cluster.peers)
             ]

@@ -7,7 +7,6 @@ any witness.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, time, timedelta
@@ -76,13 +75,6 @@ def log_rows(events: Iterable[FoldedEntry], now: datetime, *, unicode: bool) -> 
     ]
 
 
-def plain_message(entry: Entry) -> str:
-    """The message without the number of the ring's version, which only somebody who debugs the ring needs."""
-    if entry.kind != "ring":
-        return entry.message
-    return re.sub(r" \(epoch [\d.]+\)|(?<=\()epoch [\d.]+, ", "", entry.message)
-
-
 def moment_words(at: datetime, *, dated: bool) -> str:
     return at.astimezone().strftime("%b %d %H:%M:%S" if dated else "%H:%M:%S")
 
@@ -93,7 +85,7 @@ def log_columns(*, dated: bool) -> Sequence[Column[LogRow]]:
         Column("time", 15 if dated else 8, 0, lambda row: (moment_words(row.entry.at, dated=row.dated), "")),
         Column("", 1, 0, _mark),
         Column("seen by", 9, 1, _seen_by),
-        Column("what happened", 20, 0, lambda row: (plain_message(row.entry), row.entry.colour), grows=True),
+        Column("what happened", 20, 0, lambda row: (row.entry.plain_message, row.entry.colour), grows=True),
     )
 
 

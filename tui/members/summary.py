@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from rich.text import Text
@@ -13,7 +12,6 @@ from peer.status.node_status import DOWN_WORDS, free_bytes
 from peer.status.verdict.opinions import sides
 from tui.clean import clean
 from tui.journal import Entry
-from tui.logs.logrows import plain_message
 from tui.model import LOOKS, Peer, share_words, size_words
 from tui.state import State
 from tui.widgets.spark import bar
@@ -119,5 +117,5 @@ def events_of(peer: Peer, journal: Iterable[Entry]) -> list[Entry]:
         else:
             subjects = [entry.about or entry.node]
         if own.intersection(subjects):
-            entries.append(replace(entry, message=plain_message(entry)))
+            entries.append(entry)
     return entries

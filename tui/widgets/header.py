@@ -1,4 +1,4 @@
-"""The lines above every page: which peer's view is shown and how old it is, the verdict, the pages. Pure."""
+"""The lines above every page: the verdict, which peer's view is shown, and the pages. Pure."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from rich.text import Text
 
-from tui.model import age_words, epoch_words, headline
+from tui.model import age_words, headline
 from tui.state import Outage, State
 
 STALE_AFTER_S = 3.0
@@ -14,27 +14,22 @@ STARTING_S = 10.0
 """A first answer may take this long before its absence is shown as an outage."""
 
 
-def view_line(
-    title: str, state: State, now: float, *, reported_at: float | None, paused: bool, width: int
-) -> Text:
-    """The top line: the title, the peer that answers, the epoch, and the data's age. Peer and epoch appear if they fit."""
-    text = Text(title, style="bold", no_wrap=True, overflow="crop")
-    if paused:
-        text.append("  PAUSED (p goes on)", style="bold yellow")
-    cluster = state.cluster
-    if cluster is None or reported_at is None:
-        return text
-    age_s = max(0.0, now - reported_at)
-    age = Text(f"  age {age_words(age_s)}", style="bold yellow" if age_s > STALE_AFTER_S else "not bold")
-    parts = [
-        f"  view of {state.answering or state.endpoint}",
-        f" ({state.endpoint})" if state.answering else ", which has not reported everything yet",
-        f"  epoch {epoch_words(cluster.epoch, cluster.record['epoch']['kind'])}",
-    ]
-    for part in parts:
-        if text.cell_len + len(part) + age.cell_len <= width:
-            text.append(part, style="not bold")
-    return text.append_text(age)
+def top_line(title: str, verdict: Text, state: State, *, age_s: float, paused: bool, width: int) -> Text:
+    """The title and the verdict, and at the right the peer that answers. Title and peer are left out unless they fit.
+
+    `age_s` is the age of the data on the screen. It is shown only once that data is stale.
+    """
+    left = Text.assemble(("PAUSED (p goes on)  " if paused else "", "bold yellow"), verdict)
+    right = Text(f"  {age_words(age_s)} old" if age_s > STALE_AFTER_S else "", style="bold yellow")
+    if left.cell_len + len(title) + 2 + right.cell_len <= width:
+        left = Text.assemble((f"{title}  ", "bold"), left)
+    if state.cluster is not None:
+        short = f"  view of {state.answering or state.endpoint}"
+        views = [f"{short} ({state.endpoint})", short] if state.answering else [short]
+        room = width - left.cell_len - right.cell_len
+        right = Text.assemble(next((view for view in views if len(view) <= room), ""), right)
+    left.truncate(width - right.cell_len, overflow="crop", pad=True)
+    return left.append_text(right)
 
 
 def verdict_line(state: State, now: float, *, unicode: bool) -> Text:

@@ -98,12 +98,12 @@ def entry_lines(lines: Sequence[FoldedEntry]) -> Text:
     for number, line in enumerate(lines):
         entry = line.entry
         text.append("\n" if number else "")
-        text.append(f"{entry.clock} ", style="bright_black")
+        text.append(f"{entry.clock} ", style="dim")
         if len(line.nodes) == 1 and entry.node and not _mentions(entry.message, entry.node):
             text.append(f"{entry.node}: ", style="bold")
-        text.append(entry.message, style=entry.colour)
+        text.append(entry.plain_message, style=entry.colour)
         if len(line.nodes) > 1:
-            text.append(f" ({len(line.nodes)} peers say so)", style="bright_black")
+            text.append(f" ({len(line.nodes)} peers say so)", style="dim")
     return text
 
 

@@ -65,7 +65,11 @@ def fitting(columns: Sequence[Column[T]], width: int) -> list[tuple[Column[T], i
 class Rows(ScrollView, Generic[T], can_focus=True):
     """`key` identifies a row. `empty` is shown while there are no rows."""
 
-    DEFAULT_CSS = "Rows { height: 1fr; scrollbar-size: 0 1; }"
+    COMPONENT_CLASSES: ClassVar[set[str]] = {"rows--cursor"}
+    DEFAULT_CSS = """
+    Rows { height: 1fr; scrollbar-size: 0 1; }
+    Rows > .rows--cursor { background: $primary 30%; }
+    """
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("up,k", "move(-1)", show=False),
         Binding("down,j", "move(1)", show=False),
@@ -156,8 +160,16 @@ class Rows(ScrollView, Generic[T], can_focus=True):
         if not 0 <= number < len(self._rows):
             return Strip.blank(width, self.rich_style)
         row = self._rows[number]
-        base = Style(dim=self._dim, reverse=number == self._cursor and self.has_focus)
+        base = Style(dim=self._dim)
+        if number == self._cursor and self.has_focus:
+            base += self._cursor_style()
         return self._line([column.cell(row) for column, _ in self._fit()], base, width)
+
+    def _cursor_style(self) -> Style:
+        """A tint keeps the colours of the cells. It cannot be seen without colours, or with only 16."""
+        if self.app.no_color or self.app.console.color_system in ("standard", "windows"):
+            return Style(reverse=True)
+        return Style(bgcolor=self.get_component_rich_style("rows--cursor").bgcolor, bold=True)
 
     def _fit(self) -> list[tuple[Column[T], int]]:
         columns = [

@@ -1,4 +1,4 @@
-"""Values over time, and parts of a whole, as one row of characters. Pure."""
+"""Values over time, and parts of a whole, as characters. Pure."""
 
 from __future__ import annotations
 
@@ -8,6 +8,9 @@ from math import ceil
 BLOCKS = "▁▂▃▄▅▆▇"
 PLAIN = "_.:|#"
 """The first character means exactly zero in both. There is no full block, which would touch the row above."""
+COLUMN = " ▁▂▃▄▅▆▇█"
+PLAIN_COLUMN = " _:#"
+"""A cell of a graph, from empty to full."""
 
 
 def sparkline(values: Sequence[float | None], width: int, *, unicode: bool) -> str:
@@ -17,6 +20,25 @@ def sparkline(values: Sequence[float | None], width: int, *, unicode: bool) -> s
     top = peak(shown)
     line = "".join(_step(value, top, steps) for value in shown)
     return line.rjust(max(width, 0))
+
+
+def graph(values: Sequence[float | None], width: int, height: int, *, unicode: bool) -> list[str]:
+    """Like `sparkline`, but `height` rows high. The top row comes first."""
+    steps = COLUMN if unicode else PLAIN_COLUMN
+    shown = values[-width:] if width > 0 else ()
+    top, per_row = peak(shown), len(steps) - 1
+    levels = [_level(value, top, height * per_row) for value in shown]
+    return [
+        "".join(steps[max(0, min(level - row * per_row, per_row))] for level in levels).rjust(width)
+        for row in reversed(range(height))
+    ]
+
+
+def _level(value: float | None, top: float, highest: int) -> int:
+    """0 for an unknown value, 1 for zero, and at least 2 for any other."""
+    if value is None:
+        return 0
+    return 1 if value <= 0 else max(2, round(value / top * highest))
 
 
 def peak(values: Sequence[float | None]) -> float:
@@ -33,7 +55,7 @@ def _step(value: float | None, top: float, steps: str) -> str:
 
 def bar(part: float, width: int, *, unicode: bool) -> str:
     """A part of a whole (0 to 1) as a bar. A part above 0 always fills at least one cell."""
-    full, empty = ("█", "░") if unicode else ("#", ".")
+    full, empty = ("■", "·") if unicode else ("#", ".")
     cells = round(max(0.0, min(part, 1.0)) * width)
     if part > 0:
         cells = max(1, cells)

@@ -26,7 +26,6 @@ from tui.model import (
     Cluster,
     age_words,
     cluster_of,
-    epoch_words,
     headline,
     share_words,
     shares,
@@ -40,7 +39,7 @@ def test_verdict_tolerance_epoch_and_peers_are_read_from_a_healthy_cluster() -> 
     """Goal: verdict, tolerated failures, epoch and peers of a healthy cluster are taken over."""
     seen = cluster_of(cluster())
     assert headline(seen) == "HEALTHY  tolerates 1 failure now"
-    assert (epoch_words(seen.epoch, seen.record["epoch"]["kind"]), seen.record["replicas"]) == ("1.3", 3)
+    assert (seen.epoch, seen.record["replicas"]) == ((1, 3), 3)
     assert [(peer.label, peer.name, peer.look.word) for peer in seen.peers] == [
         ("1", "peer-1", "alive"),
         ("2", "peer-2", "alive"),
@@ -167,7 +166,6 @@ def test_each_section_of_the_ring_has_the_state_of_its_worst_partition() -> None
         (age_words(600), "10 min"),
         (age_words(3 * 86400), "3 d"),
         (share_words(1 / 3), "33.3 %"),
-        (epoch_words((2, 7), "joint"), "2.7 joint"),
     ],
 )
 def test_sizes_ages_and_shares_are_shortened_with_the_right_unit(words: str, expected: str) -> None:

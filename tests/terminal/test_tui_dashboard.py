@@ -1,0 +1,129 @@
+"""The overview's panels, and self-healing on it and on the Repair page."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import pytest
+from textual.pilot import Pilot
+
+from peer.client import Event
+from peer.status.self_healing import mechanisms
+from tests.support.status.machines import Machines
+from tests.support.terminal import canned
+from tests.support.terminal.canned import degraded, healthy_events, play, screen, tell
+from tests.support.terminal.snapshots import told
+from tui.app import DevApp, TopApp
+from tui.background.mechanisms import TITLES
+
+PANELS = ("Health", "Ring", "Peers", "Self-healing", "Storage", "Traffic", "Events")
+ADDRESSES = [*((f"line {number}", "x" * 60) for number in range(7)), ("paste this", "atoll ls")]
+
+
+def requests(nodes: list[dict[str, Any]], **figures: Any) -> Event:
+    """The event `requests`. Each value of `figures` has one item for each node."""
+    each = [
+        {"id": node["id"]} | dict(zip(figures, values, strict=True))
+        for node, *values in zip(nodes, *figures.values(), strict=True)
+    ]
+    return Event("requests", {"all": 79, "errors": 0, "bytes_in": 0, "bytes_out": 0, "nodes": each})
+
+
+def healing_events() -> list[Event]:
+    """peer-2 is dead, 110 hints wait for it, and reads have made 5 repairs."""
+    nodes = degraded()["nodes"]
+    report = {"hints": {nodes[1]["id"]: 110}, "read_repairs": {"count": 5, "last_us": 0}}
+    event = requests(nodes, all=[41, None, 38], latency_ms=[2.1, None, 1500], hints=[0, 110, 0])
+    event.data["self_healing"] = mechanisms(nodes, {nodes[0]["id"]: {"healing": report}}, 30_000_000)
+    return [*healthy_events(degraded()), event]
+
+
+@pytest.mark.parametrize(("size", "panel"), [((80, 24), ()), ((80, 24), ADDRESSES), ((200, 60), ())])
+def test_load_hints_and_read_repairs_are_on_the_overview(size: tuple[int, int], panel: Any) -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        text = screen(app)
+        assert "● hinted handoff  110 hints wait for peer-2" in text
+        assert re.search("read repair .*5 stale copies, the last 30 s ago", text)
+        for row in (r"peer-1 < .* 41 +2.1 ms", r"peer-2 +✗ dead .* 110", r"peer-3 .* 38 +1.5 s"):
+            assert re.search(row, text), text
+        assert "2 of 3" in text and ("paste this" in text) == bool(panel)
+        if not panel:
+            assert all(re.search(f"─ ?{title} ?─", text) for title in PANELS), text
+
+    play(healing_events(), story, size=size, panel=panel)
+
+
+def test_a_large_ring_names_its_peers() -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        left = "".join(line[:68] for line in screen(app).splitlines()[10:40])
+        assert all(f"peer-{number}" in left for number in (1, 2, 3))
+
+    play(healthy_events(), story, size=(200, 60))
+
+
+def test_the_figures_that_an_older_peer_lacks_stay_blank() -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        text = screen(app)
+        assert all(re.search(f"{title} *$", text, re.MULTILINE) for title in TITLES)
+        assert " ms" not in text
+
+    assert tuple(mechanism["title"] for mechanism in mechanisms([], {}, 0)) == TITLES
+    play(told("killed", 12), story)
+
+
+def test_a_machine_has_the_sums_of_its_peers_and_the_latency_of_the_slowest() -> None:
+    document = Machines(2, 2, 2).told()
+    event = requests(document["nodes"], all=[10, 20] * 3, latency_ms=[2, 7] * 3, hints=[3, 4] * 3)
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        assert re.search(r" m1 +● alive .* 30 +7 ms +7 ", screen(app)), screen(app)
+
+    play([Event("cluster", document), event], story, size=(110, 34))
+
+
+def test_back_on_the_overview_its_figures_are_there_at_once() -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        before = screen(app)
+        await pilot.press("2")
+        await tell(app, pilot)
+        await pilot.press("1")
+        await pilot.pause()
+        assert screen(app) == before and "requests/s" in before
+
+    play(healing_events(), story, size=(100, 32))
+
+
+def test_a_resize_places_the_panels_anew() -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await pilot.resize_terminal(120, 40)
+        await pilot.pause()
+        assert screen(app).splitlines()[-2] == f"╰{'─' * 118}╯"
+
+    play(healing_events(), story)
+
+
+def test_the_repair_page_begins_with_each_mechanism_its_purpose_and_its_total() -> None:
+    events = healing_events()
+    repaired = {"id": "1", "kind": "repair", "message": "reads repaired 5 stale copies (read repair)"}
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await pilot.press("5")
+        await tell(app, pilot, Event("log", repaired))
+        first = screen(app).partition("Workers")[0]
+        assert all(mechanism["purpose"] in first for mechanism in events[-1].data["self_healing"])
+        assert "110 hints wait for peer-2" in first and "5 stale copies" in first
+        await pilot.resize_terminal(200, 60)
+        await tell(app, pilot)
+        assert re.search(r"Latest repairs.*\n│.* reads repaired 5", screen(app))
+
+    play(events, story)
+
+
+def test_under_dev_q_is_labelled_for_what_it_does(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        assert "q stop the cluster" in screen(app) and "quit" not in screen(app)
+        await pilot.press("q")
+
+    monkeypatch.setattr(canned, "TopApp", DevApp)
+    assert play(healthy_events(), story)._exit

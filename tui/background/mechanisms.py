@@ -1,0 +1,54 @@
+"""The four mechanisms of self-healing, in the peers' own words, for the overview and the Repair page. Pure."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rich.text import Text
+from textual.geometry import Size
+
+from tui.clean import printable
+from tui.model import colour_of
+from tui.state import State
+
+if TYPE_CHECKING:
+    from peer.reports.records import Mechanism
+
+TITLES = ("hinted handoff", "read repair", "anti-entropy", "moving data")
+"""Shown without figures if the peer that answers is too old to send them."""
+TITLE_WIDTH = 18
+FIGURES_WIDTH = 44
+GAP = 3
+
+
+def mechanism_lines(state: State, size: Size, *, unicode: bool) -> list[Text]:
+    """A line for each mechanism. Its purpose stands beside it or below it, if there is room for that."""
+    mechanisms = state.requests.get("self_healing") if state.requests is not None else None
+    if not mechanisms:
+        return [Text(f"  {title}", style="bold") for title in TITLES]
+    figures = [_figures(mechanism, size.width, unicode=unicode) for mechanism in mechanisms]
+    purposes = [Text(printable(mechanism["purpose"]), style="dim") for mechanism in mechanisms]
+    column = max(TITLE_WIDTH + FIGURES_WIDTH, *(line.cell_len + GAP for line in figures))
+    lines = []
+    for line, purpose in zip(figures, purposes, strict=True):
+        if column + max(map(len, purposes)) <= size.width:
+            lines.append(Text.assemble(line, " " * (column - line.cell_len), purpose))
+        elif size.height >= 2 * len(mechanisms):
+            lines += [line, Text.assemble("  ", purpose)]
+        else:
+            lines.append(line)
+    return lines
+
+
+def _figures(mechanism: Mechanism, width: int, *, unicode: bool) -> Text:
+    """What the mechanism does now, and its total. If only one of them fits, the total shows while nothing waits."""
+    is_active = mechanism.get("active", False)
+    colour = "" if not is_active else "cyan" if mechanism["look"] == "fine" else colour_of(mechanism["look"])
+    mark = ("○●" if unicode else "-*")[is_active]
+    now = Text(printable(mechanism["now"]), style=f"bold {colour}" if is_active else "")
+    total = Text(printable(mechanism["total"]) if mechanism["done"] else "")
+    parts = [part for part in (now, total) if part]
+    if len(parts) == 2 and TITLE_WIDTH + now.cell_len + len("; ") + total.cell_len > width:
+        parts = [now if mechanism["waiting"] else total]
+    title = printable(mechanism["title"]).ljust(TITLE_WIDTH - 2)
+    return Text.assemble((f"{mark} ", colour or "bright_black"), (title, "bold"), Text("; ").join(parts))
