@@ -23,6 +23,8 @@ HELLO = "Hello, Atoll"
 STATUS = "atoll status\n"
 UNTIL_DEAD = "until atoll status | grep 'one peer down' > /dev/null; do sleep 1; done\n"
 """The README lets the reader wait before it shows the status."""
+START = "atoll dev start peer-2\n"
+UNTIL_READY = "until curl -sf http://127.0.0.1:7411/ready > /dev/null; do sleep 0.2; done\n"
 
 
 def install(directory: Path) -> Path:
@@ -47,6 +49,7 @@ def test_the_commands_for_the_local_cluster(tmp_path: Path) -> None:
     assert make_run == "make run\n" and "$(BIN)/atoll dev\n" in (ROOT / "Makefile").read_text()
     base = free_base(10)
     tour = "".join(UNTIL_DEAD + block if block == STATUS else block for block in blocks)
+    tour = tour.replace(START, START + UNTIL_READY)
     tour = re.sub(r"\b74(\d\d)\b", lambda port: str(base + int(port[1])), tour)
     atoll = install(tmp_path)
     script = ["set -e", f"cd {tmp_path}", "trap 'kill $(jobs -p) 2>&- || :' EXIT", tour, "wait $!"]
@@ -63,18 +66,18 @@ def test_the_commands_for_the_local_cluster(tmp_path: Path) -> None:
     try:
         wait_until(lambda: dev.poll() is not None or "Ctrl-C stops them" in log.read_text())
         assert dev.poll() is None, log.read_text()
-        with Terminal(tmp_path, ["bash", "-c", "\n".join(script)], environment, rows=100) as terminal:
-            terminal.wait_for("atoll top", "HEALTHY", "4 of 4", "extra")
+        with Terminal(tmp_path, ["bash", "-c", "\n".join(script)], environment, rows=150) as terminal:
+            terminal.wait_for("atoll top", "HEALTHY", "4 of 4", "spare", "1 stale copy")
             terminal.press("3")
             terminal.wait_for("Each band is one copy")
             terminal.press("q")
-            terminal.wait_for("Type extra to remove it")
-            terminal.press("extra", "Enter")
+            terminal.wait_for("Type spare to remove it")
+            terminal.press("spare", "Enter")
             wait_until(lambda: terminal.exit_code is not None)
             assert terminal.exit_code == 0
             screen = terminal.screen()
             assert screen.count(HELLO) == 3 and '"key": "LICENSE", "size": 13' in screen
-            assert status in screen
+            assert status in screen and "Hello again" in screen
             listed = re.findall(r"^[\d-]{10} [\d:]{8} +\d+ (\S+)$", screen, re.MULTILINE)
             assert listed == ["LICENSE", "README.md", "from-aws.md", "hello.txt"]
     finally:
