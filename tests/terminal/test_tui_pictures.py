@@ -21,6 +21,7 @@ from tui.app import TopApp
 def utc(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Set the time zone to UTC, because the journal shows local times, and allow colours."""
     monkeypatch.setenv("TZ", "UTC")
+    monkeypatch.setenv("TERM", "xterm-256color")
     monkeypatch.delenv("NO_COLOR", raising=False)
     time.tzset()
     yield
