@@ -19,6 +19,11 @@ def families(replica: Replica, chunks: Chunks, healing: Healing) -> Families:
     yield from of_workers(healing.workers.statuses())
     yield from _hints(chunks.hints)
     told = healing.info()
+    yield counter(
+        "atoll_read_repairs",
+        "Stale rows of metadata, and missing or damaged chunks, that were repaired because of a read.",
+        told["read_repairs"]["count"],
+    )
     yield from _lacking(told)
     yield from coding.of_peer(told)
     for part, counts in (

@@ -35,11 +35,11 @@ class CodingReport(TypedDict):
 
 
 class TallyReport(TypedDict):
-    """Repairs that the peer has completed since its start."""
+    """Work that the peer has completed since its start."""
 
     count: int
     last_us: int
-    """When it made the last one; 0 if it has made none."""
+    """When it last did some; 0 if it has done none."""
 
 
 class HealingReport(TypedDict, total=False):
@@ -76,11 +76,13 @@ class HealingReport(TypedDict, total=False):
     hints: dict[str, int]
     """By member, the hints kept for it."""
     collecting: bool
-    """Whether living members may still keep hints for it. This and the next two are absent up to 0.33.1."""
+    """Whether living members may still keep hints for it. This and the next three are absent up to 0.33.1."""
     read_repairs: TallyReport
     """Stale rows that its reads have repaired on any owner, and chunks that it has fetched because a read missed them."""
     fetched: TallyReport
     """Rows and chunks that anti-entropy has fetched, other than after a read or a change of the ring."""
+    taken_over: TallyReport
+    """Partitions that it has gained, and whose metadata it has merged."""
     hints_full: list[str]
     """The members for which it keeps no further chunks."""
     dropped_s: float | None

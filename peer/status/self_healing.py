@@ -32,7 +32,7 @@ class _Total(NamedTuple):
     """The sum of one tally over all peers."""
 
     done: int | None
-    """None if it is 0, but older peers may have made repairs that they do not count."""
+    """None if it is 0, but older peers may have done work that they do not count."""
     is_partial: bool
     ago_s: float
 
@@ -40,14 +40,14 @@ class _Total(NamedTuple):
     def is_recent(self) -> bool:
         return bool(self.done) and self.ago_s < RECENT_S
 
-    def text(self, adjective: str) -> str:
+    def text(self, singular: str, plural: str) -> str:
         """As in "5 stale copies, the last 3 s ago". A plus sign says that older peers may have done more."""
         if not self.done:
             return "" if self.done is None else "none so far"
         ago = f"{max(1, round(self.ago_s))} s" if self.ago_s < 10 else seconds_text(self.ago_s)
         if self.done == 1 and not self.is_partial:
-            return f"1 {adjective} copy, {ago} ago"
-        return f"{self.done:,}{'+' if self.is_partial else ''} {adjective} copies, the last {ago} ago"
+            return f"1 {singular}, {ago} ago"
+        return f"{self.done:,}{'+' if self.is_partial else ''} {plural}, the last {ago} ago"
 
 
 def mechanisms(nodes: Sequence[Node], reports: Mapping[str, Report], now_us: int) -> list[Mechanism]:
@@ -61,7 +61,7 @@ def mechanisms(nodes: Sequence[Node], reports: Mapping[str, Report], now_us: int
         _hinted_handoff(peers, nodes, hints_by_target(nodes, reports)),
         _read_repair(peers, now_us),
         _anti_entropy(peers, now_us),
-        _moving_data(peers, _moving_partitions(nodes, reports)),
+        _moving_data(peers, _moving_partitions(nodes, reports), now_us),
     ]
 
 
@@ -73,10 +73,15 @@ def hints_by_target(nodes: Sequence[Node], reports: Mapping[str, Report]) -> Cou
     return hints
 
 
+def hints_delivered(healing: HealingReport) -> int:
+    """The hints that this peer has fetched. Their keepers' count would include those that were only redirected."""
+    handoff = _worker(healing, "hints")
+    return handoff["done"] if handoff else 0
+
+
 def _hinted_handoff(peers: Sequence[_Peer], nodes: Sequence[Node], hints: Counter[str]) -> Mechanism:
     waiting = hints.total()
-    # The targets count deliveries. A keeper's own count includes the hints that it redirects after a change of the ring.
-    done = _done(peers, "hints")
+    done = sum(hints_delivered(peer.healing) for peer in peers)
     targets = [node for node in nodes if node["id"] in hints]
     is_paused = any(peer.name == node["name"] for peer in _paused(peers, "hints") for node in targets)
     now = "nothing waits"
@@ -86,7 +91,7 @@ def _hinted_handoff(peers: Sequence[_Peer], nodes: Sequence[Node], hints: Counte
     return {
         "name": "hinted_handoff",
         "title": "hinted handoff",
-        "purpose": "Peers note each write that another one misses. It fetches them on return.",
+        "purpose": "Peers note the writes that another one misses, so that it can catch up.",
         "waiting": waiting,
         "done": done,
         "now": now,
@@ -106,7 +111,7 @@ def _read_repair(peers: Sequence[_Peer], now_us: int) -> Mechanism:
         "waiting": None if total.done is None else 0,
         "done": total.done,
         "now": "" if total.done is None else now,
-        "total": total.text("stale"),
+        "total": total.text("stale copy", "stale copies"),
         "active": total.is_recent,
         "look": FINE,
     }
@@ -136,14 +141,14 @@ def _anti_entropy(peers: Sequence[_Peer], now_us: int) -> Mechanism:
         "waiting": missing,
         "done": total.done,
         "now": now,
-        "total": total.text("fetched"),
+        "total": total.text("copy fetched", "copies fetched"),
         "active": bool(missing or behind or total.is_recent),
         "look": CAUTION if paused or missing else FINE,
     }
 
 
-def _moving_data(peers: Sequence[_Peer], partitions: int) -> Mechanism:
-    done = _done(peers, "transition")
+def _moving_data(peers: Sequence[_Peer], partitions: int, now_us: int) -> Mechanism:
+    total = _total([peer.healing.get("taken_over") for peer in peers], now_us)
     codings = [peer.healing["coding"] for peer in peers if peer.is_living and "coding" in peer.healing]
     fragments = sum(coding["misplaced"] for coding in codings)
     is_paused = partitions > 0 and bool(_paused(peers, "transition") or _paused(peers, "anti-entropy"))
@@ -156,9 +161,9 @@ def _moving_data(peers: Sequence[_Peer], partitions: int) -> Mechanism:
         "title": "moving data",
         "purpose": "When a peer joins or is removed, partitions move to their new owners.",
         "waiting": partitions,
-        "done": done,
+        "done": total.done,
         "now": now,
-        "total": f"{counted(done, 'partition')} taken over" if done else "none so far",
+        "total": total.text("partition moved", "partitions moved"),
         "active": bool(partitions or fragments),
         "look": CAUTION if is_paused else FINE,
     }
@@ -173,7 +178,7 @@ def _moving_partitions(nodes: Sequence[Node], reports: Mapping[str, Report]) -> 
 
 
 def _total(tallies: Sequence[TallyReport | None], now_us: int) -> _Total:
-    """`tallies` has None for each peer whose version does not count these repairs."""
+    """`tallies` has None for each peer whose version does not count this work."""
     known = [tally for tally in tallies if tally is not None]
     is_partial = len(known) < len(tallies)
     count = sum(tally["count"] for tally in known)
@@ -181,16 +186,12 @@ def _total(tallies: Sequence[TallyReport | None], now_us: int) -> _Total:
     return _Total(None if is_partial and not count else count, is_partial, (now_us - last_us) / SECOND_US)
 
 
-def _done(peers: Sequence[_Peer], worker: str) -> int:
-    return sum(status["done"] for peer in peers if (status := worker_in(peer.healing, worker)))
-
-
 def _paused(peers: Sequence[_Peer], worker: str) -> list[_Peer]:
-    statuses = [(peer, worker_in(peer.healing, worker)) for peer in peers if peer.is_living]
+    statuses = [(peer, _worker(peer.healing, worker)) for peer in peers if peer.is_living]
     return [peer for peer, status in statuses if status and status["state"] == "paused"]
 
 
-def worker_in(healing: HealingReport, name: str) -> WorkerReport | None:
+def _worker(healing: HealingReport, name: str) -> WorkerReport | None:
     return next((worker for worker in healing.get("workers", ()) if worker["name"] == name), None)
 
 

@@ -24,6 +24,7 @@ def test_an_operator_can_change_the_ring_and_a_viewer_can_only_look(
         for key, words in (
             ("4", "Gossip: which peers consider each other alive"),
             ("3", "partitions, 3 copies each"),
+            ("5", "A read that finds a stale, missing or damaged copy has it replaced."),
             ("6", "has started, version"),
         ):
             page.keyboard.press(key)

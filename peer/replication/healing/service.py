@@ -374,6 +374,7 @@ class Healing:
             "collecting": self.handoff.is_collecting,
             "read_repairs": report_of(self._replica.registers.repairs, self.anti_entropy.read_repairs),
             "fetched": report_of(self.anti_entropy.fetched),
+            "taken_over": report_of(self.transition.taken_over),
             "hints_full": [m for m in hints.kept if not hints.room_for(m, DEFAULT_CHUNK_BYTES)],
             "dropped_s": None if dropped_at_s is None else self._replica.env.now() - dropped_at_s,
             "missing": self._missing,

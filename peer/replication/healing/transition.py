@@ -41,6 +41,7 @@ from peer.replication.keys import partition_in, ranges_of
 from peer.replication.messages import Items, MergedOk
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
+from peer.replication.tally import Tally
 from ring.changes import ChangeRefused, completed, differing, rebalanced, removed, settled
 from ring.epoch import Epoch
 from ring.members import LEAVING
@@ -100,6 +101,8 @@ class Transition(Worker):
         self._unbalanced = False
         self._leftovers_at: int | None = 0  # where the search for rows not owned continues; None: ended
         self._recovered = 0  # the last generation that all other members are known to have merged
+        self.taken_over = Tally(self.env)
+        """The merged partitions that this peer did not own before. Owners that stay merge, too."""
         self.detail = {"partitions": 0, "merged": 0, "settled": 0, "discarded": 0, "others": 0}
         replica.serve(messages.Merged, self._on_merged)
         replica.serve(messages.Floors, self._on_floors)
@@ -318,12 +321,16 @@ class Transition(Worker):
         floors = await self._merging.floors(tag, sources, partitions)
         if not self._is_current(tag):
             return
+        previous, me = self._replica.epoch.previous, self._replica.me
+        assert previous is not None
+        gained = sum(me not in previous.owners(partition) for partition in partitions)
         await self._advance(tag, partitions, IS_MERGED, floors)
         if self._tag == tag:
             done = set(partitions)
             self._todo = deque(partition for partition in self._todo if partition not in done)
             self.detail["merged"] += len(done)
             self.did(len(done))
+            self.taken_over.add(gained)
 
     def _sources(self, epoch: Epoch, partition: int) -> tuple[str, ...]:
         """The majority of the old owners from which to merge a partition; empty if too few are alive.

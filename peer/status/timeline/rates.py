@@ -88,6 +88,8 @@ class Rates:
         recent = self._histograms.setdefault(member, deque())
         if recent and uptime_s < recent[-1][0]:  # it was restarted
             recent.clear()
+        if not recent:
+            recent.append((0.0, [0] * len(counts)))  # a young peer's requests count from its start
         recent.append((uptime_s, counts))
         while recent[0][0] < uptime_s - LATENCY_OVER_S:
             recent.popleft()

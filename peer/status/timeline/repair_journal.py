@@ -12,7 +12,7 @@ from peer.base.backoff import Backoff
 from peer.base.words import counted
 from peer.membership.service import MemberView
 from peer.reports.report import HealingReport
-from peer.status.self_healing import worker_in
+from peer.status.self_healing import hints_delivered
 from peer.status.timeline.journal import INFO, REPAIR, Journal
 
 DELAY: Final = Backoff(4.0, 2400.0)
@@ -90,8 +90,7 @@ class RepairJournal:
         self._hints_kept = healing.get("hints", {})
         self._note_kept_hints()
 
-        handoff = worker_in(healing, "hints")
-        self._hints.observe(handoff["done"] if handoff else 0, now_s)
+        self._hints.observe(hints_delivered(healing), now_s)
         if not healing.get("collecting") and (count := self._hints.take_if_due(now_s)):
             message = f"{name} has caught up on {counted(count, 'hint')} (hinted handoff)"
             self._journal.note(INFO, REPAIR, "hints_delivered", message, (name,))

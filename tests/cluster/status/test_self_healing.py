@@ -125,3 +125,16 @@ def test_a_busy_healthy_cluster_counts_nearly_no_read_repairs(tmp_path: Path) ->
             list(pool.map(work, range(9)))
         event = event_when(world, "read_repair", bool)
         assert figures(event, "read_repair")["done"] - before <= 3
+
+
+def test_each_partition_that_a_new_peer_gains_counts_once(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path) as world, world.client() as client:
+        client.create_bucket("files")  # an empty cluster changes its ring without moving anything
+        before = figures(event_when(world, "moving_data", lambda moves: not moves["active"]), "moving_data")
+        world.layout = world.layout.grown()
+        world.start(3)
+        event = event_when(
+            world, "moving_data", lambda moves: moves["done"] > before["done"] and not moves["active"]
+        )
+        gained = world.json_of("/v1/cluster/nodes/peer-4")["partitions"]
+        assert figures(event, "moving_data")["done"] - before["done"] == gained

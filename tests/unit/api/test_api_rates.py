@@ -44,5 +44,5 @@ def test_the_latency_is_the_median_of_the_last_ten_seconds() -> None:
     assert latency_ms(100, fast=50, slow=0) is None
     assert latency_ms(105, fast=90, slow=0) == 0.25
     assert latency_ms(112, fast=90, slow=2) == 7.5
-    assert latency_ms(1, fast=0, slow=0) is None
+    assert latency_ms(1, fast=2, slow=0) == 0.25
     assert rates.event("", [node("a")], {})["nodes"][0]["latency_ms"] is None

@@ -23,6 +23,7 @@ NOW_US = 10**15
 IDS = [f"{number:016x}" for number in range(5)]
 """The last one is a former member."""
 COUNTS = st.sampled_from([0, 0, 1, 5, 110, 9999])
+TALLY_FIELDS = ("read_repairs", "fetched", "taken_over")
 TALLIES = st.fixed_dictionaries({"count": COUNTS, "last_us": st.integers(NOW_US - 10**10, NOW_US + 10**6)})
 
 
@@ -44,7 +45,7 @@ def reports(draw: st.DrawFn) -> dict[str, Any]:
         ],
     }
     if draw(st.booleans()):
-        healing |= {"read_repairs": draw(TALLIES), "fetched": draw(TALLIES)}
+        healing |= {field: draw(TALLIES) for field in TALLY_FIELDS}
     return {"healing": healing, "pending": draw(st.binary(max_size=4))}
 
 
@@ -71,7 +72,7 @@ def test_the_mechanisms_match_the_schema_and_fit_their_columns(cluster: tuple[An
     ]
     for mechanism in found:
         assert (
-            len(mechanism["purpose"]) <= 76 and len(mechanism["now"]) <= 50 and len(mechanism["total"]) <= 45
+            len(mechanism["purpose"]) <= 76 and len(mechanism["now"]) <= 50 and len(mechanism["total"]) <= 47
         )
         assert (mechanism["total"] == "") == (mechanism["done"] is None)
         assert not mechanism["done"] or mechanism["total"].startswith(f"{mechanism['done']:,}")
@@ -80,9 +81,8 @@ def test_the_mechanisms_match_the_schema_and_fit_their_columns(cluster: tuple[An
 
 @given(clusters())
 def test_older_peers_never_cause_a_false_zero(cluster: tuple[Any, Any]) -> None:
-    _, read_repair, anti_entropy, _ = mechanisms(*cluster, NOW_US)
     healings = [report["healing"] for report in cluster[1].values() if report]
-    for mechanism, field in ((read_repair, "read_repairs"), (anti_entropy, "fetched")):
+    for mechanism, field in zip(mechanisms(*cluster, NOW_US)[1:], TALLY_FIELDS, strict=True):
         counted = sum(healing[field]["count"] for healing in healings if field in healing)
         has_older_peer = any(field not in healing for healing in healings)
         assert mechanism["done"] == (None if has_older_peer and not counted else counted)
@@ -102,6 +102,7 @@ def healing(hints: int = 0, read_repairs: int = 0, **more: Any) -> Any:
         "workers": [worker("hints", hints), worker("anti-entropy", 3712)],
         "read_repairs": {"count": read_repairs, "last_us": NOW_US - 3_000_000},
         "fetched": {"count": 0, "last_us": 0},
+        "taken_over": {"count": 0, "last_us": 0},
         **more,
     }
 
