@@ -47,6 +47,12 @@ if TYPE_CHECKING:
 REDRAW_S = 1.0
 URGENT_DELAY_S = 0.1
 """Delay of the redraw after an urgent event, so that a burst of events is drawn once."""
+LIGHT_COLOURS = TerminalTheme(
+    background=(255, 255, 255),
+    foreground=(0, 0, 0),
+    normal=[(96, 96, 96), (176, 32, 32), (30, 110, 30), (150, 85, 0), (50, 90, 190), (122, 62, 157), (0, 110, 150), (0, 0, 0)],
+)  # fmt: skip
+"""Textual's own yellow and green are hard to read on a light background."""
 URGENT = frozenset({"connected", "unreachable", "cluster", "membership", "epoch", "ring"})
 
 
@@ -95,6 +101,7 @@ class TopApp(Top, ReportsWorkerErrors):
         state: State | None = None,
     ) -> None:
         super().__init__()
+        self.ansi_theme_light = LIGHT_COLOURS
         if self.no_color:  # Textual would turn red, and so every alarm, into a grey that is almost black
             self.ansi_theme_dark = TerminalTheme(
                 (0, 0, 0), (255, 255, 255), [(150, 150, 150), *[(255, 255, 255)] * 7]

@@ -24,10 +24,10 @@ if TYPE_CHECKING:
 DASH = "-"
 LABELS = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 
-# These avoid the green, yellow and red that show states.
+# These avoid the green, yellow and red that show states, and can be read on dark and on light terminals.
 PEER_COLOURS = (
     "#4e9fe5", "#c77dff", "#2ec4b6", "#f28ab2", "#a3b18a", "#f4a259",
-    "#8d99ae", "#b08968", "#a5dcf5", "#d957b5", "#e3d0b4", "#7f7bf0",
+    "#8d99ae", "#b08968", "#3fb0d9", "#d957b5", "#b8a25e", "#7f7bf0",
 )  # fmt: skip
 
 

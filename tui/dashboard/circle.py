@@ -187,7 +187,7 @@ def _write_names(cells: Drawing, arcs: Sequence[Arc]) -> None:
         if drawn and (row, is_right) not in taken:
             taken.add((row, is_right))
             first = drawn[-1] + 2 if is_right else drawn[0] - 1 - len(arc.name)
-            cells[row][first : first + len(arc.name)] = [Cell(char, arc.colour) for char in arc.name]
+            cells[row][first : first + len(arc.name)] = map(Cell, arc.name)
 
 
 def _write_middle(cells: Drawing, lines: Sequence[str]) -> None:
