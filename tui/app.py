@@ -18,6 +18,7 @@ from rich.terminal_theme import TerminalTheme
 from rich.text import Text
 from textual.app import App, ComposeResult, SystemCommand
 from textual.binding import Binding, BindingType
+from textual.color import Color
 from textual.command import CommandPalette
 from textual.filter import LineFilter
 from textual.screen import Screen
@@ -50,8 +51,11 @@ URGENT_DELAY_S = 0.1
 LIGHT_COLOURS = TerminalTheme(
     background=(255, 255, 255),
     foreground=(0, 0, 0),
-    normal=[(96, 96, 96), (176, 32, 32), (30, 110, 30), (150, 85, 0), (50, 90, 190), (122, 62, 157), (0, 110, 150), (0, 0, 0)],
-)  # fmt: skip
+    normal=[
+        Color.parse(colour).rgb
+        for colour in ("#606060", "#b02020", "#1e6e1e", "#965500", "#325abe", "#7a3e9d", "#006e96", "#000000")
+    ],
+)
 """Textual's own yellow and green are hard to read on a light background."""
 URGENT = frozenset({"connected", "unreachable", "cluster", "membership", "epoch", "ring"})
 
