@@ -13,7 +13,7 @@ from functools import partial
 from itertools import cycle
 from typing import TYPE_CHECKING, Literal
 
-from peer.base.words import seconds_text, share_text, size_text
+from peer.base.words import rate_text, seconds_text, share_text, size_text
 from peer.status.node_status import used_part
 from peer.status.summary.facts import is_only_moving
 from tui import reading
@@ -236,8 +236,5 @@ age_words = partial(seconds_text, unknown=DASH)
 share_words = partial(share_text, unknown=DASH)
 
 
-def rate_words(value: float | None) -> str:
-    """A decimal is shown only below 10."""
-    if value is None:
-        return DASH
-    return f"{value:,.0f}" if value >= 10 or value == int(value) else f"{value:.1f}"
+def figure_words(value: float | None) -> str:
+    return DASH if value is None else rate_text(value)

@@ -106,17 +106,7 @@ class WorkersView:
             raise NotFound(
                 f"no command {verb[:80]!r} for workers; there are {', '.join(VERBS)}", code="NoSuchPath"
             )
-        # Some workers run only on some peers, such as `adoption` and `compaction`.
-        reports = (await self._cluster.poll_reports()).values()
-        running = [
-            status["name"] for report in reports for status in report.get("healing", {}).get("workers", ())
-        ]
-        known = dict.fromkeys([*self._workers.known, *running])
-        if worker != ALL and worker not in known:
-            raise NotFound(
-                f"there is no worker {worker[:80]!r}; there are {', '.join(known)}", code="NoSuchWorker"
-            )
-        names = list(known) if worker == ALL else [worker]
+        names = [worker] if worker in self._workers.known else await self._names_on_any_peer(worker)
         members = [self._cluster.find(node)] if node is not None else self._members()
         message = messages.Workers(0, verb, names, value)
         ids = [member.id for member in members]
@@ -138,6 +128,17 @@ class WorkersView:
             if member.id not in replies
         ]
         return with_states({"workers": workers, "failed": failed})
+
+    async def _names_on_any_peer(self, worker: str) -> list[str]:
+        """The workers that a name or ALL stands for. Some run only on some peers, such as `adoption` and `compaction`."""
+        known = dict.fromkeys(self._workers.known)
+        for report in (await self._cluster.poll_reports()).values():
+            known |= dict.fromkeys(status["name"] for status in report.get("healing", {}).get("workers", ()))
+        if worker != ALL and worker not in known:
+            raise NotFound(
+                f"there is no worker {worker[:80]!r}; there are {', '.join(known)}", code="NoSuchWorker"
+            )
+        return list(known) if worker == ALL else [worker]
 
     def _members(self) -> list[Member]:
         return in_order(self._replica.epoch.members)

@@ -144,7 +144,7 @@ async def check_top(app: TopApp, pilot: Pilot[None]) -> None:
         headline = state["summary"]["title" if state["summary"]["look"] == "act" else "tolerance"]
         for words in (*words_of(state), f"{state['verdict'].upper()} {headline}"):
             assert words in shown
-        assert re.findall(r"\d peer-\d(?: <)? \S (\w+(?: \w+)?) rack", shown) == [
+        assert re.findall(r"\d peer-\d(?: <)? \S ([a-z]+(?: [a-z]+)?) ", shown) == [
             word for word, _ in standings_of(state)
         ]
         assert app.state.cluster is not None
@@ -257,7 +257,7 @@ def test_status_and_top_of_either_version_work_with_peers_of_the_other(tmp_path:
             shown = printed(world, *pair, "status")
             assert "degraded: tolerates no further failure now" in shown and "peer-3 dead" in shown
             top.press("5")
-            top.wait_for("on 2 peers", "did not answer: peer-3")
+            top.wait_for("on 2 peers", "did not answer", "peer-3")
         assert "May another peer fail? Not now" in printed(world, None, 1, "status")
         if commit != BEFORE_RELEASE:
             for top in tops:

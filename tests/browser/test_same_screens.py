@@ -84,7 +84,7 @@ async def of_top(app: TopApp, pilot: Pilot[None]) -> Facts:
         await tell(app, pilot)
         pages.append(screen(app))
     overview, peers, ring = pages
-    word, tolerance = flat(overview.splitlines()[1]).split(" ", 2)[1:]
+    word, tolerance = re.search(r"([A-Z]+)  (.*?)  ", overview).groups()
     return table(peers) | {
         "verdict": (word.lower(), tolerance),
         "answers": answers(overview),
@@ -100,7 +100,7 @@ async def of_top(app: TopApp, pilot: Pilot[None]) -> Facts:
             for match in re.finditer(rf"(\w) +(peer-\d) +({SHARE})", line)
         },
         "partitions": {
-            word: int(count) for word, count in re.findall(rf"({CLASSES}) ([1-9]\d*)", ring.splitlines()[3])
+            word: int(count) for word, count in re.findall(rf"({CLASSES}) ([1-9]\d*)", ring.splitlines()[2])
         },
         "progress": progress(ring),
         "transfers": set(re.findall(r"\d+ (?:from|to) peer-\d", ring)),

@@ -42,13 +42,15 @@ def mechanism_lines(state: State, size: Size, *, unicode: bool) -> list[Text]:
 
 def _figures(mechanism: Mechanism, width: int, *, unicode: bool) -> Text:
     """What the mechanism does now, and its total. If only one of them fits, the total shows while nothing waits."""
-    is_active = mechanism.get("active", False)
-    colour = "" if not is_active else "cyan" if mechanism["look"] == "fine" else colour_of(mechanism["look"])
-    mark = ("○●" if unicode else "-*")[is_active]
-    now = Text(printable(mechanism["now"]), style=f"bold {colour}" if is_active else "")
+    now = Text(printable(mechanism["now"]))
+    mark = Text("○ " if unicode else "- ", style="bright_black")
+    if mechanism.get("active"):
+        colour = "cyan" if mechanism["look"] == "fine" else colour_of(mechanism["look"])
+        now.stylize(f"bold {colour}")
+        mark = Text("● " if unicode else "* ", style=colour)
     total = Text(printable(mechanism["total"]) if mechanism["done"] else "")
     parts = [part for part in (now, total) if part]
     if len(parts) == 2 and TITLE_WIDTH + now.cell_len + len("; ") + total.cell_len > width:
         parts = [now if mechanism["waiting"] else total]
     title = printable(mechanism["title"]).ljust(TITLE_WIDTH - 2)
-    return Text.assemble((f"{mark} ", colour or "bright_black"), (title, "bold"), Text("; ").join(parts))
+    return Text.assemble(mark, (title, "bold"), Text("; ").join(parts))

@@ -25,9 +25,8 @@ def health_lines(state: State, size: Size, *, unicode: bool, is_large: bool) -> 
     if is_large and rows and column + MIN_COLUMN <= size.width:
         reasons = _reasons(state, Size(size.width - column, size.height), unicode=unicode)
         pairs = zip_longest(rows, reasons, fillvalue=Text())
-        return [Text.assemble(row, " " * (column - row.cell_len), reason) for row, reason in pairs][
-            -size.height :
-        ]
+        lines = [Text.assemble(row, " " * (column - row.cell_len), reason) for row, reason in pairs]
+        return lines[-size.height :]
     # Reasons are given in full only if they are brief, since the other panels need the rows.
     reasons = _reasons(
         state, Size(size.width, min(size.height // 2, size.height - len(rows))), unicode=unicode

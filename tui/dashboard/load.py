@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Literal
 
 from peer.base.words import used_text
 from tui.members.peers import PEER_COLUMNS, PeerRow, machine_columns
-from tui.model import Peer, age_words, colour_of, rate_words
+from tui.model import Peer, age_words, colour_of, figure_words
 from tui.state import PEER_HISTORY, State
 from tui.widgets.rows import Cell, Column
 from tui.widgets.spark import bar, sparkline
@@ -77,14 +77,14 @@ def _reported(nodes: Sequence[NodeRates], field: Literal["all", "latency_ms", "h
 
 def _requests(nodes: Sequence[NodeRates]) -> Cell:
     rates = _reported(nodes, "all")
-    return rate_words(sum(rates)) if rates else "", ""
+    return figure_words(sum(rates)) if rates else "", ""
 
 
 def _latency(nodes: Sequence[NodeRates]) -> Cell:
     """Of a machine, that of its slowest peer."""
     if (median_ms := max(_reported(nodes, "latency_ms"), default=None)) is None:
         return "", ""
-    return f"{rate_words(median_ms)} ms" if median_ms < 1000 else age_words(median_ms / 1000), ""
+    return f"{figure_words(median_ms)} ms" if median_ms < 1000 else age_words(median_ms / 1000), ""
 
 
 def _hints(nodes: Sequence[NodeRates]) -> Cell:

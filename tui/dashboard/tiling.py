@@ -4,12 +4,11 @@ The panels cover the page without gap or overlap. A large terminal has the arran
 
     health                       health
     ring    | peers              ring    | peers
-            | healing                    | healing
-    storage | traffic            storage | traffic
-    addresses                    addresses
-    events                       events
-
-There, the ring also takes the rows that the traffic has and the storage does not need.
+    ring    | healing            ring    | healing
+    storage | traffic            ring    | traffic
+    addresses                    storage | traffic
+    events                       addresses
+                                 events
 """
 
 from __future__ import annotations

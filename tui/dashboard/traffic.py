@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from rich.text import Text
 from textual.geometry import Size
 
-from tui.model import rate_words, size_words
+from tui.model import figure_words, size_words
 from tui.state import State
 from tui.widgets.spark import graph, peak, sparkline
 
@@ -31,14 +31,14 @@ class Series:
     colour: str
 
 
-REQUESTS = Series("requests/s", ("all",), rate_words, "cyan")
+REQUESTS = Series("requests/s", ("all",), figure_words, "cyan")
 BYTES = Series(
     "bytes/s",
     ("bytes_in", "bytes_out"),
     lambda value: size_words(None if value is None else int(value)),
     "blue",
 )
-ERRORS = Series("errors/s", ("errors",), rate_words, "red")
+ERRORS = Series("errors/s", ("errors",), figure_words, "red")
 
 
 def traffic_lines(state: State, size: Size, *, unicode: bool) -> list[Text]:

@@ -8,7 +8,7 @@ import { isDown } from "../health/judged.js";
 /** @typedef {{giver: number, taker: number}} Move */
 
 export const NOBODY = -1;
-const COLOURS = "#4e9fe5 #c77dff #2ec4b6 #f28ab2 #a3b18a #f4a259 #8d99ae #b08968 #a5dcf5 #d957b5 #e3d0b4 #7f7bf0".split(
+const COLOURS = "#4e9fe5 #c77dff #2ec4b6 #f28ab2 #a3b18a #f4a259 #8d99ae #b08968 #3fb0d9 #d957b5 #b8a25e #7f7bf0".split(
   " ",
 );
 const LABELS = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
