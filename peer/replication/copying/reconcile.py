@@ -79,6 +79,8 @@ class Pulled:
     """How many of the `missing` chunks belong to uploads that may be open (COPY-7)."""
     chunks: int = 0
     """How many chunks or fragments were fetched. Several `rows` may refer to one, or to one that was here already."""
+    damaged: int = 0
+    """How many of the `settled` rows the source could not read. This peer need not have lacked them."""
 
 
 class Dataset(Protocol):
@@ -287,6 +289,7 @@ class Copies:
             wanted = await read_rows(self._env, self._rows, partial(_lacking, dataset, listed))
             behind = behind or bool(damaged or wanted)
             await self.fetch(number, member, tag, wanted, pulled)
+            pulled.damaged += len(damaged)
             for key in damaged:
                 pulled.settled += 1
                 await dataset.settle(key, pulled)  # COPY-3

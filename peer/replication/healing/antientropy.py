@@ -47,6 +47,7 @@ short (WORK-1)."""
 STEP_S = 3.0
 """A step that has written chunks takes on further tasks for this long, so that small partitions share a flush."""
 MAX_SOON = 1000  # waiting requests of `compare_soon`
+MAX_REPORTED = 64  # chunks that one such request remembers
 PASS_EVERY_S = 60.0
 SUSPENSION_CHECK_S = 1.0  # how often to check whether this process was suspended
 SUSPENDED_S = 4.0
@@ -73,6 +74,14 @@ class _Task:
     @property
     def purpose(self) -> tuple[str, int, bool, bool]:
         return self.member, self.dataset, self.former, self.gained
+
+
+@dataclass(slots=True)
+class _Request:
+    """A request of `compare_soon`. `reported` are the chunks that reads found missing or damaged."""
+
+    since_s: float
+    reported: set[bytes]
 
 
 _Shared = dict[tuple[str, int], list[int]]
@@ -122,7 +131,7 @@ class AntiEntropy(Worker):
         self._marks: dict[tuple[str, int], tuple[int, bytes]] = {}  # (`Digests.changes`, mark)
         self.has_marks: Callable[[str], bool] = lambda member: False
         """Whether a member answers COPY_MARKS."""
-        self._soon: dict[tuple[str, int, int], float] = {}  # (member, dataset, partition) -> since when
+        self._soon: dict[tuple[str, int, int], _Request] = {}  # by (member, dataset, partition)
         self._began_s = self._awake_s = float("-inf")
         self._valid_from_s = float("inf")
         """When the epoch last changed, or a chunk could not be fetched. `has_all_of` ignores earlier comparisons."""
@@ -141,7 +150,7 @@ class AntiEntropy(Worker):
         self.fetched = Tally(env)
         """The rows and chunks that comparisons have restored. Those of a change of the ring were not missing."""
         self.read_repairs = Tally(env)
-        """The chunks that were fetched for `compare_soon`."""
+        """The chunks that reads reported to `compare_soon`, and that were fetched."""
         self.detail = {"compared": 0, "differed": 0, "settled": 0, "passes": 0, "fetching": 0}
 
     # --- events
@@ -185,11 +194,13 @@ class AntiEntropy(Worker):
                 self.returned(member.id)
         self._awake_s = now
 
-    def compare_soon(self, member: str, dataset: int, partition: int) -> None:
-        """Compare this partition with `member` before all queued tasks, because a read found something missing in it. If
+    def compare_soon(self, member: str, dataset: int, partition: int, chunk: bytes) -> None:
+        """Compare this partition with `member` before all queued tasks, because a read found `chunk` missing in it. If
         too many are waiting, the next pass finds the difference instead."""
         if len(self._soon) < MAX_SOON and member != self._me:
-            self._soon.setdefault((member, dataset, partition), self.env.now())
+            request = self._soon.setdefault((member, dataset, partition), _Request(self.env.now(), set()))
+            if len(request.reported) < MAX_REPORTED:
+                request.reported.add(chunk)
             self.wake()
 
     def pulled(self, dataset: int, member: str, partition: int) -> None:
@@ -293,7 +304,7 @@ class AntiEntropy(Worker):
         self._counted_in, self._was_behind = epoch, behind
 
     def oldest_s(self) -> float | None:
-        since = [*(task.since_s for task in self._tasks), *self._soon.values()]
+        since = [waiting.since_s for queue in (self._tasks, self._soon.values()) for waiting in queue]
         return self.env.now() - min(since) if since else None
 
     def due_s(self) -> float:
@@ -415,7 +426,8 @@ class AntiEntropy(Worker):
         self._failures.pop(task.member, None)
         self._count(pulled)
         if self._occasion(task) != "ring change":
-            self.fetched.add(pulled.rows + pulled.settled if task.dataset == REGISTERS else pulled.chunks)
+            rows = pulled.rows + pulled.settled - pulled.damaged
+            self.fetched.add(rows if task.dataset == REGISTERS else pulled.chunks)
         self.caught_up += not pulled.missing and self._occasion(task) != "regular"
         # Former owners must stay in the ring until everything is fetched.
         if pulled.awaited or (task.dataset == FRAGMENTS and task.gained and pulled.missing):
@@ -574,7 +586,7 @@ class AntiEntropy(Worker):
 
     async def _pull_soon(self) -> None:
         member, dataset, partition = next(iter(self._soon))
-        del self._soon[member, dataset, partition]
+        request = self._soon.pop((member, dataset, partition))
         try:
             pulled = await self._copies.pull(dataset, member, [partition])
         except AtollError as error:
@@ -582,7 +594,9 @@ class AntiEntropy(Worker):
         else:
             self._count(pulled)
             if (dataset, partition) not in self._incoming:  # else the chunks were only still to be moved
-                self.read_repairs.add(pulled.chunks)
+                repaired = min(pulled.chunks, len(request.reported))
+                self.read_repairs.add(repaired)
+                self.fetched.add(pulled.chunks - repaired)  # the pull covers the whole partition
 
     def _begin_pass(self, epoch: Epoch) -> None:
         """Begin a pass with all members whose last pass has ended. So a dead member does not delay the others."""

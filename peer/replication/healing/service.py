@@ -279,7 +279,7 @@ class Healing:
         """A read found the chunk missing or damaged here and good on `source`, so compare its partition soon."""
         epoch = self._replica.epochs.current
         if epoch is not None and not self._is_fetching(name):
-            self.anti_entropy.compare_soon(source, CHUNKS, partition_of(name, epoch.partition_power))
+            self.anti_entropy.compare_soon(source, CHUNKS, partition_of(name, epoch.partition_power), name)
 
     def _bad_fragment(self, name: bytes, source: str) -> None:
         """Like `_bad_copy`, for this peer's fragment. Unless `source` is another holder, all living holders are asked."""
@@ -288,7 +288,7 @@ class Healing:
             partition = partition_of(name, epoch.partition_power)
             holders = fellow_holders(epoch, me, [partition])
             for holder in [source] if source in holders else filter(self._replica.may_be_alive, holders):
-                self.anti_entropy.compare_soon(holder, FRAGMENTS, partition)
+                self.anti_entropy.compare_soon(holder, FRAGMENTS, partition, name)
 
     def _is_fetching(self, name: bytes) -> bool:
         """A repair's own read finds the chunk missing, too. A comparison for that would cost a flush."""

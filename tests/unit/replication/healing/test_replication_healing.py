@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import islice
 
 import pytest
 
@@ -18,7 +19,7 @@ from peer.replication.healing.antientropy import PASS_EVERY_S, AntiEntropy
 from peer.replication.healing.chunksync import AT_ONCE
 from peer.replication.healing.merging import Merging
 from peer.replication.keys import partition_in
-from peer.replication.messages import ADD_REF, CHUNKS, STORE_CHUNK
+from peer.replication.messages import ADD_REF, CHUNKS, REGISTERS, STORE_CHUNK
 from peer.replication.registers.coordinator import Assign
 from ring.placement import place
 from tests.support.replication.chunks import (
@@ -33,7 +34,7 @@ from tests.support.replication.chunks import (
     simulate_stores,
 )
 from tests.support.replication.datasets import dataset_of, watch
-from tests.support.replication.world import KEY, POWER, Peer, SimPeers, ring_of, simulate
+from tests.support.replication.world import KEY, POWER, Peer, SimPeers, ring_of, rot, simulate
 from tests.support.waiting import until
 
 
@@ -216,7 +217,9 @@ def repairing(*stores: Store) -> list[AntiEntropy]:
         worker = watch(store.peer, everybody)[1]
         store.peer.replica.serve(messages.Repair, store.chunks.on_repair)
         soon = worker.compare_soon
-        store.chunks.on_bad_copy = lambda name, source, soon=soon: soon(source, CHUNKS, partition_of(name))  # type: ignore[misc]
+        store.chunks.on_bad_copy = lambda name, source, soon=soon: soon(
+            source, CHUNKS, partition_of(name), name
+        )  # type: ignore[misc]
         workers.append(worker)
     return workers
 
@@ -263,6 +266,26 @@ def test_a_read_that_meets_a_missing_copy_has_it_restored(data: bytes = LARGE) -
     simulate_stores(scenario, peers=5)
 
 
+def test_only_the_chunk_that_was_read_counts_as_a_read_repair() -> None:
+    """Goal: the other chunks that the pull of its partition brings count for anti-entropy."""
+    contents = (b"%d" % number + SMALL for number in range(100_000))
+    partition = partition_of(name_of(SMALL))
+    neighbours = list(islice((data for data in contents if partition_of(name_of(data)) == partition), 3))
+
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
+        worker = repairing(a, b, c)[2]
+        await until(lambda: worker.compared_s is not None, 60)
+        with world.lost(BULK, STORE_CHUNK, ADD_REF, to=c.peer):
+            names = [await a.put(data) for data in neighbours]
+            await asyncio.sleep(12)
+        for _ in range(2):
+            c.chunks.on_bad_copy(names[0], a.peer.id)
+        await until(lambda: worker.read_repairs.count, 5)
+        assert (worker.read_repairs.count, worker.fetched.count) == (1, 2)
+
+    simulate_stores(scenario)
+
+
 def first_asked(reader: Store, name: bytes, stores: Sequence[Store]) -> Store:
     """The owner that this reader asks first."""
     first = reader.peer.replica.prefer(reader.chunks.owners_of(name))[0]
@@ -270,6 +293,19 @@ def first_asked(reader: Store, name: bytes, stores: Sequence[Store]) -> Store:
 
 
 # --- the worker
+
+
+def test_a_row_that_is_damaged_on_the_source_is_no_fetched_copy() -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        await a.put(b"v")
+        await until(lambda: world.holding(b"v") == 3)
+        rot(a.disk, "rows", KEY)
+        a.replica.copies.dataset(REGISTERS).digests.drop(partition_in(KEY))
+        _, worker = watch(c, {a.id, b.id, c.id})
+        await until(lambda: worker.compared_s is not None, 60)
+        assert (worker.detail["settled"], worker.fetched.count) == (1, 0)
+
+    simulate(scenario)
 
 
 def test_a_returning_peer_is_behind_until_it_has_pulled_what_it_missed() -> None:
