@@ -14,7 +14,7 @@ from peer.base.times import SECOND_US
 from peer.base.words import counted, seconds_text
 from peer.reports.records import Mechanism, Node
 from peer.reports.report import HealingReport, Report, TallyReport, WorkerReport
-from peer.status.node_status import CAUTION, FINE
+from peer.status.node_status import CAUTION, FINE, LIVING
 
 RECENT_S: Final = 5.0
 """A mechanism counts as active for this long after a repair."""
@@ -44,7 +44,11 @@ class _Total(NamedTuple):
         """As in "5 stale copies, the last 3 s ago". A plus sign says that older peers may have done more."""
         if not self.done:
             return "" if self.done is None else "none so far"
-        ago = f"{max(1, round(self.ago_s))} s" if self.ago_s < 10 else seconds_text(self.ago_s)
+        if self.ago_s < 10:
+            whole_s = max(1, round(self.ago_s))  # no fractions, and never "0 s ago"
+            ago = f"{whole_s} s"
+        else:
+            ago = seconds_text(self.ago_s)
         if self.done == 1 and not self.is_partial:
             return f"1 {singular}, {ago} ago"
         return f"{self.done:,}{'+' if self.is_partial else ''} {plural}, the last {ago} ago"
@@ -83,7 +87,8 @@ def _hinted_handoff(peers: Sequence[_Peer], nodes: Sequence[Node], hints: Counte
     waiting = hints.total()
     done = sum(hints_delivered(peer.healing) for peer in peers)
     targets = [node for node in nodes if node["id"] in hints]
-    is_paused = any(peer.name == node["name"] for peer in _paused(peers, "hints") for node in targets)
+    paused_names = {peer.name for peer in _paused(peers, "hints")}
+    is_paused = any(node["name"] in paused_names for node in targets)
     now = "nothing waits"
     if waiting:
         whom = _who([node["name"] for node in targets]) if targets else "a former member"
@@ -103,7 +108,7 @@ def _hinted_handoff(peers: Sequence[_Peer], nodes: Sequence[Node], hints: Counte
 
 def _read_repair(peers: Sequence[_Peer], now_us: int) -> Mechanism:
     total = _total([peer.healing.get("read_repairs") for peer in peers], now_us)
-    now = "reads are repairing stale copies" if total.is_recent else "reads find nothing stale"
+    now = "reads are repairing stale copies" if total.is_recent else "no recent repairs"
     return {
         "name": "read_repair",
         "title": "read repair",
@@ -200,7 +205,7 @@ def _of_living(nodes: Sequence[Node], reports: Mapping[str, Report]) -> list[Rep
 
 
 def _is_living(node: Node) -> bool:
-    return node["state"] in ("alive", "suspect")
+    return node["state"] in LIVING
 
 
 def _who(names: Sequence[str]) -> str:

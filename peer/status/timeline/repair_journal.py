@@ -43,9 +43,9 @@ class _Sum:
         self.unwritten += count - self._count
         self._count, self._last_s = count, now_s
 
-    def take_if_due(self, now_s: float) -> int:
-        """The number for an entry; 0 if none is due."""
-        is_quiet = now_s - self._last_s >= self._delay_s * QUIET_PART
+    def take_if_due(self, now_s: float, *, expects_more: bool = False) -> int:
+        """The number for an entry; 0 if none is due. With `expects_more`, the entry is not written early."""
+        is_quiet = not expects_more and now_s - self._last_s >= self._delay_s * QUIET_PART
         is_overdue = now_s - self._first_s >= self._delay_s
         if not self.unwritten or not (is_quiet or is_overdue):
             return 0
@@ -91,7 +91,7 @@ class RepairJournal:
         self._note_kept_hints()
 
         self._hints.observe(hints_delivered(healing), now_s)
-        if not healing.get("collecting") and (count := self._hints.take_if_due(now_s)):
+        if count := self._hints.take_if_due(now_s, expects_more=healing.get("collecting", False)):
             message = f"{name} has caught up on {counted(count, 'hint')} (hinted handoff)"
             self._journal.note(INFO, REPAIR, "hints_delivered", message, (name,))
 

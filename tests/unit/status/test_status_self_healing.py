@@ -122,6 +122,12 @@ def test_one_missed_write_is_shown_as_one() -> None:
     ]
 
 
+def test_read_repair_claims_only_that_it_made_no_repairs() -> None:
+    nodes: Any = [{"id": IDS[0], "name": "peer-1", "state": "alive"}]
+    report: Any = {"healing": healing()}
+    assert mechanisms(nodes, {IDS[0]: report}, NOW_US)[1]["now"] == "no recent repairs"
+
+
 # --- the journal
 
 
@@ -140,12 +146,21 @@ def test_a_day_of_repairs_gives_few_entries_with_the_whole_number() -> None:
     )
 
 
-def test_a_peer_has_caught_up_only_when_all_keepers_have_delivered() -> None:
+def test_hints_of_keepers_that_deliver_soon_after_each_other_get_one_entry() -> None:
     journal = Journal(int, 1)
     repairs = RepairJournal(journal)
     for second in range(30):
-        repairs.check("peer-2", healing(hints=60 if second < 20 else 110, collecting=second < 20), second)
+        repairs.check("peer-2", healing(hints=60 if second < 3 else 110, collecting=second < 3), second)
     assert messages(journal) == ["peer-2 has caught up on 110 hints (hinted handoff)"]
+
+
+def test_a_stuck_hint_does_not_hold_back_the_entry_about_the_others() -> None:
+    journal = Journal(int, 1)
+    repairs = RepairJournal(journal)
+    for second in range(10):
+        repairs.check("peer-2", healing(hints=109, collecting=True), second)
+    assert messages(journal) == ["peer-2 has caught up on 109 hints (hinted handoff)"]
+    assert not repairs.has_unwritten
 
 
 def test_kept_hints_get_one_entry_for_each_outage() -> None:
