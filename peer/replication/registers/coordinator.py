@@ -140,6 +140,11 @@ Judge = Callable[[Current], Assign | type[Keep] | AtollError]
 side effects, because it may run several times."""
 
 
+def _read_repair(_: Current) -> type[Keep]:
+    """The judge of a read that found the owners to differ. Only its changes count as read repairs."""
+    return Keep
+
+
 class Registers:
     """Coordinates changes and reads of registers; one per peer."""
 
@@ -252,20 +257,12 @@ class Registers:
         self.counts["identities"] += 1
         left_s = max(0.2, until_s - self._env.now())
         try:
-            return await self._repair(key, gate, want_side, left_s)
+            return await self.change(key, _read_repair, gate=gate, want_side=want_side, budget_s=left_s)
         except (Full, ReadOnly):
             agreed = await self._shared.agreed(key, gate, want_side)
             if agreed is None:
                 raise
             return agreed
-
-    async def _repair(self, key: bytes, gate: int, want_side: bool, budget_s: float) -> Current:
-        if self._spin_ups.idle:
-            await self.wake(key)
-        async with self.turn(key) as turn:
-            change = _Change(self._shared, key, lambda _: Keep, gate, want_side, turn, budget_s)
-            change.is_for_read = True
-            return await change.run()
 
 
 class _Shared:
@@ -370,7 +367,6 @@ class _Change:
         self.follows: bytes | None = None  # see `Registers.change`
         self.highest = NONE  # the next ballot must exceed it
         self.must_accept = False  # accept the judged value again, even if it is chosen
-        self.is_for_read = False  # a read found that the owners differ
         self.tries = 0
         self.prepared: Round[PrepareOk]  # the round that prepared the current ballot
         self.turn = turn
@@ -515,9 +511,12 @@ class _Change:
     def _found_stale(self, newest: bytes) -> list[str]:
         """The owners on which an identity change counts as a read repair. Owners also differ without any fault: while
         a write is in flight, and while new owners have yet to merge the partition."""
+        if self.judge is not _read_repair or self.owners.joint:
+            return []
         # A peer that restarts within a second has really missed the writes from before its start.
-        is_in_flight = self.shared.may_be_in_flight(newest) and counter_of(newest) > self.shared.started_us
-        if not self.is_for_read or self.owners.joint or is_in_flight:
+        is_since_start = counter_of(newest) > self.shared.started_us
+        may_still_arrive = is_since_start and self.shared.may_be_in_flight(newest)
+        if may_still_arrive:
             return []
         return [owner for owner, reply in self.prepared.oks if reply.ballot < newest]
 
