@@ -2,10 +2,10 @@
 
 import pytest
 
-from tools.cli.cluster.ringchange import _sentence
+from tools.cli.cluster.ringchange import _sentence_for_scripts
 
 
 @pytest.mark.parametrize(("copies", "moves"), [(0, False), (6627, True)])
 def test_a_change_that_writes_no_fragment_still_tells_of_the_metadata(copies, moves):
     plan = {"change": "remove", "copies": copies, "bytes": 0, "outlook": {"after": {}}}
-    assert ("metadata" in _sentence(plan)) is moves
+    assert ("metadata" in _sentence_for_scripts(plan)) is moves

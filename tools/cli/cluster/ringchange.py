@@ -196,22 +196,31 @@ def _change(send: Send, question: str, plan: bool, ask_user: Callable[[], None] 
     `send(client, dry)` sends the request, which with `dry` changes nothing.
     `ask_user`, if given, replaces the `question`.
     """
+
+    def apply(client: Client) -> Answer:
+        ask_user() if ask_user is not None else confirm(question)
+        return send(client, False)
+
     with connect() as client:
         planned = send(client, True)
-        if plan and not is_for_people():
-            _show(planned)
+        if is_for_people():
+            note(_sentence(planned, with_figures=bool(planned.get("bytes"))))
+            _note_outlook(planned)
+            _show_outcome(planned if plan else apply(client))
+        elif plan:
+            _show_record(planned)
+            _note_outlook(planned)
         else:
-            note(_sentence(planned))
-        if _has_code(planned):
-            note("\n".join(_comparison(planned["outlook"])))
-        for warning in filter(None, map(planned.get("outlook", {}).get, ("overfull", "afterwards"))):
-            note(warning)
-        if plan:
-            if is_for_people():  # the outcome comes last
-                _show(planned)
-            return
-        ask_user() if ask_user is not None else confirm(question)
-        _show(send(client, False))
+            note(_sentence_for_scripts(planned))
+            _note_outlook(planned)
+            _show_record(apply(client))
+
+
+def _note_outlook(planned: Answer) -> None:
+    if _has_code(planned):
+        note("\n".join(_comparison(planned["outlook"])))
+    for warning in filter(None, map(planned.get("outlook", {}).get, ("overfull", "afterwards"))):
+        note(warning)
 
 
 def _confirm_name(name: str, typed: str | None) -> None:
@@ -224,9 +233,15 @@ def _confirm_name(name: str, typed: str | None) -> None:
         raise UnsafeRefusal(f"{typed!r} is not {name!r}, so nothing was done")
 
 
-def _sentence(answer: Answer) -> str:
+def _sentence_for_scripts(answer: Answer) -> str:
+    """For plain copies, scripts expect the figures even if no chunk moves."""
+    amount = answer.get("bytes") if _has_code(answer) else answer.get("copies")
+    return _sentence(answer, with_figures=bool(amount))
+
+
+def _sentence(answer: Answer, *, with_figures: bool) -> str:
     copies, size = answer.get("copies", 0), size_text(answer.get("bytes"))
-    if not (answer.get("bytes") if _goes_by_bytes(answer) else copies):
+    if not with_figures:
         what = "only metadata and small objects move" if copies else "nothing has to move"
         return f"{answer.get('change')}: {what}"
     if _has_code(answer):
@@ -240,11 +255,6 @@ def _has_code(answer: Answer) -> bool:
     return "after" in answer.get("outlook", {})
 
 
-def _goes_by_bytes(answer: Answer) -> bool:
-    """Whether figures are left out if no chunk moves. For plain copies, scripts expect them even then."""
-    return _has_code(answer) or is_for_people()
-
-
 def _comparison(outlook: Answer) -> list[str]:
     """The lines of a table: the ring before and after a change."""
     rows = [("", "stored as", "usable space", "data survives the loss of")]
@@ -256,23 +266,27 @@ def _comparison(outlook: Answer) -> list[str]:
     return ["", *lines, "", f"About {size_text(size)} are stored." if size else "No chunks are stored yet."]
 
 
-def _outcome(answer: Answer) -> str:
+def _show_outcome(answer: Answer) -> None:
     if not answer.get("applied"):
-        return "This is only the plan. Nothing was changed."
-    if answer.get("copies") or answer.get("bytes") or answer["epoch"]["kind"] == "joint":
-        return "The change has begun, and goes on in the background. `atoll status` shows its progress."
-    return "Done."
-
-
-def _show(answer: Answer) -> None:
-    if is_for_people():
-        write(_outcome(answer))
+        write("This is only the plan. Nothing was changed.")
+    elif answer.get("copies") or answer.get("bytes") or answer["epoch"]["kind"] == "joint":
+        write("The change has begun, and goes on in the background. `atoll status` shows its progress.")
     else:
-        lines = [("change", str(answer.get("change"))), ("applied", "yes" if answer.get("applied") else "no")]
-        lines += [("partitions", str(answer.get("partitions"))), ("to copy", size_text(answer.get("bytes")))]
-        emit_one(answer, str(answer.get("change")), lines)
-    rows = answer.get("nodes") or ()
-    if current().output == "table" and rows and (answer.get("bytes") or not _goes_by_bytes(answer)):
+        write("Done.")
+    if answer.get("bytes"):
+        _show_receivers(answer)
+
+
+def _show_record(answer: Answer) -> None:
+    lines = [("change", str(answer.get("change"))), ("applied", "yes" if answer.get("applied") else "no")]
+    lines += [("partitions", str(answer.get("partitions"))), ("to copy", size_text(answer.get("bytes")))]
+    emit_one(answer, str(answer.get("change")), lines)
+    if current().output == "table" and (answer.get("bytes") or not _has_code(answer)):
+        _show_receivers(answer)
+
+
+def _show_receivers(answer: Answer) -> None:
+    if rows := answer.get("nodes"):
         columns = [Column("TO", str), Column("COPIES", str, right=True), Column("BYTES", str, right=True)]
         cells = [[str(r["name"]), str(r["copies"]), size_text(r["bytes"])] for r in rows]
         if "fragments" in answer:
