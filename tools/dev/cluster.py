@@ -165,10 +165,9 @@ class DevCluster:
         """Start all members, after founding the cluster if it is new. Raises DevError if the founding fails."""
         self._mark_removed(self.peers)
         first, *others = (peer for peer in self.peers if peer.detail != REMOVED)
-        is_new = not (first.place.initialised or any(peer.place.log.exists() for peer in others))
-        if is_new and self._command is peer_command:
+        if not self.layout.is_founded() and self._command is peer_command:
             await self._found()
-        founds = not first.place.initialised
+        founds = not any(peer.place.initialised for peer in self.peers)
         self._spawn(first)
         while founds and not (
             await self._answers(first) and (first.place.directory / "cluster.key").exists()
@@ -332,7 +331,7 @@ class DevCluster:
                 self.peers += [Peer(place) for place in saved.places[len(self.peers) :]]
 
     def _mark_removed(self, peers: list[Peer]) -> None:
-        members = self.layout.members
+        members = self.layout.read_members()
         for peer in peers:
             if peer.place not in members:
                 self._set(peer, "dead", REMOVED)

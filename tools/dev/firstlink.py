@@ -27,7 +27,7 @@ def make_link(layout: Layout, wait_s: float = 0.0) -> SignInLink:
     access, secret = layout.operator()
     end_s = time.monotonic() + wait_s
     with Client(
-        first_awake(layout).api_url,
+        first_awake(layout.read_members()).api_url,
         access_key=access,
         secret_key=secret,
         tls=layout.trust(),

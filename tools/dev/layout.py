@@ -98,8 +98,11 @@ class Place:
         except (OSError, ValueError, TypeError):
             return {}
 
-    def stays_out(self, member_ids: Sequence[str]) -> bool:
+    def stays_out(self, member_ids: Sequence[str], all_have_folders: bool) -> bool:
         """Whether the peer was removed from the ring of these members, and nobody has started it again."""
+        if not self.directory.exists():
+            # Its log shows that it has run. If no member's folder is missing, the peer is none of them.
+            return all_have_folders and self.log.exists()
         if live_pid(self) is not None or (self.directory / "return.json").exists():
             return False
         # A peer that was dead when it was removed does not know of it.
@@ -130,13 +133,21 @@ class Layout:
             for i, host in enumerate(self.hosts or [HOST] * self.peers)
         )
 
-    @property
-    def members(self) -> tuple[Place, ...]:
-        """The places without those of removed peers; all places if none would be left. Reads the peers' files."""
-        rings = [place.document("cluster.json") for place in self.places]
+    def is_founded(self) -> bool:
+        """Whether the cluster exists. A founding initialises the first place last, so the others count only once their
+        peers have run."""
+        first, *others = self.places
+        return first.initialised or any(place.initialised and place.log.exists() for place in others)
+
+    def read_members(self) -> tuple[Place, ...]:
+        """The places without those of removed peers; all places if none would be left. Reads files of every peer."""
+        places = self.places
+        rings = [place.document("cluster.json") for place in places]
         newest = max(rings, key=lambda ring: ring.get("epoch", []))
         member_ids = newest.get("members", [])
-        return tuple(place for place in self.places if not place.stays_out(member_ids)) or self.places
+        ids_in_folders = {place.document("peer.json").get("id") for place in places}
+        all_have_folders = bool(member_ids) and ids_in_folders.issuperset(member_ids)
+        return tuple(place for place in places if not place.stays_out(member_ids, all_have_folders)) or places
 
     @property
     def ca_file(self) -> Path | None:
@@ -154,12 +165,6 @@ class Layout:
         return trust(str(file)) if file is not None and file.exists() else None
 
     @property
-    def credentials_file(self) -> Path:
-        """The path of `root.json` in the first member that has one. Only members learn of a new root key."""
-        files = (place.directory / "root.json" for place in self.members)
-        return next((file for file in files if file.exists()), self.places[0].directory / "root.json")
-
-    @property
     def admin_file(self) -> Path:
         """The path of the file with the password of the operator that `atoll dev` has created."""
         return self.data / "admin.password"
@@ -171,16 +176,17 @@ class Layout:
 
     def credentials(self) -> tuple[str, str]:
         """Root access key and secret. Raises DevError if they do not exist yet, or cannot be read."""
-        return root_credentials(self.credentials_file)
+        return root_credentials(credentials_file(self.read_members()))
 
     def operator(self) -> tuple[str, str]:
         """As `credentials`; while the root key is off, a pass of this machine."""
-        keys = self.credentials()
+        members = self.read_members()
+        keys = root_credentials(credentials_file(members))
         if keys[0] != ROOT_OFF:
             return keys
         from tools.clikit.local_peer import machine_pass
 
-        return machine_pass(self.members[0].directory)
+        return machine_pass(members[0].directory)
 
     def place(self, name: str) -> Place:
         """The Place of the peer with this name or number, as in "peer-2" or "2". Raises DevError if there is none."""
@@ -217,6 +223,12 @@ def load(data: Path) -> Layout | None:
         raise DevError(f"cannot read {path} ({error}): move {data} away, or repair that file") from None
 
 
+def credentials_file(members: Sequence[Place]) -> Path:
+    """The path of `root.json` in the first member that has one. Only members learn of a new root key."""
+    files = [place.directory / "root.json" for place in members]
+    return next((file for file in files if file.exists()), files[0])
+
+
 def root_credentials(file: Path) -> tuple[str, str]:
     """Root access key and secret from a founder's root.json. Raises DevError if there are none."""
     try:
@@ -244,7 +256,7 @@ def settle(
                 f"the cluster in {data} was founded with --{what} {kept}: "
                 f"leave --{what} out, or choose another --data for a new cluster"
             )
-    present = len(saved.members)
+    present = len(saved.read_members())
     added = 0 if peers is None else peers - present
     if added < 0:
         raise DevError(
@@ -266,9 +278,9 @@ def peer_command(place: Place, layout: Layout, *, replaces: bool = False) -> lis
     first = layout.places[0]
     if replaces:
         command += ["--replace", place.name]
-    elif place == first:
+    elif place == first and not any(other.initialised for other in layout.places):
         return [*command, "--found", "--replicas", str(layout.replicas)]
-    seeds = [seed for seed in layout.members if seed != place and (seed == first or seed.initialised)]
+    seeds = [seed for seed in layout.read_members() if seed.initialised] or [first]
     for seed in seeds:
         command += ["--join", f"{seed.host}:{seed.peer_port}"]
     return [*command, "--cluster-key-file", str(seeds[0].directory / "cluster.key")]
@@ -461,9 +473,8 @@ def is_awake(place: Place) -> bool:
     return pid is not None and not is_frozen(pid)
 
 
-def first_awake(layout: Layout) -> Place:
+def first_awake(members: Sequence[Place]) -> Place:
     """The first member that runs and is not frozen; the first member if there is none."""
-    members = layout.members
     return next(filter(is_awake, members), members[0])
 
 

@@ -13,7 +13,7 @@ from peer.base.rootkey import new_root_key
 from peer.client.profile import config_path
 from peer.errors import AtollError
 from tools.dev.firstlink import ADMIN
-from tools.dev.layout import DevError, Layout, is_running, load
+from tools.dev.layout import DevError, Layout, credentials_file, is_running, load
 
 PROFILE = "dev"
 PLACE_FILE = "dev.place"
@@ -28,7 +28,7 @@ Keys = tuple[str, str]
 def root_keys(layout: Layout) -> Keys | None:
     """The root access key and secret. For an existing cluster they are read; None if that fails. For a new one they are
     generated, but not saved; None if a variable sets either."""
-    if layout.places[0].initialised or layout.credentials_file.exists():
+    if layout.is_founded() or credentials_file(layout.read_members()).exists():
         with suppress(DevError):
             return layout.credentials()
         return None
@@ -44,7 +44,7 @@ def for_founder(keys: Keys | None, layout: Layout) -> dict[str, str]:
     and written to `layout.admin_file`.
     """
     variables = {} if keys is None else {"ATOLL_ROOT_ACCESS_KEY": keys[0], "ATOLL_ROOT_SECRET_KEY": keys[1]}
-    if layout.places[0].initialised:
+    if layout.is_founded():
         # The first run may have been interrupted before it created the operator.
         kept = {"ATOLL_FIRST_USER": ADMIN, "ATOLL_FIRST_USER_PASSWORD_FILE": str(layout.admin_file)}
         return kept if layout.first_run_file.exists() and layout.admin_file.exists() else {}
@@ -109,11 +109,12 @@ def _tell_how_to_reach(data: Path, say: Callable[[str], None]) -> None:
     say(f"the profile {PROFILE} now names this cluster, no longer the one in {data}")
     with suppress(DevError):
         if (layout := load(data)) is not None:
+            members = layout.read_members()
             options = [
                 "--endpoint",
-                layout.members[0].api_url,
+                members[0].api_url,
                 "--credentials-file",
-                str(layout.credentials_file),
+                str(credentials_file(members)),
             ]
             options += ["--ca-file", str(layout.ca_file)] if layout.ca_file is not None else []
             say(f"reach that one with {shlex.join(options)}")
@@ -124,7 +125,7 @@ def _name(layout: Layout, keys: Keys) -> str | None:
     the previous default; None if there was none."""
     from tools.clikit.profiles import keep_file, write_profile
 
-    endpoints = [place.api_url for place in layout.members]
+    endpoints = [place.api_url for place in layout.read_members()]
     ca_file = str(layout.ca_file) if layout.ca_file is not None else None
     before = write_profile(PROFILE, endpoints, *keys, make_default=True, ca_file=ca_file)
     keep_file(PLACE_FILE, os.fsencode(layout.data) + b"\n")

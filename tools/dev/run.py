@@ -22,6 +22,7 @@ from tools.dev.layout import (
     Layout,
     Place,
     check_ports,
+    credentials_file,
     dev_socket,
     give_up_lock,
     live_pid,
@@ -64,7 +65,7 @@ def run(
     try:
         try:
             layout = settle(data, peers, port, replicas, tls)
-            check_ports([place for place in layout.members if live_pid(place) is None])
+            check_ports([place for place in layout.read_members() if live_pid(place) is None])
         except DevError:
             if new:
                 give_up_lock(data)
@@ -101,7 +102,7 @@ async def _live(layout: Layout) -> None:
     ended = asyncio.Event()
 
     link: SignInLink | None = None
-    forming = not layout.places[0].initialised
+    forming = not layout.is_founded()
     ready, mail = False, ""
 
     def show_panel() -> None:
@@ -143,10 +144,11 @@ async def _live(layout: Layout) -> None:
     def credentials() -> tuple[str, str] | None:
         """The root keys; None while a new cluster forms, and until the founder has written them and, with TLS, the
         authority's certificate."""
-        there = layout.credentials_file.exists() and (layout.ca_file is None or layout.ca_file.exists())
-        return layout.operator() if there and not forming else None
+        if forming or (layout.ca_file is not None and not layout.ca_file.exists()):
+            return None
+        return layout.operator() if credentials_file(layout.read_members()).exists() else None
 
-    source = Live([place.api_url for place in layout.members], credentials, tls=layout.trust)
+    source = Live([place.api_url for place in layout.read_members()], credentials, tls=layout.trust)
     app = DevApp(source, title="atoll dev", unicode=can_unicode(), panel=STARTING)
 
     async def serve() -> None:
@@ -172,7 +174,7 @@ async def _live(layout: Layout) -> None:
 async def _started(cluster: DevCluster, keys: Keys | None, say: Callable[[str], None]) -> AsyncIterator[None]:
     """Keep the profile and the socket during the block. Before it, start the peers and wait until a new cluster has
     formed. Raises as `DevCluster.start`."""
-    new = not cluster.layout.places[0].initialised
+    new = not cluster.layout.is_founded()
     with dev_profile(cluster.layout, keys, say) as confirm:
         async with serving(cluster):
             for notice in notices():
@@ -202,7 +204,7 @@ async def _follow_mails(layout: Layout, view: MailView, say: Callable[[str], Non
 
     try:
         access, secret = layout.operator()
-        urls = [place.api_url for place in layout.members]
+        urls = [place.api_url for place in layout.read_members()]
         async with (
             AsyncClient(urls, access_key=access, secret_key=secret, tls=layout.trust()) as client,
             aclosing(client.events(["log"])) as events,  # type: ignore[type-var]

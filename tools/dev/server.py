@@ -270,7 +270,7 @@ class DevServer:
 
     def _members(self) -> list[Peer]:
         """The peers without those that have ended because they were removed from the ring: that is no fault."""
-        members = self._cluster.layout.members
+        members = self._cluster.layout.read_members()
         return [peer for peer in self._cluster.peers if peer.place in members]
 
     def _state(self, name: str) -> State:

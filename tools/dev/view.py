@@ -6,7 +6,7 @@ import shlex
 import shutil
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -18,7 +18,7 @@ from peer.base.rootkey import ROOT_OFF
 from tools.clikit.output import clean
 from tools.dev.cluster import REMOVED, Peer
 from tools.dev.firstlink import ADMIN
-from tools.dev.layout import DevError, Layout, Place, first_awake
+from tools.dev.layout import DevError, Layout, Place, credentials_file, first_awake, root_credentials
 
 if TYPE_CHECKING:
     from peer.client import SignInLink
@@ -65,16 +65,18 @@ def start_command(atoll: str, layout: Layout, place: Place) -> str:
     return f"{atoll} dev start {place.name}{elsewhere}"
 
 
-def browser_lines(layout: Layout, link: SignInLink | None, *, brief: bool = False) -> list[tuple[str, str]]:
+def browser_lines(
+    layout: Layout, members: Sequence[Place], link: SignInLink | None, *, brief: bool = False
+) -> list[tuple[str, str]]:
     """Lines as (heading, text) with the address for browsers and how to sign in: by `link`, if it is given, and by the
     operator's password, in clear text, if its file can be read. `brief`: in two lines at most."""
     try:
         password = layout.admin_file.read_text().strip()
     except OSError:
         password = ""
-    if link is None or not any(link.url.startswith(f"{place.api_url}/") for place in layout.members):
+    if link is None or not any(link.url.startswith(f"{place.api_url}/") for place in members):
         who = f"   sign in as {ADMIN}, password {password}" if password else ""
-        return [("browser", first_awake(layout).api_url + who)]
+        return [("browser", first_awake(members).api_url + who)]
     until = link.expires.astimezone().strftime("%H:%M")
     if brief and password:
         return [
@@ -85,24 +87,24 @@ def browser_lines(layout: Layout, link: SignInLink | None, *, brief: bool = Fals
     return [("browser", link.url), ("", f"works once, until {until}; `atoll dev link` makes another"), *later]
 
 
-def _seed_line(layout: Layout) -> tuple[str, str]:
-    seed = first_awake(layout)
+def _seed_line(members: Sequence[Place]) -> tuple[str, str]:
+    seed = first_awake(members)
     return "seed", f"{seed.host}:{seed.peer_port}   a new peer names it with --join"
 
 
-def _key_lines(layout: Layout, remark: str) -> list[tuple[str, str]]:
+def _key_lines(members: Sequence[Place], remark: str) -> list[tuple[str, str]]:
     """Where the root key is, and commands that use it. While it is off: how to do without."""
-    atoll = atoll_command()
+    atoll, file = atoll_command(), credentials_file(members)
     with suppress(DevError):
-        if layout.credentials()[0] == ROOT_OFF:
-            directory = shlex.quote(str(first_awake(layout).directory))
+        if root_credentials(file)[0] == ROOT_OFF:
+            directory = shlex.quote(str(first_awake(members).directory))
             return [
                 ("credentials", f"the root key is off; `atoll recover root --data {directory}` makes one"),
                 ("paste this", f"{atoll} login {ADMIN}"),
             ]
     first, *others = try_commands(atoll)
     return [
-        ("credentials", f"{layout.credentials_file}{remark}"),
+        ("credentials", f"{file}{remark}"),
         ("paste this", first),
         *(("", line) for line in others),
     ]
@@ -110,13 +112,13 @@ def _key_lines(layout: Layout, remark: str) -> list[tuple[str, str]]:
 
 def heading_lines(layout: Layout, link: SignInLink | None = None) -> list[tuple[str, str]]:
     """Endpoints, credentials and commands to paste, as (heading, words)."""
-    places = layout.members
+    places = layout.read_members()
     return [
-        *browser_lines(layout, link),
+        *browser_lines(layout, places, link),
         ("API", "  ".join(place.api_url for place in places)),
         ("S3", "  ".join(place.s3_url for place in places)),
-        _seed_line(layout),
-        *_key_lines(layout, "  (profile dev, the default now)"),
+        _seed_line(places),
+        *_key_lines(places, "  (profile dev, the default now)"),
     ]
 
 
@@ -125,7 +127,7 @@ def panel_lines(
 ) -> list[tuple[str, str]]:
     """The lines of `heading_lines` for the live view, which has less room. Dead peers come first, with the command that
     brings each back. A `mail` takes the place of the other lines."""
-    places = layout.members
+    places = layout.read_members()
     api = " ".join([places[0].api_url, *(f":{place.api_port}" for place in places[1:])])
     dead = [
         (peer.place.name, f"{peer.detail}: {start_command('atoll', layout, peer.place)}")
@@ -140,10 +142,10 @@ def panel_lines(
         ]
     return [
         *dead,
-        *browser_lines(layout, link, brief=True),
+        *browser_lines(layout, places, link, brief=True),
         ("API", f"{api}   S3 {' '.join(f':{place.port}' for place in places)}"),
-        _seed_line(layout),
-        *_key_lines(layout, " (profile dev)"),
+        _seed_line(places),
+        *_key_lines(places, " (profile dev)"),
     ]
 
 

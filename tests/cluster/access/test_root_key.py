@@ -162,9 +162,11 @@ def test_the_root_key_is_replaced_switched_off_and_recovered(
 
 def test_dev_offers_no_root_key_while_it_is_off(tmp_path: Path) -> None:
     layout = Layout(tmp_path, 1, 7400, 1)
-    layout.credentials_file.parent.mkdir()
+    layout.places[0].directory.mkdir()
     for key, offered in (("AK1", True), (ROOT_OFF, False)):
-        layout.credentials_file.write_text(json.dumps({"access_key": key, "secret_key": key}))
+        (layout.places[0].directory / "root.json").write_text(
+            json.dumps({"access_key": key, "secret_key": key})
+        )
         for text in (str(heading_lines(layout)), str(panel_lines(layout, []))):
             assert ("mb demo" in text, "root.json" in text, "login admin" not in text) == (offered,) * 3
 

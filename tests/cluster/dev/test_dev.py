@@ -490,7 +490,7 @@ def test_the_profile_names_the_latest_cluster_that_is_still_running(
         locks.append(take_lock(layout.data))
         layout.save()
         layout.places[0].directory.mkdir()
-        layout.credentials_file.write_text('{"access_key": "key", "secret_key": "secret"}')
+        (layout.places[0].directory / "root.json").write_text('{"access_key": "key", "secret_key": "secret"}')
     with first:
         with second:
             assert endpoints() == ("http://127.0.0.1:7501",)
@@ -499,7 +499,7 @@ def test_the_profile_names_the_latest_cluster_that_is_still_running(
     assert endpoints() == ("http://127.0.0.1:1",)
     taken, reach = said
     assert f"no longer the one in {layouts[0].data}" in taken
-    assert f"--endpoint http://127.0.0.1:7401 --credentials-file {layouts[0].credentials_file}" in reach
+    assert f"--endpoint http://127.0.0.1:7401 --credentials-file {layouts[0].data}/peer-1/root.json" in reach
     os.close(locks.pop())
 
 

@@ -55,8 +55,9 @@ def test_the_first_peer_founds_others_join_and_a_restart_needs_only_data(tmp_pat
     assert peer_command(second, layout)[-4:] == [
         *("--join", "127.0.0.1:7402", "--cluster-key-file", str(first.directory / "cluster.key")),
     ]
-    second.directory.mkdir()
-    (second.directory / "peer.json").write_text("{}")
+    for place in layout.places:
+        place.directory.mkdir()
+        (place.directory / "peer.json").write_text("{}")
     assert peer_command(second, layout)[-2:] == ["--data", str(second.directory)]
     third = layout.grown()
     assert peer_command(third.places[2], third)[-6:-2] == [

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shutil
 from datetime import UTC, datetime
 from pathlib import Path
 from unittest.mock import Mock
@@ -15,6 +16,7 @@ from tests.support.cli.dev_world import cluster_of, layout_in
 from tests.support.waiting import DEADLINE_S, until
 from tools.dev.cluster import REMOVED, DevCluster
 from tools.dev.layout import DevError, Layout, live_pid, peer_command, settle
+from tools.dev.profile import for_founder
 from tools.dev.server import DevServer
 from tools.dev.view import heading_lines, panel_lines
 
@@ -27,6 +29,7 @@ def without_the_first(data: Path) -> Layout:
         if place.name == "peer-1":
             ring = {"epoch": [0, 1], "members": ["peer-1", "peer-2", "peer-3"]}
         place.directory.mkdir()
+        place.log.touch()
         (place.directory / "cluster.json").write_text(json.dumps(ring))
         (place.directory / "peer.json").write_text(json.dumps({"id": place.name}))
         (place.directory / "root.json").write_text('{"access_key": "AK", "secret_key": "SK"}')
@@ -47,7 +50,7 @@ def test_addresses_keys_and_seeds_are_those_of_members(tmp_path: Path) -> None:
 def test_the_option_peers_does_not_count_a_removed_one(tmp_path: Path) -> None:
     without_the_first(tmp_path)
     for asked, names in ((None, "23"), (2, "23"), (3, "234")):
-        members = settle(tmp_path, asked, None, None).members
+        members = settle(tmp_path, asked, None, None).read_members()
         assert [place.name for place in members] == [f"peer-{number}" for number in names]
     with pytest.raises(DevError, match="has 2 peers"):
         settle(tmp_path, 1, None, None)
@@ -57,7 +60,24 @@ def test_a_peer_that_was_stopped_while_it_joined_again_is_a_member(tmp_path: Pat
     """Goal: it is started, because the ring may have admitted it under its new id, and would wait for it."""
     layout = without_the_first(tmp_path)
     (tmp_path / "peer-1/return.json").write_text("{}")
-    assert layout.members == layout.places
+    assert layout.read_members() == layout.places
+
+
+def test_a_removed_peer_stays_out_without_its_folder(tmp_path: Path) -> None:
+    layout = without_the_first(tmp_path)
+    shutil.rmtree(tmp_path / "peer-1")
+    assert layout.read_members() == layout.places[1:]
+    shutil.rmtree(tmp_path / "peer-2")  # it is still in the ring
+    assert layout.places[1] in layout.read_members()
+
+
+def test_a_first_peer_without_its_folder_founds_no_second_cluster(tmp_path: Path) -> None:
+    layout = without_the_first(tmp_path)
+    layout.admin_file.write_text("kept")
+    shutil.rmtree(tmp_path / "peer-1")
+    command = peer_command(layout.places[0], layout)
+    assert "--found" not in command and command[-1] == str(tmp_path / "peer-2/cluster.key")
+    assert for_founder(None, layout) == {} and layout.admin_file.read_text() == "kept"
 
 
 def test_a_peer_that_has_left_is_not_started(tmp_path: Path) -> None:
@@ -123,7 +143,7 @@ def test_a_dead_seed_that_is_removed_stays_out_until_it_is_started(tmp_path: Pat
         assert live_pid(layout.places[0]) is None
         await server.do("start", "peer-1")
         await cluster.wait_for(cluster.peers[0], DEADLINE_S)
-        assert layout.members == layout.places
+        assert layout.read_members() == layout.places
 
     async def story() -> None:
         for step in (remove_the_seed, run_again):

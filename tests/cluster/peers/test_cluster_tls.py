@@ -238,7 +238,12 @@ def test_a_profile_fetches_the_authority_only_with_the_right_fingerprint(
         environment = peer_environment() | {"ATOLL_CONFIG_HOME": str(tmp_path), "NO_COLOR": "1"}
         return forked.run(command, env=environment, capture_output=True, text=True, timeout=120)
 
-    keys = ("--credentials-file", str(secured.layout.credentials_file), "--endpoint", secured.api_url())
+    keys = (
+        "--credentials-file",
+        str(secured.place(0).directory / "root.json"),
+        "--endpoint",
+        secured.api_url(),
+    )
     wrong = ("0" if fingerprint[0] != "0" else "1") + fingerprint[1:]
     refused = atoll("profile", "add", "it", *keys, "--ca-fingerprint", wrong)
     assert refused.returncode == 4 and fingerprint.replace(":", "").lower() in refused.stderr
