@@ -99,7 +99,8 @@ class Hints:
         self._bytes_most = capacity_bytes // BYTES_PART
         self.on_chunk_delivered: Callable[[str, bytes], None] = lambda target, reference: None
         self.kept: dict[str, Kept] = {}
-        self.counts = {"kept": 0, "dropped": 0, "delivered": 0}
+        self.counts = {"kept": 0, "dropped": 0, "delivered": 0, "redirected": 0}
+        """`delivered` counts all hints that were deleted, including those that were only `redirected`."""
         self.dropped_at_s: float | None = None  # when the last one was dropped
         self.on_kept: Callable[[], None] = lambda: None
         self.on_written: Callable[[bytes], None] = lambda key: None

@@ -77,15 +77,21 @@ def hints_by_target(nodes: Sequence[Node], reports: Mapping[str, Report]) -> Cou
     return hints
 
 
-def hints_delivered(healing: HealingReport) -> int:
-    """The hints that this peer has fetched. Their keepers' count would include those that were only redirected."""
+def hints_fetched(healing: HealingReport) -> int:
     handoff = _worker(healing, "hints")
     return handoff["done"] if handoff else 0
 
 
+def _hints_handed_off(healing: HealingReport) -> int:
+    """The keepers' count is the one to show, because a target has usually just restarted, and lost its own."""
+    handoff = _worker(healing, "hints")
+    counts = handoff["detail"] if handoff else {}
+    return max(0, counts.get("delivered", 0) - counts.get("redirected", 0))
+
+
 def _hinted_handoff(peers: Sequence[_Peer], nodes: Sequence[Node], hints: Counter[str]) -> Mechanism:
     waiting = hints.total()
-    done = sum(hints_delivered(peer.healing) for peer in peers)
+    done = sum(_hints_handed_off(peer.healing) for peer in peers)
     targets = [node for node in nodes if node["id"] in hints]
     paused_names = {peer.name for peer in _paused(peers, "hints")}
     is_paused = any(node["name"] in paused_names for node in targets)

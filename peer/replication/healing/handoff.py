@@ -353,9 +353,11 @@ class Handoff(Worker):
         if outdated:
             writes = [("hints", key, value) for key, value in redirected.items()]
             await durable(self.env, partial(self._hints.forget, outdated, writes))
+            self._hints.counts["redirected"] += len(outdated)
         for key, value in stranded:
             await self._hand_over(key[:TARGET_BYTES].hex(), key[TARGET_BYTES:], value)
             await durable(self.env, partial(self._hints.forget, [(key, value)], []))
+            self._hints.counts["redirected"] += 1
         self._cursor = page[-1][0] + b"\0" if len(page) == PAGE else None
         return self._cursor is not None
 

@@ -12,7 +12,7 @@ from peer.base.backoff import Backoff
 from peer.base.words import counted
 from peer.membership.service import MemberView
 from peer.reports.report import HealingReport
-from peer.status.self_healing import hints_delivered
+from peer.status.self_healing import hints_fetched
 from peer.status.timeline.journal import INFO, REPAIR, Journal
 
 DELAY: Final = Backoff(4.0, 2400.0)
@@ -90,7 +90,7 @@ class RepairJournal:
         self._hints_kept = healing.get("hints", {})
         self._note_kept_hints()
 
-        self._hints.observe(hints_delivered(healing), now_s)
+        self._hints.observe(hints_fetched(healing), now_s)
         if count := self._hints.take_if_due(now_s, expects_more=healing.get("collecting", False)):
             message = f"{name} has caught up on {counted(count, 'hint')} (hinted handoff)"
             self._journal.note(INFO, REPAIR, "hints_delivered", message, (name,))

@@ -122,6 +122,13 @@ def test_one_missed_write_is_shown_as_one() -> None:
     ]
 
 
+def test_delivered_hints_stay_when_their_target_restarts_and_leave_out_redirected_ones() -> None:
+    nodes: Any = [{"id": member, "name": member, "state": "alive"} for member in IDS[:2]]
+    keeper = {"workers": [worker("hints") | {"detail": {"delivered": 9, "redirected": 2}}]}
+    last_reports: Any = {IDS[0]: {"healing": keeper}, IDS[1]: {"healing": healing(hints=1)}}
+    assert mechanisms(nodes, last_reports, NOW_US)[0]["total"] == "7 hints delivered"
+
+
 def test_read_repair_claims_only_that_it_made_no_repairs() -> None:
     nodes: Any = [{"id": IDS[0], "name": "peer-1", "state": "alive"}]
     report: Any = {"healing": healing()}

@@ -46,7 +46,7 @@ def test_an_owner_pulls_the_registers_it_missed() -> None:
         healers.find()
         await until(lambda: healers.kept == 0)
         assert [c.peer.holds(key) for key in keys(700)] == [None] + [b"missed"] * 699
-        assert a.chunks.hints.counts == {"kept": 700, "dropped": 0, "delivered": 700}
+        assert a.chunks.hints.counts == {"kept": 700, "dropped": 0, "delivered": 700, "redirected": 0}
         assert healers.workers[c].done == 701 and healers.workers[a].queue() == 0
 
     simulate_stores(scenario)
