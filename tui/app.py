@@ -235,6 +235,7 @@ class TopApp(Top, ReportsWorkerErrors):
         self.redraw_page()
         self.redraw()
         self.page.take_focus()
+        self.refresh_bindings()
 
     async def open_peer(self, peer_id: str, *, back_to: int = 0) -> None:
         await self.action_page(2)
@@ -303,9 +304,10 @@ class TopApp(Top, ReportsWorkerErrors):
         shown = super().get_key_display(binding)
         return shown if shown.isascii() else binding.key
 
+    def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
+        return action != "filter" or not self._pages or bool(self.page.PROMPT)
+
     def action_filter(self) -> None:
-        if not self.page.PROMPT:
-            return
         line = self.query_one("#filter", Input)
         line.placeholder = self.page.PROMPT
         line.value = self.page.filter

@@ -41,7 +41,7 @@ class Top(App[None]):
         raise NotImplementedError
 
     def action_filter(self) -> None:
-        """Open the filter field, unless the page has no filter."""
+        """Open the filter field."""
         raise NotImplementedError
 
     def action_escape(self) -> None:

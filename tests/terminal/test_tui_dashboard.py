@@ -127,3 +127,13 @@ def test_under_dev_q_is_labelled_for_what_it_does(monkeypatch: pytest.MonkeyPatc
 
     monkeypatch.setattr(canned, "TopApp", DevApp)
     assert play(healthy_events(), story)._exit
+
+
+def test_the_footer_offers_a_filter_only_where_there_is_one() -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        for key, has_filter in (("1", False), ("2", True), ("1", False)):
+            await pilot.press(key)
+            await tell(app, pilot)
+            assert ("/ filter" in screen(app)) == has_filter
+
+    play(healthy_events(), story, size=(120, 30))

@@ -50,8 +50,8 @@ MEANING = (
     "The band of the ring shows how much each peer owns, with its number in the table: a solid part answers, a chequered one"
     " is suspected, a hollow one is dead. The thin circle shows the partitions: solid where every copy is there, dotted"
     " where one is missing or on its way, open where no majority answers.\n\n"
-    'Graphs have the newest second at the right. "latency" is the median. "hints" are the notes that the other peers keep'
-    " of writes that a peer has missed; page 5 explains self-healing."
+    'Graphs have the newest second at the right. "latency" is the median. "hints" are notes of what a peer has'
+    " missed: one for an object, and one for each chunk of a large one. Page 5 explains self-healing."
 )
 
 
