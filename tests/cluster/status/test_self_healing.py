@@ -93,6 +93,8 @@ def test_known_numbers_of_hints_and_read_repairs_are_reported(tmp_path: Path) ->
         command(world, "resume", "hints")
         wait_until(lambda: messages(world, "hints_delivered"), "peer-2 has caught up")
         command(world, "resume", "anti-entropy")
+        # The comparisons after a return would otherwise compete for the damaged chunk.
+        wait_until(lambda: client.cluster().verdict == "healthy", "peer-2 has compared its copies")
         damage(world, AWAY, content)
         assert world.call("GET", "/v1/buckets/files/objects/large", peer=AWAY).body == content
         wait_until(lambda: repairs_in_journal(world) >= journaled_before + 6, "the chunk is replaced")
