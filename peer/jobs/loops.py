@@ -12,7 +12,8 @@ The peer cannot serve or stay a member without them, so they must not be paused:
 They report on the peer, also while its workers are paused or have not started:
     vitals, journal, health journal, history, growth, events, supervisor, alerts, old seals, links, restores
 They end when their one task is done (census shows its progress beside the workers):
-    census, count misplaced bytes, widened denies, first user, encryption, leave, damaged database, cluster key, zone
+    census, count misplaced bytes, widened denies, first user, encryption, leave, damaged database, cluster key, zone,
+    leftovers
 The worker `backup` shows the queue of this loop and of the leaders that it starts, and its pause holds back their copying:
     backups
 Users wait for it, as for a request:

@@ -10,5 +10,6 @@ Start reading with `disks`.
     export      the objects that several such directories hold, each in its newest version
     override    a new generation of the ring without the peers that are lost for good
     watermark   the file by which a disk shows that its database was replaced by an older copy
+    stale_log   whether the database's write-ahead log may be applied
     audit       counts missing copies in data directories, also while their peers run
 """

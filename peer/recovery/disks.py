@@ -14,7 +14,7 @@ from typing import Generic, NamedTuple, Self, TypeVar
 
 from peer.base.system import is_dir
 from peer.errors import AtollError, Corrupt, NotFound
-from peer.recovery import watermark
+from peer.recovery import stale_log, watermark
 from peer.recovery.decoding import fragment_names, restored
 from peer.replication import meta
 from peer.replication.chunks.rows import chunk_key, decode_chunk_row, tables_of
@@ -45,7 +45,7 @@ class Disk:
         self._lock.enter_context(DataDir.locked(path))
         self.rows: OfflineRows | None = None
         try:
-            self.rows = OfflineRows(path / "rows" / "atoll.db", self.problem)
+            self.rows = stale_log.open_rows(path, self.problem)
         except (NotFound, Corrupt) as error:
             self.problem(f"{error}; its chunks can be read, but not its buckets and objects")
         with suppress(Corrupt):  # whoever reads the damaged rows reports that

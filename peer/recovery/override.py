@@ -17,6 +17,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from peer.errors import AtollError, Conflict, Corrupt, StartupError, invalid_argument
+from peer.recovery import stale_log
 from peer.recovery.disks import Disk
 from peer.replication import meta
 from peer.replication.agreement.epochs import store
@@ -130,6 +131,7 @@ def write(disk: Path, override: Override) -> None:
     """Store the new ring in the survivor's database, durably, and delete its Paxos state for the next ring. Raises
     StartupError if a peer runs there, and the errors of `write_ring` if the database cannot be opened or written."""
     with DataDir.locked(disk):
+        stale_log.settle(disk)
         with suppress(StartupError):  # the peer writes a damaged file anew
             if isinstance(known := read_json(disk / CLUSTER_FILE), dict):
                 write_file(

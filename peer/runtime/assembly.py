@@ -50,7 +50,7 @@ from peer.objects.lifecycle.upkeep import Upkeep
 from peer.objects.references import NAMING
 from peer.objects.store import Objects
 from peer.outgoing.webhook import Webhooks
-from peer.recovery import watermark
+from peer.recovery import stale_log, watermark
 from peer.replication import messages, meta
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.ranges import on_read_range
@@ -145,6 +145,7 @@ class Assembly:
         self._budget = Budget(memory_bytes(), 1 if shared is None else shared.disks)
         self.running = Running(is_dev=bool(dev_socket()))
         cluster_keys(config, directory)
+        stale_log.settle(directory.path)
         self.watermark = watermark.read(directory.segments_path)
         """The watermark as it was before this start."""
         self.env = LoopEnv(loop)

@@ -28,6 +28,7 @@ from peer.base.addresses import address_text, covers, host_of, named_url, with_h
 from peer.base.authorities import expires_soon
 from peer.base.system import exists
 from peer.errors import AtollError, StartupError
+from peer.recovery import stale_log
 from peer.reports.disk_fault import DATABASE_IS_OLDER
 from peer.reports.records import Certificate
 from peer.runtime import older_database, preflight, rejoin, tls_options
@@ -224,6 +225,8 @@ def _database_problem(data: Path, running: bool) -> Finding | None:
                 f"the peer of {data} has lost its database or its place in the ring, and waits to join again"
             )
             return Finding("directory", PROBLEM, waits, rejoin.IF_NOT_ADMITTED)
+        if not running and stale_log.judge(data, in_place=False) is stale_log.Verdict.REFUSE:
+            return Finding("directory", PROBLEM, stale_log.problem_of(data), stale_log.remedy(data))
         is_older = older_database.was_asked(data) if running else older_database.is_older(data)
     except (AtollError, OSError) as error:
         remedy = (

@@ -21,7 +21,7 @@ from pathlib import Path
 from peer.base.system import exists
 from peer.errors import AtollError, Unavailable
 from peer.membership.addressbook import Address
-from peer.recovery import watermark
+from peer.recovery import stale_log, watermark
 from peer.recovery.watermark import Watermark
 from peer.replication import messages
 from peer.replication.quorum import ask
@@ -33,8 +33,7 @@ from peer.runtime.realenv import LoopEnv
 from peer.runtime.settings import PEER_FILE, PeerConfig
 from peer.storage.datadir import USE_FILE, DataDir, unusable
 from peer.storage.durable import sync_directory
-from peer.storage.offline import OfflineRows
-from peer.storage.relocation import DATABASE, OLDER_NOTE
+from peer.storage.relocation import OLDER_NOTE
 from ring.epoch import Epoch
 from ring.eviction import lost_majorities
 
@@ -67,7 +66,7 @@ def remedy(data: Path) -> str:
 
 def is_older(data: Path) -> bool:
     """Whether the database of a stopped peer is older than its disk. Raises AtollError or OSError if it is unreadable."""
-    with closing(OfflineRows(data / "rows" / DATABASE)) as rows:
+    with closing(stale_log.open_rows(data)) as rows:
         return watermark.is_older(rows, watermark.read(data / "segments"))
 
 

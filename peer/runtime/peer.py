@@ -18,7 +18,7 @@ from peer.accounts.signin.first import create_first_operator
 from peer.base.addresses import address_text
 from peer.base.machine import Shared
 from peer.clusterkey.held import NOTE
-from peer.errors import AtollError, Full, ReadOnly, StartupError
+from peer.errors import AtollError, Full, ReadOnly, StartupError, Unavailable
 from peer.membership.service import Membership, Transport
 from peer.objects.callers import as_system
 from peer.recovery.override import given_up
@@ -46,6 +46,7 @@ from peer.status.local.vitals import FULL
 from peer.status.members import TLS
 from peer.status.placement import rezoning
 from peer.status.timeline.journal import ERROR
+from peer.storage import leftovers
 from peer.storage.datadir import CLUSTER_FILE, ROOT_FILE, DataDir
 from peer.storage.durable import end_if_unreadable
 from ring.epoch import Epoch
@@ -310,6 +311,8 @@ class Peer:
         parts, env, workers = self._parts, self._parts.env, self._parts.healing.workers
         env.spawn(self._note_key(), "note of the cluster key")
         env.spawn_loop(parts.timekeeper.run, "clocks")
+        folders = self._directory.rows_path.parent, self._directory.segments_path
+        env.spawn_loop(partial(leftovers.remove_later, folders, self._config.erase_after_s / 2), "leftovers")
         parts.healing.begin(self._adopting)
         with as_system():  # their tasks inherit it
             for worker in parts.system_workers:
@@ -448,6 +451,10 @@ class Peer:
             await asyncio.wait_for(flushed.wait(), LAST_WRITE_S)
         await asyncio.to_thread(parts.disk.close)
         await asyncio.to_thread(parts.files.close)
+        if self._replica.identity.confirmed:
+            # Shrinking changes pages without a new commit number. Every earlier copy of the log must lack the last one.
+            with suppress(Unavailable):
+                parts.rows.commit([], lambda _: None)
         parts.rows.close()
         if self._replica.identity.confirmed:
             await self._watermark.write()

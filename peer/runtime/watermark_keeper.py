@@ -47,6 +47,9 @@ class WatermarkKeeper:
         if self._is_sparing:
             parts.files.spare(range(*self._mark.spared))
         parts.healing.scrub.unerased = {*range(*found.spared), *range(*self._mark.spared)}
+        parts.healing.scrub.unerased.update(
+            parts.files.unnamed_segments()
+        )  # a copy may keep removed segments
         await self.write(is_running=True)
 
     async def watch(self) -> NoReturn:

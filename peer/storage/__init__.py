@@ -27,6 +27,7 @@ Chunks:
 The disk:
     datadir             the data directory: lock, layout, checks at start-up
     relocation          moves the database to another disk
+    leftovers           sets aside stale files in a copy of the directory, and removes them later
     monitor             whether a disk is slow, or read-only
     rhythm              lets the writers of a hard disk share their flushes
     ballast             space that is given up when the disk is full, so that deletions still commit

@@ -649,6 +649,15 @@ class ChunkFiles:
             }
         return {segment: self._files.allocated(segment) - size for segment, size in known.items()}
 
+    def unnamed_segments(self) -> list[int]:
+        """The segments in which no row names a record; none until the rows are counted."""
+        with self._lock:
+            return (
+                []
+                if self._machine.counting
+                else [s.id for s in self._machine.all.values() if not s.live_count]
+            )
+
     def may_have_strays(self, segment: int) -> bool:
         """Whether the segment has more data than its known records. Unlike `waste`, this does not count the blocks that
         the file system needs to describe the file. Reads no record. Raises OSError."""

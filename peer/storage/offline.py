@@ -22,7 +22,15 @@ from peer.errors import Corrupt, NotFound, Unavailable
 from peer.storage.records import Extent, verified_name
 from peer.storage.rows import Key
 from peer.storage.segmentdir import records_in
-from peer.storage.sqlite_connections import BUSY_MS, GET, SCAN, absent_tables, is_exclusive, written_files
+from peer.storage.sqlite_connections import (
+    BUSY_MS,
+    GET,
+    SCAN,
+    absent_tables,
+    is_exclusive,
+    last_commit,
+    written_files,
+)
 from peer.storage.sqlite_padding import LOG_HEADER_BYTES
 
 PAGE_ROWS = 1000
@@ -63,18 +71,28 @@ class OfflineRows:
     temporary copy is read, which `close` removes.
     """
 
-    def __init__(self, path: Path, problem: Problem = lambda text: None) -> None:
+    def __init__(
+        self,
+        path: Path,
+        problem: Problem = lambda text: None,
+        *,
+        ignore_log: bool = False,
+        in_place: bool = False,
+    ) -> None:
         """Open the database at `path`, read-only. `problem` is called with a message when a later read fails. Raises
         NotFound if there is no file, Corrupt if it is not a readable database, OSError or Unavailable if the temporary
-        copy cannot be made."""
+        copy cannot be made. With `in_place`, none is made."""
         if not exists(path):
             raise NotFound(f"there is no metadata database {path}")
         self._path = path
         self._problem = problem
+        self._mode = "immutable=1" if ignore_log else "mode=ro"
         self._copy: tempfile.TemporaryDirectory[str] | None = None
         try:
             self._connection = self._open(path)
-        except sqlite3.OperationalError:
+        except sqlite3.OperationalError as error:
+            if in_place:
+                raise Unavailable(f"{path} cannot be read in place: {error}") from error
             self._copy = tempfile.TemporaryDirectory(prefix="atoll-recover-")
             _copy_database(path, self._copy.name)
             self._connection = self._open_copy(Path(self._copy.name) / path.name)
@@ -85,7 +103,7 @@ class OfflineRows:
         """Open the database read-only, and read one row to check it. Raises sqlite3.DatabaseError."""
         wait_s = 0 if is_exclusive(path) else BUSY_MS / 1000
         connection = sqlite3.connect(
-            f"file:{quote(str(path))}?mode=ro", timeout=wait_s, uri=True, check_same_thread=False
+            f"file:{quote(str(path))}?{self._mode}", timeout=wait_s, uri=True, check_same_thread=False
         )
         connection.text_factory = bytes
         try:
@@ -113,10 +131,9 @@ class OfflineRows:
     def sequence(self) -> int:
         """The number of the last commit. Raises Corrupt."""
         try:
-            (sequence,) = self._connection.execute("select max(sequence) from commits").fetchone()
+            return last_commit(self._connection, self._path)
         except sqlite3.DatabaseError as error:
             raise Corrupt(f"{self._path} is not a readable database: {error}") from error
-        return int(sequence or 0)
 
     def get(self, table: str, key: Key) -> bytes | None:
         """The key's value; None if it has no row. Damage or a read error is reported to `problem`, and gives None,

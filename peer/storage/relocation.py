@@ -37,7 +37,7 @@ DIVERGED_NOTE = f"{DATABASE}-diverged"
 """Its name makes it go wherever the database's files go."""
 _FOLDER_NAME = re.compile(r".+\.[a-z0-9_]{8}")
 _OWN_NAME = re.compile(
-    r"atoll\.db(-wal|-shm|-journal|-diverged)?|ballast|summary|backup-journal|erase-pending|lost(-\d+|\.new)?"
+    r"atoll\.db(-wal|-wal\.leftover|-shm|-journal|-diverged)?|ballast|summary|backup-journal|erase-pending|lost(-\d+|\.new)?"
     r"|older-than-disk|new|try\.tmp|\..+\.\d+\.tmp"
 )
 """Matches all that a peer keeps in DIR/rows."""

@@ -25,6 +25,7 @@ from peer.base.buffers import HEADER_BYTES, PAGE_BYTES, Buffer
 from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.system import exists
 from peer.errors import StartupError
+from peer.storage import leftovers
 from peer.storage.durable import sync_directory
 from peer.storage.records import Extent, extent_of, found_name, record_bytes
 from peer.storage.syscalls import (
@@ -128,12 +129,15 @@ class SegmentDir:
     def recover(self) -> list[tuple[int, int]]:
         """Seal the segments that an earlier start left open, and those whose size is no multiple of 4 KiB. Each is cut
         off at the end of its last page with data, or of the record that this page is part of.
-        Return (id, size) of all segments."""
+        An open segment that also exists sealed is set aside. Return (id, size) of all segments."""
         found: list[tuple[int, int]] = []
         for path in sorted(self.path.iterdir()):
             if path.suffix not in (".open", ".seg") or not path.stem.isdigit():
                 continue
             segment = int(path.stem)
+            if path.suffix == ".open" and exists(self._sealed_path(segment)):
+                leftovers.set_aside(path, self._sealed_path(segment))
+                continue
             size = path.stat().st_size
             if path.suffix == ".open" or size % PAGE_BYTES:
                 fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)

@@ -179,6 +179,14 @@ def _crc(sequence: int) -> int:
     return zlib.crc32(sequence.to_bytes(8, "big", signed=True))
 
 
+def last_commit(db: sqlite3.Connection, path: Path) -> int:
+    """The number of the last commit. Raises Corrupt, sqlite3.Error."""
+    found = db.execute("select sequence, crc from commits").fetchall()
+    if len(found) != 1 or type(found[0][0]) is not int or found[0][1] != _crc(found[0][0]):
+        raise Corrupt(f"the number of the last commit in {path} does not match its checksum")
+    return found[0][0]
+
+
 class Writer:
     """The connection of the writer thread: creates the file, writes groups, finishes checkpoints."""
 
@@ -237,10 +245,7 @@ class Writer:
                 " with that version, or start a new one on an empty directory"
             )
         self.format = version
-        found = db.execute("select sequence, crc from commits").fetchall()
-        if len(found) != 1 or type(found[0][0]) is not int or found[0][1] != _crc(found[0][0]):
-            raise Corrupt(f"the number of the last commit in {path} does not match its checksum")
-        self.sequence = found[0][0]
+        self.sequence = last_commit(db, path)
         if created:
             sync_directory(path.parent)
 
