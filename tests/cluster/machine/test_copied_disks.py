@@ -149,10 +149,12 @@ def test_what_was_deleted_between_the_passes_is_erased_from_the_copy(tmp_path: P
         assert world.call("GET", f"{BUCKET}/objects/kept").body == kept
 
 
+@pytest.mark.slow
 def test_a_stop_makes_every_earlier_log_stale(tmp_path: Path) -> None:
     """Goal: also if nothing was stored since, because shrinking may have moved the database's pages."""
     with ClusterWorld(tmp_path, 1, replicas=1) as world:
         log = world.place(0).directory / "rows/atoll.db-wal"
+        wait_until(lambda: time.time() > log.stat().st_mtime + 8, "the peer is idle")
         earlier = log.read_bytes()
         world.stop(0)
         log.write_bytes(earlier)
