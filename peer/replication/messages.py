@@ -394,10 +394,12 @@ class Boots(Request[Items[Boot]], code=BOOTS):
 
 class Lineages(Request[Items[Any]], code=LINEAGES, grows=True):
     """Asks for the lineages that the replier knows, as one item; with `gather`, for those of a majority of the voters.
-    A sender that refuses to rejoin gives its name as `diverged`, for status."""
+    A sender that refuses to rejoin gives its name as `diverged`, for status. One whose start was rejected before it
+    voted lists that start as `withdrawn` (ID-9), and gets no item."""
 
     gather: f.Flag
     diverged: f.PeerName = ""
+    withdrawn: Annotated[Sequence[Boot], f.many(f.row(f.member_id, f.count, f.count, f.count))] = ()
 
 
 # --- chunks; `instead_of`: the owner out of reach for which the bytes are kept, with a hint (hints.py), or ""

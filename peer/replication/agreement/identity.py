@@ -22,6 +22,9 @@ ID-7  A peer that is a member of neither of the last two rings is forgotten, as 
     and because an aborted change that is made anew has the same new member.
 ID-8  Storing what a peer has seen is a commit, which it reports in turn. So that idle peers come to rest, a peer whose own
     disk is idle stores the sequences of others only if one of them has grown by more than one.
+ID-9  A start is taken out of the `lineages` only when its own process withdraws it. The process does so only if it was
+    never confirmed, and has durably marked its directory as an old copy. So neither that start nor a later one votes.
+    Another peer's rejection proves nothing: its answer may be lost, and the rest may be a majority.
 
 One gap remains. A peer counts itself towards the majority. So in a ring of three an old copy passes if the only peer
 that knows of a later start is down while the copy starts. To ask for two other peers instead would keep two restarted
@@ -119,6 +122,8 @@ class Identity:
         self._seen: dict[str, dict[Start, int]] = {}  # member -> its starts -> highest sequence seen in each
         self._lineages = lineages.stored(rows)
         self.confirmed = False
+        self._was_confirmed = False
+        self._asked: set[str] = set()  # members that may have recorded this start while it was not confirmed
         self.amnesiac = meta.load(rows, _AMNESIAC) is not None
         self._on_amnesia = on_amnesia
         self.old_copies: set[str] = set()
@@ -151,17 +156,19 @@ class Identity:
 
         Retries until it succeeds: a peer that cannot reach a majority does not vote.
         """
-        if self.amnesiac:
-            raise self._amnesia("an earlier start of it found that out")
         while not self.confirmed:
+            if self.amnesiac:
+                raise self._amnesia("an earlier start of it found that out")
             epoch = ring()
             others = [voter for voter in epoch.voters() if voter != self.me]
             voters = len(epoch.voters())
             needed = voters // 2 + 1 - (1 if self.me in epoch.voters() else 0)
             asked = sorted([*others, *self._some_others(epoch)])
-            if await self._ask(asked, set(others), needed):
+            self._asked.update(asked)
+            # The answer to a report may have rejected this start meanwhile (ID-9).
+            if await self._ask(asked, set(others), needed) and not self.amnesiac:
                 await self._judge(self._evidence)
-                self.confirmed = True
+                self.confirmed = self._was_confirmed = True
                 return
             await self._env.sleep(RETRY_S * (0.5 + self._env.rng.random()))
 
@@ -215,18 +222,35 @@ class Identity:
         """Stop this peer from voting, try to store durably that its data is an old copy, and return the error to raise.
         `start` and `sequence` are what the cluster has seen of it."""
         self.amnesiac = True
-        has_voted, self.confirmed = self.confirmed, False
+        self.confirmed = False
         with suppress(AtollError):  # this peer stops in any case
             await durable(self._env, partial(self._rows.commit, [meta.write(_AMNESIAC, b"1")]))
+            if not self._was_confirmed:  # ID-9
+                await self._withdraw()
         known = f"start {self.history.last_start[0]}, commit {self.history.sequence}"
         other = "another " if start[0] <= self.history.last_start[0] and start not in self._lineage else ""
         why = f"it remembers {known}, the cluster has seen {other}start {start[0]}, commit {sequence} of it"
-        if has_voted:
+        if self._was_confirmed:
             why += (
                 "; it has served before this was known, so clients may have read older contents, and overwritten"
                 " newer ones: check what was written since the copy was made"
             )
         return self._amnesia(why)
+
+    async def _withdraw(self) -> None:
+        """Tell the members that may have recorded this start that it never voted. One that misses this still counts it."""
+        mine = (self.me, self.boot, self._rows.sequence, self._nonce)
+        message = messages.Lineages(0, gather=False, withdrawn=[mine])
+        if self._asked:
+            await Poll(self._env, self._send, message, sorted(self._asked), GRACE_S).run()
+
+    def on_withdrawn(self, member: str, boot: int, sequence: int, nonce: int) -> None:
+        """Take a start that never voted out of the member's lineage (ID-9). It stays among the starts of ID-4."""
+        if member in self._lineages:
+            heard_in, known = self._lineages[member]
+            self._lineages[member] = heard_in, lineages.without(known, (boot, nonce), sequence)
+            if self._lineages[member][1] != known:
+                self._persist(lambda _: None)
 
     @staticmethod
     def _amnesia(why: str) -> Amnesia:

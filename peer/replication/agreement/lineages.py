@@ -33,6 +33,15 @@ def continued(known: Lineage, starts: Sequence[tuple[int, int]], before: int, se
     return (*((*start, ends.get(start, before)) for start in starts[:-1]), (*starts[-1], sequence))
 
 
+def without(known: Lineage, withdrawn: tuple[int, int], sequence: int) -> Lineage:
+    """What is known after a member has withdrawn its last start, which had come to the commit `sequence` (ID-9)."""
+    if not known:
+        return known
+    boot, nonce, reached = known[-1]
+    # A process that was resumed from a snapshot does not know how far its start had come.
+    return known[:-1] if (boot, nonce) == withdrawn and reached <= sequence else known
+
+
 def forks(ours: Lineage, theirs: Lineage) -> bool:
     """Whether `theirs` went on without a start or a commit of `ours`. A lineage that only lags is no fork."""
     nonces = {boot: nonce for boot, nonce, _ in ours}
