@@ -42,3 +42,13 @@ def test_a_segment_that_still_has_data_is_not_removed(files):
     assert not files.remove(1) and os.listdir(files.path)
     files.punch(1, [(0, PAGE_BYTES)])
     assert files.remove(1) and not os.listdir(files.path)
+
+
+def test_a_stale_open_segment_does_not_replace_the_sealed_one(tmp_path: Path) -> None:
+    sealed, stale = b"s" * 8192, b"s" * 4096 + bytes(8192)
+    (tmp_path / "00000001.seg").write_bytes(sealed)
+    (tmp_path / "00000001.open").write_bytes(stale)
+    for _ in range(2):
+        assert SegmentDir(tmp_path).recover() == [(1, 8192)]
+        files = {file.name: file.read_bytes() for file in tmp_path.iterdir()}
+        assert files == {"00000001.seg": sealed, "00000001.open.leftover": stale}
