@@ -31,7 +31,11 @@ REBUILD_S, MAX_REBUILD_S = 1.0, 8.0
 """A rebuild that takes longer is abandoned. The next one finds more pages cached, and gets more time."""
 RETRY_S = 3600.0
 MIN_SLACK_BYTES, MAX_SLACK_BYTES = 1 << 20, 64 << 20
-"""Free pages that are left for new rows: a sixteenth of the disk's free space, within these bounds."""
+
+
+def slack_bytes(free_bytes: int) -> int:
+    """How many bytes of free pages are left for new rows, on a disk with `free_bytes`."""
+    return min(max(free_bytes // 16, MIN_SLACK_BYTES), MAX_SLACK_BYTES)
 
 
 class Shrinker:
@@ -51,7 +55,7 @@ class Shrinker:
 
     def consider(self, free_bytes: int) -> None:
         """Begin if it is worth it, and possible. `free_bytes` are those of the disk."""
-        slack = min(max(free_bytes // 16, MIN_SLACK_BYTES), MAX_SLACK_BYTES)
+        slack = slack_bytes(free_bytes)
         if self._writer.moves_pages:
             self.running |= self._writer.unused_bytes + self._writer.excess_bytes() > slack
         else:

@@ -51,6 +51,11 @@ def test_a_full_disk_gets_the_space_of_deleted_rows_back(tmp_path: Path, earlier
     with small_tmpfs(tmp_path, "32m") as mount:
         path, ballast = create(mount, 0, earlier=earlier), Ballast(mount / "ballast", 4 * MIB)
         assert ballast.take()
+        # If shrinking ends just before the last deletions, their pages stay as slack. The log then holds these pages once
+        # more. The last term covers the other pages that those commits wrote, and the empty tables.
+        empty_bytes = 32 * MIB - ballast.size
+        slack = sqlite_shrinking.slack_bytes(empty_bytes)
+        min_free_bytes = empty_bytes - 2 * slack - SqliteOptions().wal_least_bytes
 
         async def body(rows: SqliteRows) -> None:
             count = 0
@@ -65,8 +70,8 @@ def test_a_full_disk_gets_the_space_of_deleted_rows_back(tmp_path: Path, earlier
 
             await delete(rows, range(2, count, 2))
             sequence = rows.sequence
-            await tidy_until(rows, lambda: ballast.measure() > 26 * MIB)
-            assert (rows.used_bytes, rows.stranded_bytes, rows.sequence) == (0, 0, sequence)
+            await tidy_until(rows, lambda: ballast.measure() > min_free_bytes and not rows.used_bytes)
+            assert (rows.stranded_bytes, rows.sequence) == (0, sequence)
             assert rows.get("side", 0) == await asyncio.to_thread(rows.get, "side", 0) == value(0)
             assert ballast.held
 
