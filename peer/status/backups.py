@@ -500,7 +500,10 @@ class BackupHealth:
         span_us = self.report.get("unverified_us")
         if settings and span_us and span_us[1] and self._seconds_since(span_us[1]) < settings["keep_s"]:
             start, end = (f"{iso_time(time_us)[:19]}Z" for time_us in span_us)
-            yield f"may lack files that existed only between {start} and {end}, as its target was exchanged"
+            cause = "its target was exchanged"
+            if self.report["machine"]:  # a folder, whose identity is a ctime
+                cause += " (or only the folder's owner or permissions were changed, which is harmless)"
+            yield f"may lack files that existed only between {start} and {end}, as {cause}"
 
     def _describe_claim(self) -> str:
         if self._former_claim_us:

@@ -35,8 +35,8 @@ _INCOMPLETE_BACKUP = {
     ),
     CaveatKind.LONG_AFTER_CLAIM: "the backup was interrupted after {when[0]}; changes since then may be missing",
     CaveatKind.INTERRUPTED: (
-        "the backup was interrupted or behind from {when[0]}, to {when[1]}, or its target was exchanged,"
-        " so changes in between may be missing; the state before is {at[0]}"
+        "the backup was interrupted or behind from {when[0]}, to {when[1]}, or its target was exchanged"
+        " or given another owner, so changes in between may be missing; the state before is {at[0]}"
     ),
     # These buckets were excluded from the backup at the restored time. It has their files only from when they were included.
     CaveatKind.NOT_COPIED: "on {when[0]} the backup did not copy {buckets}; what it has of that is from another time",

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import ROOT
 from tests.support.backup import drills
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
@@ -137,6 +138,41 @@ def test_a_file_that_no_inventory_has_is_in_doubt_until_the_former_disk_is_back(
     site.objects[key] = data
     site.assert_complete("--at", before)
     assert site.backup()["message"].split("only between ")[1][:19] >= before[:19], "only while it was away"
+
+
+@slow
+def test_a_change_of_the_owner_is_named_as_a_harmless_cause(site: Site) -> None:
+    os.chown(site.disk / ".atoll/backup.json", os.getuid(), -1)
+    wait_until(lambda: "only between" in site.backup()["message"], "the new ctime is noticed")
+    assert "folder's owner or permissions were changed, which is harmless" in site.backup()["message"]
+
+
+@slow
+@pytest.mark.skipif(not shutil.which("rsync"), reason="needs rsync")
+def test_the_manuals_two_passes_of_rsync_make_an_exact_copy(site: Site) -> None:
+    def files(folder: Path) -> dict[Path, tuple[int, int, int]]:
+        stats = {file.relative_to(folder): file.stat() for file in folder.rglob("*") if file.is_file()}
+        return {name: (stat.st_size, stat.st_nlink, stat.st_uid) for name, stat in stats.items()}
+
+    copy, manual = site.disk.with_name("copy"), (ROOT / "docs/backup.md").read_text()
+    command = next(line for line in manual.splitlines() if "sudo rsync" in line)
+    command = command.replace("/mnt/usb/atoll", str(site.disk)).replace("/mnt/new/atoll", str(copy))
+    rsync = command.split()[1:]
+    assert subprocess.run(rsync, check=False).returncode in (0, 24)  # 24: files have vanished
+    with site.world.client() as client:
+        client.put("docs", "draft", data := os.urandom(200_000))
+    site.run("backup", "status", "--wait")
+    site.run("mv", "--rename", "docs/draft", "docs/final")
+    site.objects["final"] = data
+    site.run("backup", "status", "--wait")
+    site.run("backup", "check", "offsite")
+    assert site.world.stop(0) == 0
+    assert files(copy).keys() - files(site.disk).keys(), "files were deleted between the passes"
+    subprocess.run(rsync, check=True)
+    assert files(copy) == files(site.disk) and any(links > 1 for _, links, _ in files(copy).values())
+    site.exchange(copy)
+    site.world.restart(0)
+    site.assert_complete()
 
 
 @slow
