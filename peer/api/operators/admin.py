@@ -84,7 +84,7 @@ async def undrain_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) -
 async def remove_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) -> RingChange:
     """Remove a peer or machine from the ring.
 
-    A living peer leaves once it has handed over its data. A dead peer leaves at once.
+    A living peer leaves once it has handed over its data. A dead peer leaves at once, but joins again if it is started.
     """
     return await _change_node(call, "remove", call.context.ring.remove, node, plan)
 

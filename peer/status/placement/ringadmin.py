@@ -108,9 +108,14 @@ class RingAdmin:
             return wanted
 
         if living:
-            return await self._run(title, change, plan, leaving=ids)
-        # `_remove_dead` can take several steps, because it may have to abort a change under way first.
-        return await self._run(title, change, plan, make=partial(self._remove_dead, dead), leaving=ids)
+            answer = await self._run(title, change, plan, leaving=ids)
+        else:
+            # `_remove_dead` can take several steps, because it may have to abort a change under way first.
+            answer = await self._run(title, change, plan, make=partial(self._remove_dead, dead), leaving=ids)
+        if dead:
+            outlook = answer["outlook"]
+            outlook["afterwards"] = f"{outlook['afterwards']} {self._rejoin_warning(dead)}".strip()
+        return answer
 
     async def change_member(
         self, name: str, capacity: int | None, zone: str | None, *, plan: bool
@@ -220,6 +225,19 @@ class RingAdmin:
                     f"The backup {backup.name} will stop, because only {machine} writes its folder:"
                     " add a backup on another machine first."
                 )
+
+    def _rejoin_warning(self, dead: Sequence[Member]) -> str:
+        """The ring does not store why a member left. So one that missed its removal returns, as after an eviction."""
+        machine, ids = dead[0].zone, {member.id for member in dead}
+        if any(member.zone == machine and member.id not in ids for member in self._replica.epoch.members):
+            return (
+                "A dead disk joins again if it comes back. To prevent that, take its path out of Atoll's options"
+                f" on {machine}: after setup, out of `data` in /etc/atoll/atoll.toml."
+            )
+        return (
+            f"{machine} joins again if somebody switches it on. To prevent that, switch it on without a network,"
+            " and disable Atoll there: after setup, with `systemctl disable --now atoll`."
+        )
 
     def _describe_target(self, name: str, nodes: Sequence[Member]) -> str:
         """Name the peer or machine that the operator's `name` was understood to mean."""

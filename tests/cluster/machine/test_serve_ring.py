@@ -112,6 +112,37 @@ def test_a_machine_is_drained_and_removed_by_name_and_the_third_one_stays_when_d
 
 
 @pytest.mark.slow
+def test_the_removal_of_the_dead_warns_that_they_join_again(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, machines=4, disks=2, options=FEW) as world:
+        first, _, _, fourth = world.machines
+
+        def warning(name: str) -> str:
+            return world.atoll("node", "remove", name, "--plan").stderr
+
+        def kill_and_remove(name: str, left: int) -> None:
+            fourth.kill()
+            wait_until(lambda: nodes(first)["m4-disk1"]["state"] == "dead", "the machine is dead")
+            assert "take its path out of Atoll's options on m4" in warning("m4-disk1")
+            assert "m4 joins again if somebody switches it on" in warning("m4")
+            assert "joins again" in world.atoll("node", "remove", name, "--confirm", name).stderr
+            wait_until(lambda: len(nodes(first)) == left, "it is removed")
+
+        assert "joins again" not in warning("m4")
+        kill_and_remove("m4", left=6)
+        fourth.start()
+        world.wait_healthy(8)
+
+        kill_and_remove("m4-disk2", left=7)
+        removed = fourth.disks.pop()  # as advised
+        fourth.start()
+        world.wait_healthy(7)
+        assert fourth.stop() == 0
+        fourth.disks.append(removed)
+        fourth.start()
+        world.wait_healthy(8)
+
+
+@pytest.mark.slow
 def test_peers_of_an_earlier_version_complete_a_join_of_several_disks(tmp_path: Path) -> None:
     """Goal: one upgraded seed admits them in one change. It is then replaced by the earlier version again, which
     reads that ring."""

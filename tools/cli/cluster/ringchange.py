@@ -62,10 +62,11 @@ def undrain(name: str, plan: bool) -> None:
 )
 @_plan_options
 def remove(name: str, typed: str | None, plan: bool) -> None:
-    """Remove a peer or a machine from the ring for good. You must type its name again or give --confirm, even with --yes.
+    """Remove a peer or a machine from the ring. You must type its name again or give --confirm, even with --yes.
 
     A running peer first moves its data to others, and is removed when that is done. A dead peer is removed at once, and
-    its data is copied from other replicas. That is refused if the data has lost a majority of its replicas.
+    its data is copied from other replicas. That is refused if the data has lost a majority of its replicas. A peer that
+    was removed while it was dead joins again when it is started. The command says how to prevent that.
 
     NAME is a peer, or else a machine (zone) with all its peers; machine:NAME is always the machine.
     """
