@@ -16,6 +16,12 @@ export const isDown = (peer) => standingOf(peer).down;
 /** How much more a peer can take. An older one tells only its capacity. @param {Told} peer */
 export const freeOf = (peer) => peer.free_bytes ?? Math.max(0, peer.capacity_bytes - (peer.used_bytes ?? 0));
 
+/** The free space in words; "" for a peer that does not answer. @param {Told} peer @param {(bytes: number) => string} size */
+export function freeText(peer, size) {
+  if (isDown(peer) || peer.seen_ms) return "";
+  return peer.out_of_inodes ? "no free inodes" : `${size(freeOf(peer))} free`;
+}
+
 /** How full a peer is, from 0 to 1. @param {Told} peer */
 export const usedPart = (peer) => (freeOf(peer) ? (peer.used_bytes ?? 0) / ((peer.used_bytes ?? 0) + freeOf(peer)) : 1);
 

@@ -5,7 +5,7 @@ import { duration, size, time } from "../../core/format.js";
 import { derived, effect } from "../../core/signal.js";
 import { states } from "../../link/events.js";
 import { sentence } from "../log/folding.js";
-import { freeOf, standingOf, usedPart } from "./judged.js";
+import { freeOf, freeText, standingOf, usedPart } from "./judged.js";
 
 /** @typedef {Record<string, any>} Peer */
 
@@ -51,6 +51,8 @@ export function everybody() {
   const rates = new Map((states.value.requests?.nodes ?? []).map((/** @type {Peer} */ one) => [one.id, one]));
   return nodes.map((node) => {
     const peer = { ...node, .../** @type {Peer} */ (rates.get(node.id) ?? {}) };
+    // The rates can be older than the node. Their usage without a free space would look like an older peer's.
+    if (node.used_bytes === null) peer.used_bytes = null;
     const before = last_used.get(peer.id);
     if (peer.used_bytes !== null && peer.used_bytes !== undefined) {
       last_used.set(peer.id, { used_bytes: peer.used_bytes, free_bytes: freeOf(peer), seen_ms: Date.now() });
@@ -82,7 +84,7 @@ export function usedBar(peer) {
       () =>
         peer().used_bytes === null || peer().used_bytes === undefined
           ? "not known"
-          : `${usedSize(peer().used_bytes)}, ${size(freeOf(peer()))} free`,
+          : [usedSize(peer().used_bytes), freeText(peer(), size)].filter(Boolean).join(", "),
     ),
   );
 }

@@ -17,10 +17,13 @@ function sum(peers, key) {
 export function whole(machine, all) {
   const { name, word, look, down, may_fail } = machine;
   const peers = all.filter((peer) => peer.zone === name);
-  const figures = ["used_bytes", "free_bytes", "capacity_bytes", "share", "all", "bytes_in", "bytes_out"];
+  const figures = ["used_bytes", "capacity_bytes", "share", "all", "bytes_in", "bytes_out"];
+  const answering = peers.filter((peer) => !peer.seen_ms);
   const heard = peers.map((peer) => peer.last_heard_s).filter((seconds) => typeof seconds === "number");
   return {
     ...Object.fromEntries(figures.map((key) => [key, sum(peers, key)])),
+    free_bytes: sum(down ? peers : answering, "free_bytes"), // a dead machine's bar keeps its last length
+    out_of_inodes: answering.length > 0 && answering.every((peer) => peer.out_of_inodes),
     id: `machine:${name}`,
     name,
     /** What a command takes. */
