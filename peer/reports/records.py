@@ -124,6 +124,8 @@ class DatabaseDisk(TypedDict):
     """The free space, without the reserve for deletions."""
     full: bool
     """Whether the peer refuses new data only because this file system is full."""
+    out_of_inodes: NotRequired[bool]
+    """Present and true if the file system has free bytes, but no free inodes. `used_part` is then 0.999 or more."""
 
 
 class NodeFacts(Member, Addresses):
@@ -154,6 +156,8 @@ class NodeFacts(Member, Addresses):
     free_bytes: NotRequired[int | None]
     """About how much more the peer can take, given its file system and its capacity. Peers on one file system share its
     free space. Null while the peer does not answer."""
+    out_of_inodes: NotRequired[bool]
+    """Present and true if the peer's data disk has free bytes, but no free inodes. `free_bytes` is then 0."""
     clock_skew_s: float | None
     """By how many seconds the peer's clock is ahead of most clocks; null while it does not answer, or if its version does
     not report that."""

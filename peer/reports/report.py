@@ -397,6 +397,8 @@ class Report(TypedDict, total=False):
     """None if its database is with its chunks. Absent before 0.32."""
     full: str
     """What its full disk refuses."""
+    out_of_inodes: bool
+    """Whether the file system of its chunks has free bytes, but no free inodes. Absent before 0.34."""
     takes_deletions: bool
     """False if its last commit found no room, even without the ballast."""
     takes_rows: bool

@@ -47,6 +47,7 @@ from peer.runtime.selftest import try_packages
 from peer.runtime.settings import PEER_FILE, PeerConfig
 from peer.storage.datadir import DataDir
 from peer.storage.rows import UNREADABLE
+from peer.storage.syscalls import is_out_of_inodes
 from peer.tls.certificates import ignore_hangup
 
 log = logging.getLogger("atoll.peer")
@@ -292,9 +293,8 @@ async def _run_once(
             raise StartupError(f"{directory.path}: {error}") from error
         raise Forgot(str(error)) from error
     except Full as error:
-        raise StartupError(
-            f"{error}: a start needs a few MiB; free space there, and start it again"
-        ) from error
+        needs = "free inodes" if is_out_of_inodes(directory.rows_path.parent) else "a few MiB"
+        raise StartupError(f"{error}: a start needs {needs}; free space there, and start it again") from error
     finally:
         supervisor.set_peer(None)
         if peer is not None:

@@ -416,6 +416,7 @@ DISK_FULL = _code(
 
 
 NO_DELETIONS = "even deletions fail until you free a few MiB outside Atoll, or delete snapshots"
+FREE_INODES = "it has no free inodes: move many files of other programs away; delete none of Atoll's"
 
 
 def disk_full(peer: str, cause: str | None) -> Reason:
@@ -636,9 +637,12 @@ DATABASE_DISK_FILLING = _code(
 )
 
 
-def database_disk_short(disk: str, used_part: float, *, is_full: bool) -> Reason:
+def database_disk_short(disk: str, used_part: float, *, is_full: bool, out_of_inodes: bool) -> Reason:
     if is_full:
         return DISK_FULL(f"{disk} is full: it holds databases, whose peers take no new data", subject=disk)
+    if out_of_inodes:
+        message = f"{disk} has no free inodes: it holds databases, whose peers may not start again"
+        return DATABASE_DISK_FILLING(message, subject=disk)
     return DATABASE_DISK_FILLING(f"{disk} is {100 * used_part:.0f} % full: it holds databases", subject=disk)
 
 

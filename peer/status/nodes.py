@@ -93,6 +93,8 @@ class _EntryBuilder:
             node["seats"], node["share"] = seats, seats / max(1, total_seats)
         if member.id in snapshot.full:
             node["flags"] = sorted({*node["flags"], "full"})
+        if used_bytes is not None and snapshot.info(member.id).get("out_of_inodes"):
+            node["out_of_inodes"] = True
         if disk := snapshot.disks.of_member.get(member.id):
             node["disk"] = disk
         if used_bytes is not None and (database_disk := snapshot.info(member.id).get("database_disk")):

@@ -42,7 +42,7 @@ from peer.storage.records import (
 )
 from peer.storage.segmentdir import SegmentDir
 from peer.storage.segments import Create, Limits, Operation, Phase, Punch, Remove, Seal, Segments
-from peer.storage.syscalls import NO_ROOM_ERRNOS, data_ranges, next_data
+from peer.storage.syscalls import NO_ROOM_ERRNOS, data_ranges, is_out_of_inodes, next_data
 
 log = logging.getLogger(__name__)
 
@@ -729,9 +729,9 @@ class ChunkFiles:
     def full(self) -> str | None:
         """Measure the free space, and return why this peer counts as full, or None. Gossip tells the others if it is.
 
-        It is full if `Limits.least` more bytes would not fit above the floor or within the capacity, or if the free
-        space cannot be measured. After a creation, write or sync found no room, it stays full for `full_for_s`, or until
-        `Limits.least` more bytes are free.
+        It is full if `Limits.least` more bytes would not fit above the floor or within the capacity, if no inode is
+        free, or if the free space cannot be measured. After a creation, write or sync found no room, it stays full for
+        `full_for_s`, or until `Limits.least` more bytes are free.
         """
         try:
             free_bytes = self._files.free_bytes()
@@ -743,6 +743,8 @@ class ChunkFiles:
             least = self._machine.limits.least
             if why := self._machine.no_room(least, least):
                 return why
+        if is_out_of_inodes(self._files.path):
+            return f"the file system of {self._files.path} has no free inodes"
         refusal = self._refusal
         if free_bytes >= refusal.free_bytes + least:
             return None  # since the refusal enough became free for another segment

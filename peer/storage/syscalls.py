@@ -188,3 +188,13 @@ def file_system(path: Path) -> FileSystem:
     magic = ctypes.cast(buffer, ctypes.POINTER(ctypes.c_long))[0] & 0xFFFFFFFF
     name, kind = _MAGICS.get(magic, (f"type {magic:#x}", "local"))
     return FileSystem(name, kind)
+
+
+def is_out_of_inodes(path: Path) -> bool:
+    """Whether the file system has free bytes, but no inode for another file. False if it cannot be measured."""
+    try:
+        space = os.statvfs(path)
+    except OSError:
+        return False
+    # btrfs counts no inodes. XFS and ZFS make them from free bytes, so they report none when the bytes run out.
+    return space.f_files > 0 and space.f_favail == 0 and space.f_bavail * space.f_frsize > 1 << 20

@@ -54,6 +54,7 @@ SHOWN_ELSEWHERE = frozenset(
         "disk",
         "used_bytes",
         "free_bytes",
+        "out_of_inodes",
         "share",
         "epoch",
         "incarnation",

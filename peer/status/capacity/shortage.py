@@ -250,6 +250,8 @@ def _step_to_reclaim(snapshot: Snapshot, member: Member, present_room: int) -> t
         snapshot.info(other.id).get("file_system") == info.get("file_system") for other in snapshot.living
     )
     possible_room = _room_on_disk(int(MIN_USABLE_FRACTION * info["disk_bytes"])) // sharers
+    if info.get("out_of_inodes"):
+        return step("free", machine=member.zone, path=disk["path"], purpose=texts.FREE_INODES), possible_room
     how = DELETE_SNAPSHOTS if _may_have_snapshots(snapshot, member) else MOVE_OTHER_FILES
     # Members before 0.32 show only in this way that the full disk is the one with the database.
     separate_database_disk = None if "database_disk" in info else info.get("rows_apart")

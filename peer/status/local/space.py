@@ -18,6 +18,7 @@ from peer.reports.report import CompactionReport, ContentReport, FileSystemRepor
 from peer.status.capacity.room import file_system, rounded_coarsely
 from peer.status.local.sources import Sources
 from peer.storage.relocation import is_movable
+from peer.storage.syscalls import is_out_of_inodes
 
 STALE_DAYS = 7
 """An unfinished multipart upload counts as stale after this many days."""
@@ -76,7 +77,7 @@ def database_disk(sources: Sources) -> DatabaseDisk | None:
     except OSError:
         return None
     used_part = 1 - disk["free"] / max(1, disk["size"] - disk["for_root"])
-    return {
+    report: DatabaseDisk = {
         "file_system": pool,
         "path": str(path),
         "movable": movable,
@@ -84,6 +85,11 @@ def database_disk(sources: Sources) -> DatabaseDisk | None:
         "free_bytes": rounded_coarsely(max(0, disk["free"] - directory.ballast.size)) if roomy else 0,
         "full": not roomy and not sources.files.full,
     }
+    if is_out_of_inodes(folder):
+        # The open database still grows, so the disk is not `full`. But the next start cannot create the log.
+        report["out_of_inodes"] = True
+        report["used_part"] = max(report["used_part"], 0.999)
+    return report
 
 
 @cache
