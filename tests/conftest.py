@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 import uvloop
 
+import peer.api.routes  # noqa: F401 (the order of the API's reference must not depend on which test imports a route first)
 from peer.base import failures
 from peer.client import Client
 from tests.support.client.adapter import BlockingAsyncClient
