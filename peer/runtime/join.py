@@ -499,11 +499,12 @@ async def _refuse_living(
 
 def _refuse_lost_majority(ring: Epoch, arrivals: Sequence[Arrival], gossip: Membership | None) -> None:
     """Raise Unavailable if a replacement could not be completed, because no majority is left to copy from. The member
-    to be replaced may then be the one that can be brought back."""
+    to be replaced may then be the one that can be brought back. If the joining peer was that member, its database may
+    have the only copy of some registers (REJOIN-2)."""
     dead = {one.id for one in ring.everybody if gossip is not None and not gossip.is_alive(one.id)}
     dead.update(one.instead for one in arrivals)
     for one in arrivals:
-        if one.instead and not one.same and (lost := lost_majorities(ring, dead, one.instead)):
+        if one.instead and (lost := lost_majorities(ring, dead, one.instead)):
             raise Unavailable(
                 f"{lost}, from which a replacement would have to copy; bring back the peers that are missing, or see"
                 " docs/troubleshoot.md, A lost majority."

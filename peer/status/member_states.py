@@ -13,6 +13,7 @@ from peer.status import reasons
 from peer.status.disks import Disks
 from peer.status.node_status import LIVING
 from ring.epoch import Epoch
+from ring.eviction import lost_majorities
 from ring.members import Member
 
 
@@ -136,6 +137,20 @@ class MemberStates:
         old_ids = {id for member in self.answering for id in self.info(member.id).get("rolled_back", ())}
         names = {member.name for member in self.epoch.everybody if member.id in old_ids & self.dead}
         return frozenset(member.id for member in self.epoch.members if member.name in names | self.diverged)
+
+    @cached_property
+    def stranded(self) -> list[str]:
+        """The names of the members that wait for a new id in vain: with one or two replicas, their partitions have no
+        majority without the former id. Empty while other members are down, too, since those should be started first."""
+        epoch = self.epoch
+        # A ring of only two is a mirror, or lacks a majority of voters. Both have their own advice.
+        if epoch.table.width > 2 or len(epoch.members) <= epoch.table.width or self.diverged:
+            return []
+        # A seed of 0.33.1 admits such a member. It is then joining, under the name of its former id.
+        waiting = self.rolled_back | epoch.joining | {member.id for member in self.without_database}
+        names = {member.name for member in epoch.members if member.id in waiting}
+        down = {member.name for member in epoch.everybody if member.id in self.dead}
+        return sorted(down) if down <= names and lost_majorities(epoch, self.dead - epoch.joining) else []
 
     @cached_property
     def diverged(self) -> frozenset[str]:

@@ -11,7 +11,7 @@ from peer.reports.advice import Step, step
 from peer.status.members import Snapshot
 from peer.status.tolerance.zones import RealZonesEpoch
 from peer.status.verdict.outages import Outage
-from peer.status.verdict.peer_remedies import absent
+from peer.status.verdict.peer_remedies import absent, step_to_export
 from ring.changes import aborted
 from ring.eviction import lost_fragments, lost_majorities
 from ring.members import Member
@@ -63,14 +63,21 @@ def steps_to_recover(snapshot: Snapshot, outages: list[Outage], *, has_lost_majo
     # The command that forces a ring needs the path of a surviving disk. A disk that is still joining will not do.
     suitable_ids = snapshot.disks.of_member.keys() - absent_ids - epoch.joining
     survivors = [member for member in snapshot.answering if member.id in suitable_ids]
-    if not has_lost_majority or not survivors or _is_data_gone(snapshot, absent_ids):
+    is_data_gone = not snapshot.stranded and _is_data_gone(snapshot, absent_ids)
+    if not has_lost_majority or not survivors or is_data_gone:
         # This reads "... restore your backup ... Keep the old disks as they are (PURPOSE)".
         return [step("restore", purpose="`atoll recover export` saves what is left on them")]
     if any(member.id in snapshot.read_only for member in survivors):  # they could not store the new ring
         return [step("wait", purpose="you have mended the read-only disks; status then says how to go on")]
     full_disks = snapshot.full
     survivor = min(survivors, key=lambda member: (member.id in full_disks, member.name))  # full ones last
-    return [_step_to_force_ring(snapshot, survivor, outages)]
+    recover = _step_to_force_ring(snapshot, survivor, outages)
+    if (
+        snapshot.stranded
+    ):  # the export comes first, because the new ring frees the chunks of objects that it lacks
+        upload = "then start the other machines, and upload the files that are missing"
+        return [step_to_export(), recover | {"purpose": upload}]
+    return [recover]
 
 
 def _is_data_gone(snapshot: Snapshot, absent_ids: set[str]) -> bool:

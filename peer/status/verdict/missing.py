@@ -40,7 +40,8 @@ def add_steps_for_missing_members(snapshot: Snapshot, reasons: list[Reason]) -> 
         outage = None
         if reason["code"] in MISSING_MEMBER_CODES:
             outage = outage_of_peer.get(reason.get("node", ""))
-        if common_plan and (outage or reason["code"] in UNREACHABLE_DATA_CODES):
+        waits_in_vain = reason["code"] == "rolled_back" and snapshot.stranded
+        if common_plan and (outage or waits_in_vain or reason["code"] in UNREACHABLE_DATA_CODES):
             reason.update(advice(*common_plan))
             reason.pop("removable", None)  # clients must not offer to remove a member whose data is needed
         elif outage and (steps := outage.steps_to_repair_or_replace()):

@@ -41,7 +41,10 @@ def _rolled_back(cluster: Assessment) -> Iterator[Reason]:
         yield texts.diverged(sorted(snapshot.diverged))
     refusing = {member.id for member in snapshot.epoch.members if member.name in snapshot.diverged}
     if peers := snapshot.display_names(snapshot.rolled_back - refusing):
-        yield texts.rolled_back(peers)
+        reason = texts.rolled_back(peers)
+        if snapshot.stranded:  # waiting does not help
+            reason["remedy"] = peer_remedies.remedy_for_lost_majority(snapshot)
+        yield reason
 
 
 def _unusable_disks(cluster: Assessment) -> Iterator[Reason]:
@@ -124,7 +127,7 @@ def _no_quorum(cluster: Assessment) -> Iterator[Reason]:
     reason = texts.no_quorum(
         cluster.without_quorum,
         # The general hint is needless if the remedy names the machines to bring back.
-        with_start_hint=not (remedy and snapshot.by_machine),
+        with_start_hint=not (snapshot.stranded or (remedy and snapshot.by_machine)),
         emptied=[member.name for member in snapshot.without_database],
         rolled_back=any(member.id in snapshot.rolled_back for member in snapshot.without_database),
     )

@@ -184,14 +184,18 @@ def test_a_ring_change_waiting_for_a_dead_peer_continues_with_its_replacement() 
     simulate(scenario, 4, founded=False)
 
 
-@pytest.mark.parametrize("both", [False, True])
-def test_no_member_is_replaced_while_its_partitions_lack_a_majority(both: bool) -> None:
+@pytest.mark.parametrize(("both", "same"), [(False, False), (True, False), (False, True)])
+def test_no_member_is_replaced_while_its_partitions_lack_a_majority(both: bool, same: bool) -> None:
     """Goal: the change could end only if one of the dead came back, and `atoll serve` starts no disk that was replaced."""
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer, e: Peer) -> None:
         await a.put(b"data")
         before, answers = a.replica.epoch, list[Any]()
-        message = decode(request([Arrival(member(8), "p4"), Arrival(member(9), "p5" if both else "")]))
+        message = decode(
+            request(
+                [Arrival(member(8), d.id if same else "p4", same), Arrival(member(9), "p5" if both else "")]
+            )
+        )
         assert isinstance(message, Join)
         around: Any = Surroundings(silent=() if both else (e.id,))
         d.crash()
