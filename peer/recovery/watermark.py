@@ -53,6 +53,8 @@ class Watermark(msgspec.Struct, frozen=True):
     """The range of segments that were being written at the last crash (WATERMARK-3)."""
     spared_s: int = 0
     """The Unix time since which they are spared."""
+    kept: int = 0
+    """The segments below this id may have chunks of a former database (REJOIN-2)."""
     inode: int = 0
     """That of the file to which this was written."""
 
@@ -65,7 +67,9 @@ class Watermark(msgspec.Struct, frozen=True):
     def restarted_as(self, member: str) -> Watermark:
         """A new watermark for `member`, which accepts any of its databases but none of an earlier id."""
         former = tuple(other for other in (*self.former, self.member) if other != member)
-        return replace(self, member=member, start=NO_START, sequence=0, opened=NO_START, former=former)
+        return replace(
+            self, member=member, start=NO_START, sequence=0, opened=NO_START, former=former, kept=0
+        )
 
     def is_sparing(self, now_s: int, period_s: float) -> bool:
         return abs(now_s - self.spared_s) < period_s  # the clock may have been set back

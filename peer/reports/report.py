@@ -407,6 +407,8 @@ class Report(TypedDict, total=False):
     """What computes its fragments; "" until it has needed one."""
     start_problem: str
     """Why its program could not start again; "" if nothing is known."""
+    former_databases: list[str]
+    """The folders DIR/rows/lost and DIR/rows/lost-N that it keeps after an override, with the chunks that they name."""
     unused_databases: list[UnusedDatabase]
     machine: MachineReport
     disks: list[DiskReport]

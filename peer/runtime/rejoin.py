@@ -10,7 +10,8 @@ REJOIN-1  The new id is durable (DIR/return.json) before any member is asked to 
 REJOIN-2  The former database stays in place until the ring has admitted the peer. Admission needs a majority, from which
     the peer then copies its registers. The former database is moved to `rows/lost/`, and deleted when the ring is final
     without the former id. After an override it is not deleted: it may hold the only copy of some registers, and `atoll
-    recover export` reads it. A later return only renames it.
+    recover export` reads it. A later return only renames it. While it exists, nothing is freed in the segments that it
+    may name (`watermark_keeper`).
 REJOIN-3  If a member still answers under the former id, it is not replaced (`join.admit`). So a copied directory does
     not become a second peer.
 REJOIN-4  If the directory has no `peer.json`, the database does not count as lost, because the disk may not be mounted yet.
@@ -25,6 +26,7 @@ import random
 import secrets
 import shutil
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, NoReturn
@@ -32,6 +34,7 @@ from typing import Any, NoReturn
 from peer.base.system import exists
 from peer.errors import AtollError, StartupError, Unavailable
 from peer.membership.addressbook import Address, AddressBook
+from peer.recovery.disks import Disk
 from peer.recovery.override import write_ring
 from peer.replication import meta
 from peer.rpc.hello import WIRE_LEVEL, Hello
@@ -277,14 +280,14 @@ def _put_aside(place: Path, aside: Path) -> None:
 
 
 def _finish(directory: DataDir, me: str, epoch: Epoch) -> None:
-    """Complete this peer's return to the ring: remove DIR/return.json and, unless `Return.keep` is set, `rows/lost/`.
+    """Complete this peer's return to the ring: remove DIR/return.json and, unless there was an override, `rows/lost/`.
     Does nothing unless a return as `me` is pending, and `epoch` is final, with `me` and without the former id. Raises
     OSError, or StartupError if DIR/return.json is damaged."""
     back = pending(directory)
     over = epoch.kind == "final" and epoch.member(me) is not None
     if back is None or back.id != me or not over or epoch.member(back.former) is not None:
         return
-    if back.keep:
+    if exists(directory.lost_path) and (back.keep or _may_predate_override(directory.lost_path, epoch)):
         log.warning(
             "%s holds the registers this peer had before the override; `atoll recover export` reads what only it had. Remove"
             " it when it is not needed", directory.lost_path,
@@ -292,6 +295,25 @@ def _finish(directory: DataDir, me: str, epoch: Epoch) -> None:
     else:
         shutil.rmtree(directory.lost_path, ignore_errors=True)
     (directory.path / RETURN_FILE).unlink()
+
+
+def _may_predate_override(former: Path, epoch: Epoch) -> bool:
+    """Whether the former database has a ring of an earlier generation, or cannot tell. The override may have come at
+    any step of the return, so `Return.keep` does not always know of it."""
+    if not epoch.generation:
+        return False
+    with suppress(AtollError, OSError), Disk(former) as disk:
+        ring = disk.epoch()
+        return ring is None or ring.generation < epoch.generation
+    return True
+
+
+def is_returning(directory: DataDir, me: str) -> bool:
+    """Whether `_finish` has yet to decide about `rows/lost/`."""
+    with suppress(StartupError):
+        back = pending(directory)
+        return back is not None and back.id == me
+    return False
 
 
 async def keep_ring(directory: DataDir, me: str, ring: Callable[[], Epoch], book: AddressBook) -> NoReturn:

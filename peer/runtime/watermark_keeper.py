@@ -2,11 +2,14 @@
 
 No put waits for it, so after a crash it lacks the last seconds. It follows registers and chunks, whose writes wake the disk
 anyway (SPIN-1). It ignores the peer's own bookkeeping, so that an idle disk keeps sleeping.
+
+It also protects the segments that the watermark names: those of the last crash, and those of a former database.
 """
 
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 from functools import partial
 from typing import NoReturn
 
@@ -15,6 +18,7 @@ from msgspec.structs import replace
 from peer.jobs.loops import every
 from peer.recovery import watermark
 from peer.replication.registers.acceptor import Stored
+from peer.runtime import rejoin
 from peer.runtime.assembly import Assembly
 from peer.runtime.segment_check import in_thread
 from peer.storage.datadir import DataDir
@@ -28,12 +32,13 @@ class WatermarkKeeper:
     def __init__(self, parts: Assembly, directory: DataDir, spare_s: float) -> None:
         """`spare_s` is how long the last segments are spared after a crash (WATERMARK-3)."""
         self._parts, self._segments, self._spare_s = parts, directory.segments_path, spare_s
+        self._directory = directory
         self._is_database_apart = (
             directory.rows_path.parent.is_symlink() or parts.vitals.rows is not parts.vitals.segments
         )
         self._mark = self._written = parts.watermark or watermark.Watermark(parts.me)
         self._chunk_changes = -1
-        self._is_due = self._is_failing = self._is_sparing = False
+        self._is_due = self._is_failing = self._is_sparing = self._is_keeping = False
         parts.replica.acceptor.watchers.append(self._on_stored)
 
     async def begin(self) -> None:
@@ -50,7 +55,32 @@ class WatermarkKeeper:
         parts.healing.scrub.unerased.update(
             parts.files.unnamed_segments()
         )  # a copy may keep removed segments
+        await self._keep_former_chunks()
+        # What was deleted in kept segments has no row any more, so only a search finds it after a restart.
+        parts.healing.scrub.unerased.update(range(found.kept))
         await self.write(is_running=True)
+
+    async def _keep_former_chunks(self) -> None:
+        """Free nothing that a former database may name, even if the disk is full (REJOIN-2). That also holds during an
+        ordinary return, since an override may still end it."""
+        files, kept = self._parts.files, 0
+        if await in_thread(self._directory.former_databases):
+            kept = self._mark.kept or files.newest + 1
+        self._mark = replace(self._mark, kept=kept)
+        files.keep_below(kept)
+        self._is_keeping = bool(kept)
+
+    async def _follow_former_databases(self) -> None:
+        """Report them, and free their chunks once they are gone."""
+        parts, directory = self._parts, self._directory
+        with suppress(OSError):  # in doubt they are still there
+            is_returning = await in_thread(partial(rejoin.is_returning, directory, parts.me))
+            folders = await in_thread(directory.former_databases)
+            if not is_returning:  # an ordinary return deletes its own
+                parts.running.former_databases = [str(path.absolute()) for path in folders]
+            if not folders:
+                self._is_keeping = False
+                parts.files.keep_below(0)
 
     async def watch(self) -> NoReturn:
         """Call this once the peer may vote."""
@@ -67,6 +97,8 @@ class WatermarkKeeper:
         if self._is_sparing and (files.full or not self._mark.is_sparing(self._now_s(), self._spare_s)):
             self._is_sparing = False
             files.spare(range(0))
+        if self._is_keeping:
+            await self._follow_former_databases()
         stats = files.stats
         changes = stats["appends"] + stats["punched_bytes"]
         is_busy, self._chunk_changes = changes != self._chunk_changes, changes

@@ -3,12 +3,14 @@
 A note is advice. It does not affect the cluster's health.
 """
 
-from shlex import quote
+from pathlib import PurePosixPath
+from shlex import join, quote
 
 from peer.base.times import iso_time
 from peer.base.words import with_verb
 from peer.reports.records import AlertSummary, Reason
 from peer.status.members import Snapshot
+from ring.members import Member
 
 
 def missing_precaution_notes(snapshot: Snapshot) -> list[Reason]:
@@ -39,11 +41,14 @@ def missing_precaution_notes(snapshot: Snapshot) -> list[Reason]:
 
 
 def former_database_notes(snapshot: Snapshot) -> list[Reason]:
-    """Name the folders that former members have left in the directory of `--rows`, where nothing is erased any more."""
+    """Name the folders that former members have left in the directory of `--rows`, where nothing is erased any more,
+    and the databases that members have kept after an override."""
     epoch, messages = snapshot.epoch, set()
     members = {member.id for member in epoch.everybody}
     for peer in snapshot.answering:
         sudo = "sudo " if peer.zone in snapshot.setup_machines else ""
+        if folders := snapshot.info(peer.id).get("former_databases"):
+            messages.add(_kept_after_override(peer, folders, sudo))
         for database in snapshot.info(peer.id).get("unused_databases", ()):
             path, (generation, number) = database["path"], database["epoch"]
             is_ring_outdated = (generation, number) > epoch.order
@@ -57,6 +62,18 @@ def former_database_notes(snapshot: Snapshot) -> list[Reason]:
                 f" files and names that were deleted since. {todo}"
             )
     return [{"code": "former_database", "message": message} for message in sorted(messages)]
+
+
+def _kept_after_override(peer: Member, folders: list[str], sudo: str) -> str:
+    disk = PurePosixPath(folders[0]).parents[1]  # of DIR/rows/lost
+    data = " ".join(f"--data {quote(path)}" for path in (*folders, str(disk)))
+    user = "sudo -u atoll " if sudo else ""
+    return (
+        f"{peer.name} on {peer.zone} keeps its database from before a forced ring, and the chunks that it had then. They"
+        " may hold the only copy of some files, and also deleted data. If files are missing, stop Atoll soon, because"
+        f" the other disks do not keep their parts of those files, and run `{user}atoll recover export {data} OUT`, with"
+        f" one more --data for each other disk. Then free the space: `{sudo}rm -r {join(folders)}`."
+    )
 
 
 def alert_summary(snapshot: Snapshot) -> AlertSummary | None:

@@ -489,6 +489,12 @@ class ChunkFiles:
             self._machine.spared = segments
             self._work.notify_all()
 
+    def keep_below(self, segment: int) -> None:
+        """Like `spare`, and independent of it, for all segments with lower ids."""
+        with self._lock:
+            self._machine.kept = segment
+            self._work.notify_all()
+
     # --- reading ---
 
     def read(self, extent: Extent, name: bytes, buffer: Buffer, *, direct: bool = False) -> int:
@@ -684,6 +690,8 @@ class ChunkFiles:
         usage = {}
         with self._lock:
             if self._machine.counting or not all(home.adopted for home in self._machine.all.values()):
+                return {}
+            if self._machine.kept:  # compaction would copy records whose originals cannot be freed
                 return {}
             for at, home in self._machine.all.items():
                 is_settled = home.phase is Phase.SEALED and not home.punching

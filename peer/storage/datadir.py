@@ -10,6 +10,7 @@ import fcntl
 import json
 import logging
 import os
+import re
 import resource
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -203,6 +204,11 @@ class DataDir:
         """The directory to which the former database is moved when the peer comes back under a new id. It is on the
         same disk as the database."""
         return self.path / "rows" / "lost"
+
+    def former_databases(self) -> list[Path]:
+        """`lost_path` if it exists, and those that later returns have renamed. Raises OSError."""
+        rows = self.lost_path.parent
+        return sorted(rows / name for name in os.listdir(rows) if re.fullmatch(r"lost(-\d+)?", name))
 
     @property
     def segments_path(self) -> Path:

@@ -187,6 +187,7 @@ class Segments:
         self.limits = limits or Limits()
         self.sparse = False  # segments take space only as they are written
         self.spared = range(0)  # segments whose dying extents are not punched yet
+        self.kept = 0  # nor are those of the segments below this id
         self.all: dict[int, Segment] = {}
         self.newest = 0  # highest id ever seen (SEG-9)
         self._open: Segment | None = None
@@ -615,7 +616,8 @@ class Segments:
     def _punchable(self) -> list[Segment]:
         """The sealed segments with extents that wait to be punched."""
         waiting = (s for s in sorted(self._with_dying) if s not in self.spared)
-        return [self.all[s] for s in waiting if self.all[s].phase is Phase.SEALED]
+        not_kept = (s for s in waiting if s >= self.kept)
+        return [self.all[s] for s in not_kept if self.all[s].phase is Phase.SEALED]
 
     def _seal_if_mostly_dying(self) -> None:
         """Seal the open segment early if at least half of its used bytes, and at least `punch_bytes`, wait to be

@@ -86,6 +86,7 @@ def about(sources: Sources) -> Report:
         ),
         "forgetful": sorted(running.forgetful),  # members that have lost their databases
         "rolled_back": sorted(replica.identity.old_copies),  # members started from an old copy of their data
+        "former_databases": running.former_databases,
         "diverged": replica.diverged(),
         "given_up": running.given_up,  # members that an operator has declared lost
         "mirrors": running.mirrors,  # in a cluster of two disks: this one could continue alone

@@ -93,6 +93,8 @@ class Running:
 
     forgetful: set[str] = field(default_factory=set)
     """Members that lost their databases and asked to be admitted again."""
+    former_databases: list[str] = field(default_factory=list)
+    """The folders with databases of this peer's former ids, which stay until the operator removes them (REJOIN-2)."""
     given_up: list[str] = field(default_factory=list)
     """The members that an operator declared lost when running `atoll recover epoch` on this peer's directory."""
     mirrors: bool | None = None

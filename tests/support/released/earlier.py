@@ -58,6 +58,8 @@ BEFORE_IDENTITY_OF_TARGETS = "11eace79b6a2f157612600c427d30a0c26e2d05b"
 """Version 0.31.3, which takes a copy of a backup's target for the original."""
 BEFORE_KEPT = "baa8c336c66e673e8a471763e0b8f65b3462ddec"
 """Version 0.31.3, which does not notice when a punch frees nothing on btrfs."""
+BEFORE_REFUSED_RETURNS = "1c0b25eb4b8e14a76da581b4966f71a1ce95cbc1"
+"""Version 0.33.1, whose seeds admit a peer under a new id even if it cannot finish joining."""
 BEFORE_RELEASE = "ccb484d3d04211d1cbdab27499bd5e0459b2eca8"
 """A version before the first release. It heals data, but has no TLS, journals or views."""
 VERSION = re.compile(r'^__version__ = "([^"]+)"$', re.MULTILINE)

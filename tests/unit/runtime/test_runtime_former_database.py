@@ -90,6 +90,22 @@ def test_it_is_deleted_only_when_the_ring_is_final_without_its_id(directory) -> 
     assert not directory.lost_path.exists()
 
 
+@pytest.mark.parametrize(("its_generation", "is_kept"), [(0, True), (1, False), (None, True)])
+def test_an_override_after_the_admission_keeps_it(directory, its_generation, is_kept) -> None:
+    """None stands for a damaged database, which cannot tell its generation."""
+    me = replace(member(9), id=rejoin._begin(directory, keep=False).id)
+    if its_generation is not None:
+        for name in OLD:
+            directory.rows_path.with_name(name).unlink()
+        before = replace(ring_of(member(1), FORMER), generation=its_generation)
+        asyncio.run(rejoin.write_ring(directory.rows_path, before, []))
+    rejoin._put_aside(directory.rows_path, directory.lost_path)
+    assert rejoin.is_returning(directory, me.id)
+    rejoin._finish(directory, me.id, replace(ring_of(member(1), me), generation=1))
+    assert directory.former_databases() == ([directory.lost_path] if is_kept else [])
+    assert not rejoin.is_returning(directory, me.id)
+
+
 def test_a_restart_does_not_forget_that_it_is_to_be_kept(directory) -> None:
     rejoin._begin(directory, keep=True)
     assert rejoin._begin(directory, keep=False).keep

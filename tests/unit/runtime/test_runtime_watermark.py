@@ -73,11 +73,12 @@ def test_the_largest_watermark_fits_one_sector_and_any_damage_voids_it(tmp_path:
     for number in range(2 * MAX_FORMER_IDS):
         mark = mark.restarted_as(f"{number:016}")
     most = (1 << 32, 1 << 63)
-    mark = Watermark(mark.member, most, 1 << 63, most, mark.former, 10**8, (10**8, 10**8), 1 << 34)
+    mark = Watermark(mark.member, most, 1 << 63, most, mark.former, 10**8, (10**8, 10**8), 1 << 34, 10**8)
     assert watermark.read(tmp_path) is None
     watermark.write(tmp_path, mark)
     stored = (file := tmp_path / watermark.FILE).read_bytes()
-    assert len(stored) == 512 and stored.endswith(b" " * 20), "any inode fits"
+    more_digits = len(str(1 << 64)) - len(str(file.stat().st_ino))
+    assert len(stored) == 512 and stored.endswith(b" " * more_digits), "any inode fits"
     assert watermark.read(tmp_path) == replace(
         mark, former=mark.former[-MAX_FORMER_IDS:], inode=file.stat().st_ino
     )
@@ -124,7 +125,7 @@ async def started_keeper(owner: Owner, home: Path, now_s: int = NOW_S) -> tuple[
     parts = Mock(me=ME, rows=owner.rows, files=owner.files, watermark=watermark.read(home / "segments"))
     parts.env.wall_us.return_value = now_s * 10**6
     parts.replica.identity.start, parts.replica.acceptor.watchers = (1, 1), []
-    keeper = WatermarkKeeper(parts, Mock(segments_path=home / "segments"), SPARE_S)
+    keeper = WatermarkKeeper(parts, Mock(segments_path=home / "segments", former_databases=list), SPARE_S)
     await keeper.begin()
     for _ in range(2):
         await keeper._follow()
@@ -190,3 +191,18 @@ def test_repeated_crashes_never_postpone_the_erasing_of_a_segment_again(runs: li
         assert newest in range(*mark.spared) or not created
         for segment in range(*mark.spared):
             assert not mark.is_sparing(since_s.setdefault(segment, now_s) + SPARE_S, SPARE_S)
+
+
+@pytest.mark.parametrize(("member", "folders", "kept"), [(ME, 1, 7), (OTHER, 1, 21), (ME, 0, 0)])
+def test_a_restart_keeps_the_same_segments_for_a_former_database_and_searches_them(
+    tmp_path: Path, member: str, folders: int, kept: int
+) -> None:
+    """Only another return keeps the newer segments, too. The search frees what was deleted before the restart."""
+    parts = Mock(me=ME, watermark=Watermark(member, kept=7))
+    parts.files.unnamed_segments = list
+    parts.files.newest, parts.env.wall_us.return_value = 20, NOW_S * 10**6
+    parts.replica.identity.start, parts.replica.identity.confirmed = (1, 1), False
+    directory = Mock(segments_path=tmp_path, former_databases=lambda: [tmp_path / "lost"] * folders)
+    asyncio.run(WatermarkKeeper(parts, directory, SPARE_S).begin())
+    parts.files.keep_below.assert_called_once_with(kept)
+    assert watermark.read(tmp_path).kept == kept and parts.healing.scrub.unerased == set(range(7))
