@@ -48,8 +48,9 @@ def decide(mark: Watermark | None, alone: Position, with_log: Position) -> Verdi
     """`alone` is the position of the database file without its log. A valid log never lacks a commit of that file."""
     goes_back = with_log.sequence < alone.sequence
     if mark is not None and mark.newest is None and alone == (mark.member, mark.start, mark.sequence):
-        # The numbers of a database from before a return under a new id say nothing.
-        return Verdict.SET_ASIDE if goes_back or with_log.member != alone.member else Verdict.APPLY
+        # The commits of a database from before a return under a new id are earlier, whatever their numbers.
+        goes_back = goes_back or with_log.member in mark.former
+        return Verdict.SET_ASIDE if goes_back else Verdict.APPLY
     return Verdict.REFUSE if goes_back else Verdict.APPLY
 
 
@@ -58,7 +59,8 @@ def judge(data: Path, *, in_place: bool) -> Verdict:
     log, database = written_files(data / "rows" / DATABASE)
     if not exists(log):
         return Verdict.APPLY
-    # Reading the log maps a file, which can kill the process on a full copy-on-write disk. No copy ends on a full disk.
+    # Reading the log maps a file, which can kill the process on a full copy-on-write disk. A fresh copy always has
+    # room, since the start has removed its ballast.
     if in_place and is_exclusive(database) and shutil.disk_usage(log).free < START_BYTES:
         return Verdict.APPLY
     try:
@@ -97,8 +99,8 @@ def remedy(data: Path) -> str:
     database = shlex.quote(str(data / "rows" / DATABASE))
     return (
         "If this disk is a copy, stop the original, and copy it again with `rsync -aS --delete`. Otherwise the log is"
-        f" damaged: move the files {database}* to another folder. The disk then gets a new database from the other peers,"
-        " if a majority of them still have theirs"
+        f" damaged. If other peers have the data, move the files {database}* to another folder, and the disk gets a new"
+        " database from them. If not, save its files with `atoll recover export`"
     )
 
 

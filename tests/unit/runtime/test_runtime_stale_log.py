@@ -31,7 +31,7 @@ def test_a_log_is_applied_unless_it_goes_back_and_set_aside_only_after_a_clean_s
     verdict = decide(mark, alone, with_log)
     if with_log.sequence < alone.sequence:
         assert verdict is not Verdict.APPLY
-    elif with_log.member == alone.member:
+    else:
         assert verdict is Verdict.APPLY
     if verdict is Verdict.SET_ASIDE:
         assert mark.newest is None and (mark.member, mark.start, mark.sequence) == alone
@@ -98,6 +98,7 @@ def test_the_longer_log_of_a_former_member_is_a_leftover(copied: Disk, tmp_path:
     former.commit(80)
     shutil.copy(former.log, copied.log)
     former.stop()
+    watermark.write(copied.path / "segments", replace(copied.mark, former=(former.member,)))
     assert rows_after_start(copied.path) == 50
 
 
