@@ -18,7 +18,7 @@ from peer.recovery import stale_log, watermark
 from peer.recovery.decoding import fragment_names, restored
 from peer.replication import meta
 from peer.replication.chunks.rows import chunk_key, decode_chunk_row, tables_of
-from peer.replication.value import Accepted, decode_row, payload_of
+from peer.replication.value import NEVER_WRITTEN, Accepted, decode_row, payload_of
 from peer.storage.datadir import DataDir
 from peer.storage.offline import OfflineRows, OfflineSegments
 from peer.storage.records import Extent
@@ -136,9 +136,10 @@ class Copies(Generic[D]):
 
     def __init__(
         self, scans: dict[D, Callable[[bytes, bytes], Iterable[tuple[bytes, bytes]]]],
-        damaged: Callable[[D, Corrupt], None] = lambda disk, error: None,
+        damaged: Callable[[D, Corrupt], None] = lambda disk, error: None, *, skips_never_written: bool = False,
     ) -> None:  # fmt: skip
-        """`scans` has for each disk what `Disk.scan` is. `damaged` is told of each row that is skipped."""
+        """`scans` has for each disk what `Disk.scan` is. `damaged` is told of each damaged row, which is skipped."""
+        self._skips_never_written = skips_never_written
         self._scans = scans
         self._damaged = damaged
 
@@ -152,6 +153,8 @@ class Copies(Generic[D]):
                     held[disk] = decode_row(key, row)
                 except Corrupt as error:
                     self._damaged(disk, error)
+            if self._skips_never_written:
+                held = {disk: one for disk, one in held.items() if one.value != NEVER_WRITTEN}
             ballot = max((accepted.ballot for accepted in held.values()), default=None)
             yield Register(key, {disk: one for disk, one in held.items() if one.ballot == ballot})
 

@@ -81,8 +81,11 @@ class Export:
             self.peers = len(self._epoch.members)
             """How many peers the cluster has, by the newest ring on these disks."""
             self._copies = Copies(
-                {disk: disk.scan for disk in self.disks}, lambda disk, error: disk.problem(f"{disk.path}: {error}")
-            )  # fmt: skip
+                {disk: disk.scan for disk in self.disks},
+                lambda disk, error: disk.problem(f"{disk.path}: {error}"),
+                # After an override, a read of a lost key stores that value, which would hide the key in a former database.
+                skips_never_written=True,
+            )
             self._index = ChunkIndex(self.disks)
             self._stack.callback(self._index.close)
         except BaseException:

@@ -80,7 +80,7 @@ def settle(data: Path) -> None:
     except OSError as error:
         raise unusable(data, error) from error
     if verdict is Verdict.REFUSE:
-        raise StartupError(f"{problem_of(data)}. Nothing was changed. {remedy(data)}")
+        raise StartupError(f"{problem_of(data)}. Neither was changed. {remedy(data)}")
 
 
 def open_rows(data: Path, problem: Problem = lambda text: None) -> OfflineRows:

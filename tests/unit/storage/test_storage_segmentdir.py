@@ -44,7 +44,7 @@ def test_a_segment_that_still_has_data_is_not_removed(files):
     assert files.remove(1) and not os.listdir(files.path)
 
 
-def test_a_stale_open_segment_does_not_replace_the_sealed_one(tmp_path: Path) -> None:
+def test_a_stale_open_segment_does_not_replace_the_sealed_one(tmp_path):
     sealed, stale = b"s" * 8192, b"s" * 4096 + bytes(8192)
     (tmp_path / "00000001.seg").write_bytes(sealed)
     (tmp_path / "00000001.open").write_bytes(stale)
