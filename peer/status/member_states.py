@@ -150,7 +150,9 @@ class MemberStates:
         waiting = self.rolled_back | epoch.joining | {member.id for member in self.without_database}
         names = {member.name for member in epoch.members if member.id in waiting}
         down = {member.name for member in epoch.everybody if member.id in self.dead}
-        return sorted(down) if down <= names and lost_majorities(epoch, self.dead - epoch.joining) else []
+        are_all_waiting = down <= names
+        lacks_majority = bool(lost_majorities(epoch, self.dead - epoch.joining))
+        return sorted(down) if are_all_waiting and lacks_majority else []
 
     @cached_property
     def diverged(self) -> frozenset[str]:

@@ -11,7 +11,7 @@ from peer.reports.advice import Step, step
 from peer.status.members import Snapshot
 from peer.status.tolerance.zones import RealZonesEpoch
 from peer.status.verdict.outages import Outage
-from peer.status.verdict.peer_remedies import absent, step_to_export
+from peer.status.verdict.peer_remedies import absent
 from ring.changes import aborted
 from ring.eviction import lost_fragments, lost_majorities
 from ring.members import Member
@@ -61,7 +61,8 @@ def steps_to_recover(snapshot: Snapshot, outages: list[Outage], *, has_lost_majo
     """
     epoch, absent_ids = snapshot.epoch, absent(snapshot)
     # The command that forces a ring needs the path of a surviving disk. A disk that is still joining will not do.
-    suitable_ids = snapshot.disks.of_member.keys() - absent_ids - epoch.joining
+    known_ids = snapshot.disks.of_member.keys() or {member.id for member in epoch.members}
+    suitable_ids = known_ids - absent_ids - epoch.joining
     survivors = [member for member in snapshot.answering if member.id in suitable_ids]
     is_data_gone = not snapshot.stranded and _is_data_gone(snapshot, absent_ids)
     if not has_lost_majority or not survivors or is_data_gone:
@@ -72,12 +73,17 @@ def steps_to_recover(snapshot: Snapshot, outages: list[Outage], *, has_lost_majo
     full_disks = snapshot.full
     survivor = min(survivors, key=lambda member: (member.id in full_disks, member.name))  # full ones last
     recover = _step_to_force_ring(snapshot, survivor, outages)
-    if (
-        snapshot.stranded
-    ):  # the export comes first, because the new ring frees the chunks of objects that it lacks
-        upload = "then start the other machines, and upload the files that are missing"
-        return [step_to_export(), recover | {"purpose": upload}]
-    return [recover]
+    if not snapshot.stranded:
+        return [recover]
+    # The export comes first, because the new ring frees the chunks of objects that it lacks. It needs all disks,
+    # because an object's metadata and its chunks are on different ones.
+    purpose = (
+        "stop Atoll on all machines, and export the files, with a --data for each disk of the cluster (and for"
+        " DIR/rows/lost, if a disk has that)"
+    )
+    export = step("run", purpose=purpose, command="atoll recover export --data DIR OUT")
+    upload = f"force a new ring on {survivor.name}; then start all machines, and upload the missing files"
+    return [export, recover | {"purpose": upload}]
 
 
 def _is_data_gone(snapshot: Snapshot, absent_ids: set[str]) -> bool:
@@ -93,9 +99,10 @@ def _is_data_gone(snapshot: Snapshot, absent_ids: set[str]) -> bool:
 def _step_to_force_ring(snapshot: Snapshot, survivor: Member, outages: list[Outage]) -> Step:
     """The step that forces a new ring without the missing members, by a command on the `survivor`'s disk."""
     lost_options = [word for name in _names_of_lost(snapshot, outages) for word in ("--lost", name)]
-    path = snapshot.disks.of_member[survivor.id]["path"]
+    disk = snapshot.disks.of_member.get(survivor.id)  # only `atoll serve` reports it
+    path = disk["path"] if disk else "DIR"
     command = ["atoll", "recover", "epoch", "--data", path, *lost_options, "--accept-data-loss"]
-    recover = step("recover", machine=survivor.zone, command=join(command))
+    recover = step("recover" if disk else "run", machine=survivor.zone, command=join(command))
     may_be_mirror = len(snapshot.epoch.members) == 2 and len(snapshot.machines) == 1
     if may_be_mirror:
         # Two disks of one machine are an exception to the rule of majorities: if one fails, the other goes on alone.
@@ -115,6 +122,6 @@ def _names_of_lost(snapshot: Snapshot, outages: list[Outage]) -> list[str]:
     """
     # Status replaces the stored ring with a corrected copy, of this type, only if it has noticed such a disk.
     some_disk_was_moved = isinstance(snapshot.epoch, RealZonesEpoch)
-    if some_disk_was_moved:
+    if some_disk_was_moved and not snapshot.stranded:
         return [member.name for outage in outages for member in outage.members]
-    return [outage.name_in_command() for outage in outages]
+    return snapshot.stranded or [outage.name_in_command() for outage in outages]

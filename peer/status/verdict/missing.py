@@ -8,7 +8,7 @@ without a majority. Then there is one plan for all outages, in which the steps t
 from __future__ import annotations
 
 from peer.base.words import with_verb
-from peer.reports.advice import Step, advice, with_alternative
+from peer.reports.advice import Step, advice, step, with_alternative
 from peer.reports.records import Reason
 from peer.status.distances import are_far
 from peer.status.members import Snapshot
@@ -31,7 +31,7 @@ def add_steps_for_missing_members(snapshot: Snapshot, reasons: list[Reason]) -> 
     """Change the `reasons` in place. A reason that gets no steps keeps the remedy that it has."""
     outages = find_outages(snapshot)
     are_disks_known = bool(snapshot.disks.of_member)  # only machines that run `atoll serve` report them
-    if not outages or not are_disks_known:
+    if not (outages and are_disks_known) and not snapshot.stranded:
         return
     codes = {reason["code"] for reason in reasons}
     common_plan = _plan_to_regain_data(snapshot, outages, codes) if codes & UNREACHABLE_DATA_CODES else []
@@ -50,6 +50,12 @@ def add_steps_for_missing_members(snapshot: Snapshot, reasons: list[Reason]) -> 
 
 def _plan_to_regain_data(snapshot: Snapshot, outages: list[Outage], codes: set[str]) -> list[Step]:
     """The steps while data is unreachable. `codes` are those of all present reasons."""
+    if snapshot.stranded:
+        remark = "the newest disks and databases, if you still have them"
+        machines = sorted({peer.zone for peer in snapshot.epoch.members if peer.name in snapshot.stranded})
+        start = [step("start", machine=machine, purpose=remark) for machine in machines]
+        recover = last_resort.steps_to_recover(snapshot, outages, has_lost_majority=True)
+        return with_alternative(start, "those are lost for good", recover)
     with_data = [outage for outage in outages if _may_have_data(snapshot, outage)]
     steps = _steps_if_cut_off(snapshot)
     remedies = [outage.steps_to_bring_back() for outage in with_data]

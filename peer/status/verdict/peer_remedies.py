@@ -121,8 +121,6 @@ def _too_few_for_code(epoch: Epoch, members: Sequence[Member]) -> bool:
 
 def remedy_for_lost_majority(snapshot: Snapshot) -> str:
     """The remedy for partitions without a majority; "" if no member is missing."""
-    if snapshot.stranded:
-        return _remedy_for_stranded(snapshot.stranded)
     absent_ids = absent(snapshot)
     missing = {member.id for member in snapshot.epoch.members if member.id in absent_ids}
     if not missing:
@@ -137,29 +135,6 @@ def remedy_for_lost_majority(snapshot: Snapshot) -> str:
     if _any_one_is_enough(snapshot, missing):
         remedy += " One of them is enough."
     return f"{remedy} If that cannot be done, {see_manual}"
-
-
-def step_to_export() -> Step:
-    """It names all disks, because an object's metadata and its chunks are on different ones."""
-    purpose = (
-        "stop Atoll on all machines, and export the files, with a --data for each disk of the cluster (and for"
-        " DIR/rows/lost, if a disk has that)"
-    )
-    return step("run", purpose=purpose, command="atoll recover export --data DIR OUT")
-
-
-def _remedy_for_stranded(names: Sequence[str]) -> str:
-    lost = " ".join(f"--lost {quote(name)}" for name in names)
-    recover = step(
-        "run",
-        purpose="then force a new ring, on the disk of one other peer",
-        command=f"atoll recover epoch --data DIR {lost} --accept-data-loss",
-    )
-    steps = advice(step_to_export() | {"otherwise": "those are lost for good"}, recover)
-    return (
-        f"Start {' and '.join(names)} with the newest disk and database, if you still have them. {steps['remedy']}"
-        " Start Atoll again, and upload the files that are missing."
-    )
 
 
 def _any_one_is_enough(snapshot: Snapshot, missing: set[str]) -> bool:

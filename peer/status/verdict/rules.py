@@ -41,10 +41,7 @@ def _rolled_back(cluster: Assessment) -> Iterator[Reason]:
         yield texts.diverged(sorted(snapshot.diverged))
     refusing = {member.id for member in snapshot.epoch.members if member.name in snapshot.diverged}
     if peers := snapshot.display_names(snapshot.rolled_back - refusing):
-        reason = texts.rolled_back(peers)
-        if snapshot.stranded:  # waiting does not help
-            reason["remedy"] = peer_remedies.remedy_for_lost_majority(snapshot)
-        yield reason
+        yield texts.rolled_back(peers)
 
 
 def _unusable_disks(cluster: Assessment) -> Iterator[Reason]:
