@@ -50,6 +50,10 @@ That is long enough for gossip to decide in a cluster of ten peers (`gossip.conf
 LOOK_S = 0.1
 """How often the suspect's state is checked during that wait."""
 _SURVIVAL_FIELDS: Final = ("survives_disks", "survives_machines")
+REJOIN_WARNING: Final = (
+    "A dead disk joins again if it is started. To prevent that, take its path out of `data` in /etc/atoll/atoll.toml,"
+    " or start its machine without a network and run `systemctl disable --now atoll`."
+)
 
 
 class RingAdmin:
@@ -107,14 +111,12 @@ class RingAdmin:
             _refuse_undoing(base, wanted)
             return wanted
 
-        if living:
-            answer = await self._run(title, change, plan, leaving=ids)
-        else:
-            # `_remove_dead` can take several steps, because it may have to abort a change under way first.
-            answer = await self._run(title, change, plan, make=partial(self._remove_dead, dead), leaving=ids)
-        if dead:
+        # `_remove_dead` can take several steps, because it may have to abort a change under way first.
+        make = None if living else partial(self._remove_dead, dead)
+        answer = await self._run(title, change, plan, make=make, leaving=ids)
+        if dead:  # the ring does not store why a member left, so it returns as after an eviction
             outlook = answer["outlook"]
-            outlook["afterwards"] = f"{outlook['afterwards']} {self._rejoin_warning(dead)}".strip()
+            outlook["afterwards"] = f"{outlook['afterwards']} {REJOIN_WARNING}".strip()
         return answer
 
     async def change_member(
@@ -225,19 +227,6 @@ class RingAdmin:
                     f"The backup {backup.name} will stop, because only {machine} writes its folder:"
                     " add a backup on another machine first."
                 )
-
-    def _rejoin_warning(self, dead: Sequence[Member]) -> str:
-        """The ring does not store why a member left. So one that missed its removal returns, as after an eviction."""
-        machine, ids = dead[0].zone, {member.id for member in dead}
-        if any(member.zone == machine and member.id not in ids for member in self._replica.epoch.members):
-            return (
-                "A dead disk joins again if it comes back. To prevent that, take its path out of Atoll's options"
-                f" on {machine}: after setup, out of `data` in /etc/atoll/atoll.toml."
-            )
-        return (
-            f"{machine} joins again if somebody switches it on. To prevent that, switch it on without a network,"
-            " and disable Atoll there: after setup, with `systemctl disable --now atoll`."
-        )
 
     def _describe_target(self, name: str, nodes: Sequence[Member]) -> str:
         """Name the peer or machine that the operator's `name` was understood to mean."""

@@ -122,8 +122,8 @@ def test_the_removal_of_the_dead_warns_that_they_join_again(tmp_path: Path) -> N
         def kill_and_remove(name: str, left: int) -> None:
             fourth.kill()
             wait_until(lambda: nodes(first)["m4-disk1"]["state"] == "dead", "the machine is dead")
-            assert "take its path out of Atoll's options on m4" in warning("m4-disk1")
-            assert "m4 joins again if somebody switches it on" in warning("m4")
+            assert "take its path out of `data`" in warning("m4-disk1")
+            assert "systemctl disable --now atoll" in warning("m4")
             assert "joins again" in world.atoll("node", "remove", name, "--confirm", name).stderr
             wait_until(lambda: len(nodes(first)) == left, "it is removed")
 
