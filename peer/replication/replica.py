@@ -572,8 +572,9 @@ class Replica:
         self.identity.on_boots(message, reply)
 
     def _on_lineages(self, message: messages.Lineages, reply: Reply[messages.Items[Any]]) -> None:
+        for start in message.withdrawn:
+            self.identity.on_withdrawn(*start)
         if message.withdrawn:
-            self.identity.on_withdrawn(*message.withdrawn[0])
             return reply(messages.Items([]))
         if message.diverged and len(self.diverged()) < MEMBERS_KEPT:
             self._diverged[message.diverged] = self.env.now()

@@ -158,7 +158,7 @@ class Identity:
         """
         while not self.confirmed:
             if self.amnesiac:
-                raise self._amnesia("an earlier start of it found that out")
+                raise self._amnesia("the cluster has rejected this start of it, or an earlier one")
             epoch = ring()
             others = [voter for voter in epoch.voters() if voter != self.me]
             voters = len(epoch.voters())
@@ -246,11 +246,11 @@ class Identity:
 
     def on_withdrawn(self, member: str, boot: int, sequence: int, nonce: int) -> None:
         """Take a start that never voted out of the member's lineage (ID-9). It stays among the starts of ID-4."""
-        if member in self._lineages:
-            heard_in, known = self._lineages[member]
-            self._lineages[member] = heard_in, lineages.without(known, (boot, nonce), sequence)
-            if self._lineages[member][1] != known:
-                self._persist(lambda _: None)
+        heard_in, known = self._lineages.get(member, (0, ()))
+        shorter = lineages.without(known, (boot, nonce), sequence)
+        if shorter != known:
+            self._lineages[member] = heard_in, shorter
+            self._persist(lambda _: None)
 
     @staticmethod
     def _amnesia(why: str) -> Amnesia:
