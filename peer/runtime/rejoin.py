@@ -34,7 +34,6 @@ from typing import Any, NoReturn
 from peer.base.system import exists
 from peer.errors import AtollError, StartupError, Unavailable
 from peer.membership.addressbook import Address, AddressBook
-from peer.recovery.disks import Disk
 from peer.recovery.override import write_ring
 from peer.replication import meta
 from peer.rpc.hello import WIRE_LEVEL, Hello
@@ -72,12 +71,16 @@ class Forgot(AtollError):
 
 @dataclass(frozen=True, slots=True)
 class Return:
-    """The content of DIR/return.json: the id under which a peer comes back, and its former id. With `keep`, the former
-    database is not deleted."""
+    """The content of DIR/return.json: the id under which a peer comes back, and its former id."""
 
     id: str
     former: str
-    keep: bool = False
+    keep: bool = False  # an override was known when the return began
+    generation: int = 0  # that of DIR/cluster.json then; 0.33.1 stored none, so every override counts
+
+    def keeps_database(self, generation: int) -> bool:
+        """Whether the former database predates an override, given the ring's present generation."""
+        return self.keep or self.generation < generation
 
 
 def pending(directory: DataDir) -> Return | None:
@@ -87,8 +90,9 @@ def pending(directory: DataDir) -> Return | None:
     if kept is None:
         return None
     try:
-        return Return(str(kept["id"]), str(kept["former"]), bool(kept["keep"]))
-    except (TypeError, KeyError):
+        generation = int(kept["generation"]) if "generation" in kept else 0
+        return Return(str(kept["id"]), str(kept["former"]), bool(kept["keep"]), generation)
+    except (TypeError, KeyError, ValueError):
         raise StartupError(f"{directory.path / RETURN_FILE} is damaged: remove it") from None
 
 
@@ -176,8 +180,6 @@ async def come_back(
         epoch = await _admitted(asked, member, peers, back.former)
     finally:
         await peers.close()
-    if drops_database and known.order and epoch.generation > known.order[0]:  # an override ended the wait
-        back = _begin(directory, keep=True)
     await _exchange(directory, back, epoch)
     log.info("admitted in epoch %d.%d under the id %s", epoch.generation, epoch.number, back.id)
 
@@ -186,12 +188,12 @@ def _begin(directory: DataDir, *, keep: bool) -> Return:
     """Continue the unfinished return to the ring, or begin one with a new id, and write it to DIR/return.json
     (REJOIN-1). With `keep`, the former database is kept after the return. A new return may rename `rows/lost/`
     (`_preserve`)."""
-    former = peer_id_in(directory)
+    former, generation = peer_id_in(directory), known_cluster(directory.path).generation
     back = pending(directory)
     if back is None or back.former != former:
-        if back is None or back.keep or keep:
+        if back is None or back.keeps_database(generation) or keep:
             _preserve(directory.lost_path)
-        back = Return(secrets.token_hex(8), former, keep)
+        back = Return(secrets.token_hex(8), former, keep, generation)
     back = replace(back, keep=back.keep or keep)
     directory.write_json(RETURN_FILE, asdict(back))
     return back
@@ -287,7 +289,7 @@ def _finish(directory: DataDir, me: str, epoch: Epoch) -> None:
     over = epoch.kind == "final" and epoch.member(me) is not None
     if back is None or back.id != me or not over or epoch.member(back.former) is not None:
         return
-    if exists(directory.lost_path) and (back.keep or _may_predate_override(directory.lost_path, epoch)):
+    if exists(directory.lost_path) and back.keeps_database(epoch.generation):
         log.warning(
             "%s holds the registers this peer had before the override; `atoll recover export` reads what only it had. Remove"
             " it when it is not needed", directory.lost_path,
@@ -297,23 +299,13 @@ def _finish(directory: DataDir, me: str, epoch: Epoch) -> None:
     (directory.path / RETURN_FILE).unlink()
 
 
-def _may_predate_override(former: Path, epoch: Epoch) -> bool:
-    """Whether the former database has a ring of an earlier generation, or cannot tell. The override may have come at
-    any step of the return, so `Return.keep` does not always know of it."""
-    if not epoch.generation:
-        return False
-    with suppress(AtollError, OSError), Disk(former) as disk:
-        ring = disk.epoch()
-        return ring is None or ring.generation < epoch.generation
-    return True
-
-
-def is_returning(directory: DataDir, me: str) -> bool:
-    """Whether `_finish` has yet to decide about `rows/lost/`."""
-    with suppress(StartupError):
+def kept_databases(directory: DataDir, me: str, generation: int) -> list[Path]:
+    """The former databases, except one that `_finish` is going to delete. Raises OSError."""
+    back = None
+    with suppress(StartupError):  # with a damaged file, `_finish` deletes nothing
         back = pending(directory)
-        return back is not None and back.id == me
-    return False
+    is_ordinary = back is not None and back.id == me and not back.keeps_database(generation)
+    return [path for path in directory.former_databases() if not is_ordinary or path != directory.lost_path]
 
 
 async def keep_ring(directory: DataDir, me: str, ring: Callable[[], Epoch], book: AddressBook) -> NoReturn:

@@ -51,13 +51,13 @@ class WatermarkKeeper:
         self._is_sparing = self._mark.is_sparing(self._now_s(), self._spare_s)
         if self._is_sparing:
             parts.files.spare(range(*self._mark.spared))
-        parts.healing.scrub.unerased = {*range(*found.spared), *range(*self._mark.spared)}
-        parts.healing.scrub.unerased.update(
-            parts.files.unnamed_segments()
-        )  # a copy may keep removed segments
-        await self._keep_former_chunks()
+        spared = {*range(*found.spared), *range(*self._mark.spared)}
+        # A copy of the disk may have segments that were removed since.
+        unnamed = parts.files.unnamed_segments()
         # What was deleted in kept segments has no row any more, so only a search finds it after a restart.
-        parts.healing.scrub.unerased.update(range(found.kept))
+        kept = range(found.kept)
+        parts.healing.scrub.unerased = spared.union(unnamed, kept)
+        await self._keep_former_chunks()
         await self.write(is_running=True)
 
     async def _keep_former_chunks(self) -> None:
@@ -66,21 +66,15 @@ class WatermarkKeeper:
         files, kept = self._parts.files, 0
         if await in_thread(self._directory.former_databases):
             kept = self._mark.kept or files.newest + 1
+            await self._report_former_databases()
         self._mark = replace(self._mark, kept=kept)
         files.keep_below(kept)
         self._is_keeping = bool(kept)
 
-    async def _follow_former_databases(self) -> None:
-        """Report them, and free their chunks once they are gone."""
-        parts, directory = self._parts, self._directory
-        with suppress(OSError):  # in doubt they are still there
-            is_returning = await in_thread(partial(rejoin.is_returning, directory, parts.me))
-            folders = await in_thread(directory.former_databases)
-            if not is_returning:  # an ordinary return deletes its own
-                parts.running.former_databases = [str(path.absolute()) for path in folders]
-            if not folders:
-                self._is_keeping = False
-                parts.files.keep_below(0)
+    async def _report_former_databases(self) -> None:
+        parts = self._parts
+        find = partial(rejoin.kept_databases, self._directory, parts.me, parts.replica.epoch.generation)
+        parts.running.former_databases = [str(path.absolute()) for path in await in_thread(find)]
 
     async def watch(self) -> NoReturn:
         """Call this once the peer may vote."""
@@ -98,7 +92,11 @@ class WatermarkKeeper:
             self._is_sparing = False
             files.spare(range(0))
         if self._is_keeping:
-            await self._follow_former_databases()
+            with suppress(OSError):  # in doubt they are still there
+                if not await in_thread(self._directory.former_databases):
+                    self._is_keeping = False
+                    files.keep_below(0)
+                await self._report_former_databases()
         stats = files.stats
         changes = stats["appends"] + stats["punched_bytes"]
         is_busy, self._chunk_changes = changes != self._chunk_changes, changes

@@ -615,9 +615,8 @@ class Segments:
 
     def _punchable(self) -> list[Segment]:
         """The sealed segments with extents that wait to be punched."""
-        waiting = (s for s in sorted(self._with_dying) if s not in self.spared)
-        not_kept = (s for s in waiting if s >= self.kept)
-        return [self.all[s] for s in not_kept if self.all[s].phase is Phase.SEALED]
+        waiting = (s for s in sorted(self._with_dying) if s not in self.spared and s >= self.kept)
+        return [self.all[s] for s in waiting if self.all[s].phase is Phase.SEALED]
 
     def _seal_if_mostly_dying(self) -> None:
         """Seal the open segment early if at least half of its used bytes, and at least `punch_bytes`, wait to be

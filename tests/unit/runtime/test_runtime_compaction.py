@@ -366,3 +366,14 @@ def test_the_file_systems_own_data_is_not_missing_space() -> None:
     usage = dict.fromkeys(range(1000), segment(50))
     assert not missing_bytes(usage, 51_000 * MIB) and not missing_bytes({}, 8 * MIB)
     assert missing_bytes(usage, 100_000 * MIB) > 45_000 * MIB
+
+
+def test_no_segment_is_offered_for_compaction_while_some_are_kept(tmp_path: Path) -> None:
+    """REJOIN-2: the originals of the copied records could not be freed."""
+    with closing(ChunkFiles(tmp_path, options=QUICK)) as files:
+        files.open([], Mock())
+        files.named(files.append(Buffer(MIB), 5000, blake3(bytes(5000)).digest()))
+        files.keep_below(2)
+        assert not files.usage()
+        files.keep_below(0)
+        assert 1 in files.usage()

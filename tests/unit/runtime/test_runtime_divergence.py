@@ -135,7 +135,10 @@ def test_an_override_during_the_wait_keeps_the_database(directory, come_back, mo
     monkeypatch.setattr(rejoin, "join", join)
     monkeypatch.setattr(rejoin, "seeds_of", lambda _: [("seed", 1)])
     come_back(Unavailable("no majority"), [OK, [{}]])
-    assert rejoin.pending(directory).keep == bool(generation) and directory.lost_path.exists()
+    assert (
+        rejoin.pending(directory).keeps_database(generation) == bool(generation)
+        and directory.lost_path.exists()
+    )
 
 
 def test_an_earlier_version_is_no_permission_while_a_majority_is_missing(come_back):

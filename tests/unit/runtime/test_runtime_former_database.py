@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from peer.runtime import rejoin
+from peer.runtime.cluster_file import note_cluster
 from peer.runtime.settings import PEER_FILE
-from peer.storage.datadir import DataDir
+from peer.storage.datadir import RETURN_FILE, DataDir
 from peer.storage.durable import write_file
 from ring.changes import joint_of
 from tests.support.replication.world import member, ring_of
@@ -90,20 +91,39 @@ def test_it_is_deleted_only_when_the_ring_is_final_without_its_id(directory) -> 
     assert not directory.lost_path.exists()
 
 
-@pytest.mark.parametrize(("its_generation", "is_kept"), [(0, True), (1, False), (None, True)])
-def test_an_override_after_the_admission_keeps_it(directory, its_generation, is_kept) -> None:
-    """None stands for a damaged database, which cannot tell its generation."""
-    me = replace(member(9), id=rejoin._begin(directory, keep=False).id)
-    if its_generation is not None:
-        for name in OLD:
-            directory.rows_path.with_name(name).unlink()
-        before = replace(ring_of(member(1), FORMER), generation=its_generation)
-        asyncio.run(rejoin.write_ring(directory.rows_path, before, []))
+def begin_in(directory: DataDir, generation: int) -> str:
+    """Begin an ordinary return from a ring of that generation, and put the database aside. Return the new id."""
+    note_cluster(directory, FORMER.id, replace(ring_of(member(1), FORMER), generation=generation))
+    back = rejoin._begin(directory, keep=False)
     rejoin._put_aside(directory.rows_path, directory.lost_path)
-    assert rejoin.is_returning(directory, me.id)
-    rejoin._finish(directory, me.id, replace(ring_of(member(1), me), generation=1))
-    assert directory.former_databases() == ([directory.lost_path] if is_kept else [])
-    assert not rejoin.is_returning(directory, me.id)
+    return back.id
+
+
+def finish_in(directory: DataDir, me: str, generation: int) -> None:
+    rejoin._finish(
+        directory, me, replace(ring_of(member(1), replace(member(9), id=me)), generation=generation)
+    )
+
+
+@pytest.mark.parametrize(("began_in", "is_kept"), [(0, True), (1, False), (None, True)])
+def test_an_override_after_the_admission_keeps_it(directory, began_in, is_kept) -> None:
+    """An override before the return does not, although the database is unreadable. None is a return of 0.33.1."""
+    me = begin_in(directory, began_in or 0)
+    if began_in is None:
+        directory.write_json(RETURN_FILE, {"id": me, "former": FORMER.id, "keep": False})
+    kept = [directory.lost_path] if is_kept else []
+    assert rejoin.kept_databases(directory, me, 1) == kept, "status knows before the return ends"
+    finish_in(directory, me, 1)
+    assert directory.former_databases() == rejoin.kept_databases(directory, me, 1) == kept
+
+
+def test_a_second_return_keeps_what_an_override_during_the_first_has_left(directory) -> None:
+    directory.write_json(PEER_FILE, {"id": begin_in(directory, 0)})
+    store(directory.rows_path.parent, NEW)
+    me = begin_in(directory, 1)
+    (kept,) = rejoin.kept_databases(directory, me, 1)
+    finish_in(directory, me, 1)
+    assert directory.former_databases() == [kept] and database_in(kept / "rows") == OLD
 
 
 def test_a_restart_does_not_forget_that_it_is_to_be_kept(directory) -> None:

@@ -203,6 +203,8 @@ def test_a_restart_keeps_the_same_segments_for_a_former_database_and_searches_th
     parts.files.newest, parts.env.wall_us.return_value = 20, NOW_S * 10**6
     parts.replica.identity.start, parts.replica.identity.confirmed = (1, 1), False
     directory = Mock(segments_path=tmp_path, former_databases=lambda: [tmp_path / "lost"] * folders)
+    directory.read_json.return_value = None
     asyncio.run(WatermarkKeeper(parts, directory, SPARE_S).begin())
+    assert not folders or parts.running.former_databases == [str(tmp_path / "lost")], "status knows at once"
     parts.files.keep_below.assert_called_once_with(kept)
     assert watermark.read(tmp_path).kept == kept and parts.healing.scrub.unerased == set(range(7))
