@@ -124,8 +124,8 @@ class DatabaseDisk(TypedDict):
     """The free space, without the reserve for deletions."""
     full: bool
     """Whether the peer refuses new data only because this file system is full."""
-    out_of_inodes: NotRequired[bool]
-    """Present and true if the file system has free bytes, but no free inodes. `used_part` is then 0.999 or more."""
+    by_inodes: NotRequired[bool]
+    """Whether `used_part` counts inodes, because they are scarcer than bytes."""
 
 
 class NodeFacts(Member, Addresses):
@@ -155,9 +155,7 @@ class NodeFacts(Member, Addresses):
     """The bytes that the peer stores; null while it does not answer."""
     free_bytes: NotRequired[int | None]
     """About how much more the peer can take, given its file system and its capacity. Peers on one file system share its
-    free space. Null while the peer does not answer."""
-    out_of_inodes: NotRequired[bool]
-    """Present and true if the peer's data disk has free bytes, but no free inodes. `free_bytes` is then 0."""
+    free space. If only inodes are lacking, these are the disk's free bytes. Null while the peer does not answer."""
     clock_skew_s: float | None
     """By how many seconds the peer's clock is ahead of most clocks; null while it does not answer, or if its version does
     not report that."""
@@ -317,9 +315,9 @@ class Reason(TypedDict):
     """Without `node`: the peer or disk that the reason is about, as the message names it."""
     case: NotRequired[str]
     """Distinguishes some forms of a fault: `all_files` or `encrypted_files` if no peer has the master key, `comparing` for
-    two mirrored disks that have yet to compare their data, `may_be_lost` for damage that may affect every copy,
-    `rechecking` for damaged objects that were last checked before a peer started, and `starting` for the comparisons
-    that follow a start."""
+    two mirrored disks that have yet to compare their data, `may_be_lost` for damage that may affect every copy or a database
+    that may have the only one, `rechecking` for damaged objects that were last checked before a peer started, and `starting`
+    for the comparisons that follow a start."""
 
 
 class Partitions(TypedDict):

@@ -47,7 +47,7 @@ from peer.runtime.selftest import try_packages
 from peer.runtime.settings import PEER_FILE, PeerConfig
 from peer.storage.datadir import DataDir
 from peer.storage.rows import UNREADABLE
-from peer.storage.syscalls import is_out_of_inodes
+from peer.storage.syscalls import used_inodes
 from peer.tls.certificates import ignore_hangup
 
 log = logging.getLogger("atoll.peer")
@@ -293,7 +293,7 @@ async def _run_once(
             raise StartupError(f"{directory.path}: {error}") from error
         raise Forgot(str(error)) from error
     except Full as error:
-        needs = "free inodes" if is_out_of_inodes(directory.rows_path.parent) else "a few MiB"
+        needs = "free inodes" if used_inodes(directory.rows_path.parent) == 1 else "a few MiB"
         raise StartupError(f"{error}: a start needs {needs}; free space there, and start it again") from error
     finally:
         supervisor.set_peer(None)

@@ -22,7 +22,7 @@ from peer.reports.advice import Advice, Step, advice, step
 from peer.status.node_status import DOWN_WORDS
 
 if TYPE_CHECKING:
-    from peer.reports.records import Reason, SlowDisk, Standstill
+    from peer.reports.records import DatabaseDisk, Reason, SlowDisk, Standstill
     from peer.reports.report import Fault
 
 
@@ -129,7 +129,7 @@ ORIGINAL_DISKS: Final = (
 STARTING: Final = "starting"
 """The `case` of the comparisons that every peer makes after its start."""
 MAY_BE_LOST: Final = "may_be_lost"
-"""The `case` of damage on so many peers that no good copy may be left."""
+"""The `case` of damage on so many peers that no good copy may be left, and of a database kept after an override."""
 RECHECKING: Final = "rechecking"
 """The `case` of damaged objects that were last checked before a peer started."""
 
@@ -637,13 +637,12 @@ DATABASE_DISK_FILLING = _code(
 )
 
 
-def database_disk_short(disk: str, used_part: float, *, is_full: bool, out_of_inodes: bool) -> Reason:
-    if is_full:
+def database_disk_short(disk: str, report: DatabaseDisk) -> Reason:
+    if report["full"]:
         return DISK_FULL(f"{disk} is full: it holds databases, whose peers take no new data", subject=disk)
-    if out_of_inodes:
-        message = f"{disk} has no free inodes: it holds databases, whose peers may not start again"
-        return DATABASE_DISK_FILLING(message, subject=disk)
-    return DATABASE_DISK_FILLING(f"{disk} is {100 * used_part:.0f} % full: it holds databases", subject=disk)
+    percent = f"{100 * report['used_part']:.0f} %"
+    state = f"has used {percent} of its inodes" if report.get("by_inodes") else f"is {percent} full"
+    return DATABASE_DISK_FILLING(f"{disk} {state}: it holds databases", subject=disk)
 
 
 def move_databases(machine: str, *, is_service: bool) -> Step:

@@ -6,7 +6,7 @@ has the other display rules that `atoll` and `atoll top` share: free space, and 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -23,7 +23,6 @@ LIVING: Final = ("alive", "suspect")
 DOWN_WORDS: Final[Mapping[str, str]] = {"dead": "dead", "left": "stopped"}
 CATCHING_UP: Final = "catching up"
 NO_DATABASE: Final = "no database"
-NO_INODES: Final = "no free inodes"
 ROLLED_BACK: Final = "rolled back"
 FLAG_WORDS: Final = {
     "full": "disk full",
@@ -74,11 +73,6 @@ def free_bytes(node: NodeFacts) -> int | None:
     return max(0, node["capacity_bytes"] - used) if (free := node.get("free_bytes")) is None else free
 
 
-def free_text(node: NodeFacts, format_size: Callable[[int | None], str]) -> str:
-    """The free space in words. "0 B free" would contradict `df` if only inodes are lacking."""
-    return NO_INODES if node.get("out_of_inodes") else f"{format_size(free_bytes(node))} free"
-
-
 def used_part(node: NodeFacts) -> float | None:
     """How full the peer is, from 0 to 1. Other files on its disk count as if the disk were smaller."""
     used, free = node.get("used_bytes") or 0, free_bytes(node)
@@ -118,8 +112,6 @@ def _worst_condition(node: NodeFacts) -> tuple[str, Severity]:
         return "suspected", CAUTION
     if full_database_disk(node):
         return "database disk full", CAUTION
-    if node.get("out_of_inodes"):
-        return NO_INODES, CAUTION
     for flag, word in FLAG_WORDS.items():
         if flag in node.get("flags", ()):
             return word, CAUTION

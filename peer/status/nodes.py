@@ -94,7 +94,7 @@ class _EntryBuilder:
         if member.id in snapshot.full:
             node["flags"] = sorted({*node["flags"], "full"})
         if used_bytes is not None and snapshot.info(member.id).get("out_of_inodes"):
-            node["out_of_inodes"] = True
+            node["free_bytes"] = snapshot.info(member.id)["storage"]["free_bytes"]  # 0 would contradict `df`
         if disk := snapshot.disks.of_member.get(member.id):
             node["disk"] = disk
         if used_bytes is not None and (database_disk := snapshot.info(member.id).get("database_disk")):

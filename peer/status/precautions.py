@@ -9,6 +9,7 @@ from shlex import join, quote
 from peer.base.times import iso_time
 from peer.base.words import with_verb
 from peer.reports.records import AlertSummary, Reason
+from peer.status.health_texts import MAY_BE_LOST
 from peer.status.members import Snapshot
 from ring.members import Member
 
@@ -43,12 +44,13 @@ def missing_precaution_notes(snapshot: Snapshot) -> list[Reason]:
 def former_database_notes(snapshot: Snapshot) -> list[Reason]:
     """Name the folders that former members have left in the directory of `--rows`, where nothing is erased any more,
     and the databases that members have kept after an override."""
-    epoch, messages = snapshot.epoch, set()
+    epoch, messages, notes = snapshot.epoch, set(), list[Reason]()
     members = {member.id for member in epoch.everybody}
     for peer in snapshot.answering:
         sudo = "sudo " if peer.zone in snapshot.setup_machines else ""
         if folders := snapshot.info(peer.id).get("former_databases"):
-            messages.add(_kept_after_override(peer, folders, sudo))
+            message = _kept_after_override(peer, folders, sudo)
+            notes.append({"code": "former_database", "message": message, "case": MAY_BE_LOST})
         for database in snapshot.info(peer.id).get("unused_databases", ()):
             path, (generation, number) = database["path"], database["epoch"]
             is_ring_outdated = (generation, number) > epoch.order
@@ -61,7 +63,7 @@ def former_database_notes(snapshot: Snapshot) -> list[Reason]:
                 f"{path} on {peer.zone} is the database of a disk that has left the ring, and may still hold small"
                 f" files and names that were deleted since. {todo}"
             )
-    return [{"code": "former_database", "message": message} for message in sorted(messages)]
+    return notes + [{"code": "former_database", "message": message} for message in sorted(messages)]
 
 
 def _kept_after_override(peer: Member, folders: list[str], sudo: str) -> str:

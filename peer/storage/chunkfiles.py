@@ -42,7 +42,7 @@ from peer.storage.records import (
 )
 from peer.storage.segmentdir import SegmentDir
 from peer.storage.segments import Create, Limits, Operation, Phase, Punch, Remove, Seal, Segments
-from peer.storage.syscalls import NO_ROOM_ERRNOS, data_ranges, is_out_of_inodes, next_data
+from peer.storage.syscalls import NO_ROOM_ERRNOS, data_ranges, next_data, used_inodes
 
 log = logging.getLogger(__name__)
 
@@ -658,11 +658,9 @@ class ChunkFiles:
     def unnamed_segments(self) -> list[int]:
         """The segments in which no row names a record; none until the rows are counted."""
         with self._lock:
-            return (
-                []
-                if self._machine.counting
-                else [s.id for s in self._machine.all.values() if not s.live_count]
-            )
+            if self._machine.counting:
+                return []
+            return [segment.id for segment in self._machine.all.values() if not segment.live_count]
 
     def may_have_strays(self, segment: int) -> bool:
         """Whether the segment has more data than its known records. Unlike `waste`, this does not count the blocks that
@@ -751,7 +749,7 @@ class ChunkFiles:
             least = self._machine.limits.least
             if why := self._machine.no_room(least, least):
                 return why
-        if is_out_of_inodes(self._files.path):
+        if used_inodes(self._files.path) == 1:
             return f"the file system of {self._files.path} has no free inodes"
         refusal = self._refusal
         if free_bytes >= refusal.free_bytes + least:

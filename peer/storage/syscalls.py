@@ -190,11 +190,12 @@ def file_system(path: Path) -> FileSystem:
     return FileSystem(name, kind)
 
 
-def is_out_of_inodes(path: Path) -> bool:
-    """Whether the file system has free bytes, but no inode for another file. False if it cannot be measured."""
+def used_inodes(path: Path) -> float:
+    """The used part of the file system's inodes, from 0 to 1. It is 0 if they are no limit, or cannot be measured."""
     try:
         space = os.statvfs(path)
     except OSError:
-        return False
+        return 0.0
     # btrfs counts no inodes. XFS and ZFS make them from free bytes, so they report none when the bytes run out.
-    return space.f_files > 0 and space.f_favail == 0 and space.f_bavail * space.f_frsize > 1 << 20
+    are_a_limit = space.f_files > 0 and space.f_bavail * space.f_frsize > 1 << 20
+    return 1 - space.f_favail / space.f_files if are_a_limit else 0.0

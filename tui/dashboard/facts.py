@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from rich.text import Text
 
 from peer.base.words import used_text
-from peer.status.node_status import NO_INODES, free_bytes, free_text, space_severity
+from peer.status.node_status import free_bytes, space_severity
 from tui.clean import clean
 from tui.model import DASH, Cluster, colour_of, partition_words, size_words
 from tui.state import State
@@ -85,13 +85,12 @@ def _fullest(cluster: Cluster) -> Text:
     if not parts:
         return Text(DASH)
     part, peer = max(parts, key=lambda pair: pair[0])
-    name, free = peer.name, free_text(peer.node, size_words)
+    name, free = peer.name, free_bytes(peer.node)
     for node in (other.node for other in cluster.peers):
         if (disk := node.get("database_disk")) and disk["used_part"] > part:
-            part, name = disk["used_part"], f"{disk['path']} on {node['zone']}"
-            free = NO_INODES if disk.get("out_of_inodes") else f"{size_words(disk['free_bytes'])} free"
+            part, name, free = disk["used_part"], f"{disk['path']} on {node['zone']}", disk["free_bytes"]
     full = f" {_percent(part)}", colour_of(space_severity(part))
-    return Text.assemble(clean(name), full, f", {free}")
+    return Text.assemble(clean(name), full, f", {size_words(free)} free")
 
 
 def _partitions(cluster: Cluster, width: int) -> Text:

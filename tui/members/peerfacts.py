@@ -54,7 +54,6 @@ SHOWN_ELSEWHERE = frozenset(
         "disk",
         "used_bytes",
         "free_bytes",
-        "out_of_inodes",
         "share",
         "epoch",
         "incarnation",

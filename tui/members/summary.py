@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from rich.text import Text
 
 from peer.base.words import names, rate_text, used_text
-from peer.status.node_status import DOWN_WORDS, free_text
+from peer.status.node_status import DOWN_WORDS, free_bytes
 from peer.status.verdict.opinions import sides
 from tui.clean import clean
 from tui.journal import Entry
@@ -62,7 +62,7 @@ def _addresses(peer: Peer) -> str:
 def _space(peer: Peer, *, unicode: bool) -> Text:
     if (part := peer.used_part) is None:
         return Text()
-    words = f" {used_text(peer.node.get('used_bytes'))} used, {free_text(peer.node, size_words)}"
+    words = f" {used_text(peer.node.get('used_bytes'))} used, {size_words(free_bytes(peer.node))} free"
     if share := peer.node.get("share"):
         words += f", {share_words(share)} of all copies"
     return Text.assemble((bar(part, BAR, unicode=unicode), peer.colour), words)

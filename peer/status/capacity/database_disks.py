@@ -39,8 +39,6 @@ def database_disks(snapshot: Snapshot) -> list[SharedDisk]:
 
 def advice_for(snapshot: Snapshot, disk: SharedDisk) -> Advice:
     how = "enlarge it, or delete snapshots and other programs' files, but none of Atoll's"
-    if disk.report.get("out_of_inodes"):
-        how = texts.FREE_INODES
     steps = [step("free", machine=disk.machine, path=disk.report["path"], purpose=how)]
     if disk.report["movable"]:
         steps.append(texts.move_databases(disk.machine, is_service=disk.machine in snapshot.setup_machines))
@@ -50,13 +48,7 @@ def advice_for(snapshot: Snapshot, disk: SharedDisk) -> Advice:
 def faults(snapshot: Snapshot, *, full: bool) -> list[Reason]:
     """The faults of the disks that are full if `full` is true, and otherwise of those that are filling up."""
     return [
-        texts.database_disk_short(
-            disk.name,
-            disk.report["used_part"],
-            is_full=full,
-            out_of_inodes=disk.report.get("out_of_inodes", False),
-        )
-        | advice_for(snapshot, disk)
+        texts.database_disk_short(disk.name, disk.report) | advice_for(snapshot, disk)
         for disk in database_disks(snapshot)
         if disk.report["used_part"] >= FILLING and disk.report["full"] == full
     ]

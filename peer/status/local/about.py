@@ -32,7 +32,7 @@ from peer.status.placement.ringview import bitmap
 from peer.status.reasons import is_left_behind
 from peer.status.verdict.service import UPLOAD_POOL
 from peer.storage.sqlite import SqliteRows
-from peer.storage.syscalls import is_out_of_inodes
+from peer.storage.syscalls import used_inodes
 
 
 def about(sources: Sources) -> Report:
@@ -125,7 +125,7 @@ def about(sources: Sources) -> Report:
         else (pool_id(sources, database_path), str(database_path)),
         "database_disk": separate_disk,
         "full": full_disk(why_full, rows, separate_disk),
-        "out_of_inodes": is_out_of_inodes(sources.directory.segments_path),
+        "out_of_inodes": used_inodes(sources.directory.segments_path) == 1,
         "takes_deletions": not rows.exhausted,
         "takes_rows": rows.roomy and not rows.read_only,
         "codec": erasure.loaded(),

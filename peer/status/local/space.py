@@ -18,7 +18,7 @@ from peer.reports.report import CompactionReport, ContentReport, FileSystemRepor
 from peer.status.capacity.room import file_system, rounded_coarsely
 from peer.status.local.sources import Sources
 from peer.storage.relocation import is_movable
-from peer.storage.syscalls import is_out_of_inodes
+from peer.storage.syscalls import used_inodes
 
 STALE_DAYS = 7
 """An unfinished multipart upload counts as stale after this many days."""
@@ -76,20 +76,16 @@ def database_disk(sources: Sources) -> DatabaseDisk | None:
         disk, (path, movable) = _measure(folder), _database_home(folder)
     except OSError:
         return None
-    used_part = 1 - disk["free"] / max(1, disk["size"] - disk["for_root"])
-    report: DatabaseDisk = {
+    of_bytes, of_inodes = 1 - disk["free"] / max(1, disk["size"] - disk["for_root"]), used_inodes(folder)
+    return {
         "file_system": pool,
         "path": str(path),
         "movable": movable,
-        "used_part": min(round(used_part, 3), 0.999) if roomy else 1.0,
+        "used_part": min(round(max(of_bytes, of_inodes), 3), 0.999) if roomy else 1.0,
+        "by_inodes": roomy and of_inodes > of_bytes,
         "free_bytes": rounded_coarsely(max(0, disk["free"] - directory.ballast.size)) if roomy else 0,
         "full": not roomy and not sources.files.full,
     }
-    if is_out_of_inodes(folder):
-        # The open database still grows, so the disk is not `full`. But the next start cannot create the log.
-        report["out_of_inodes"] = True
-        report["used_part"] = max(report["used_part"], 0.999)
-    return report
 
 
 @cache

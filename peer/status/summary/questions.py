@@ -118,6 +118,8 @@ def _is_lost(cluster: ClusterFacts) -> Reply:
         return "Perhaps", "a disk that does not join again may have files that the cluster lacks", URGENT
     if "backup_held" in codes_of(cluster.get("warnings", [])):
         return "Perhaps", "a held backup may have files that the cluster lacks", CAUTION
+    if any(note.get("case") == MAY_BE_LOST for note in cluster.get("notes", [])):
+        return "Perhaps", "some files may be only in a database from before a forced ring", CAUTION
     if cluster["partitions"]["unavailable"]:
         return "Not known", "some data may be only on disks that do not answer", CAUTION
     if any(node["disk"].get("problem") == DATABASE_IS_OLDER for node in cluster["nodes"] if "disk" in node):

@@ -10,7 +10,6 @@ from peer.reports.advice import Step, step, with_alternative
 from peer.status.capacity.database_disks import database_disks
 from peer.status.disks import FORMER_DISK_REMARK
 from peer.status.distances import are_far
-from peer.status.health_texts import FREE_INODES
 from peer.status.members import Snapshot
 from peer.status.verdict.peer_remedies import absent, machine_argument, removable
 from ring.members import Member
@@ -126,12 +125,7 @@ class Outage:
         disk = self._snapshot.disks.of_member[self._first.id] if self._is_listed_by_supervisor else None
         if not disk or not any(words in disk["problem"] for words in _NO_ROOM):
             return []
-        what = (
-            FREE_INODES
-            if "free inodes" in disk["problem"]
-            else "a few MiB outside Atoll, or delete snapshots"
-        )
-        how = f"{what}; it then starts by itself within a minute"
+        how = "a few MiB outside Atoll, or inodes, or delete snapshots; it then restarts within a minute"
         # The peer cannot report, but its siblings know if the disk that they share for their databases is full.
         shared = (other for other in database_disks(self._snapshot) if other.machine == self._machine)
         path = next((other.report["path"] for other in shared if other.report["full"]), disk["path"])

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.status.node_status import NEARLY_FULL
 from tests.support.cluster.machine_world import MachineWorld
 from tests.support.storage.tools import small_tmpfs
 from tests.support.waiting import wait_until
@@ -38,24 +39,25 @@ def test_a_lack_of_inodes_is_named(tmp_path: Path, disk: str) -> None:
         machine.start()
         world.wait_healthy()
 
+        words = "no free inodes" if disk == "data" else "100 % of its inodes"
+
         def is_named() -> bool:
-            return "free inodes" in json.dumps(machine.json_of("/v1/cluster"))
+            return words in json.dumps(machine.json_of("/v1/cluster"))
 
         folder = use_up_inodes(mount)
         wait_until(is_named, "the inodes are named")
         status = machine.json_of("/v1/cluster")
-        (fault,) = (
-            entry for entry in status["reasons"] + status["warnings"] if "free inodes" in entry["message"]
-        )
+        (fault,) = (entry for entry in status["reasons"] + status["warnings"] if words in entry["message"])
         assert fault["code"] == ("disk_full" if disk == "data" else "database_disk_filling")
-        assert "no free inodes" in fault["remedy"]
+        assert "other programs" in fault["remedy"]
         (node,) = status["nodes"]
         if disk == "data":
-            assert node["standing"]["word"] == "no free inodes"
+            assert node["standing"]["word"] == "disk full" and node["free_bytes"] > 500 << 20
         else:
-            assert node["database_disk"]["used_part"] == 0.999, "which raises an alert"
-        doctor = world.atoll("doctor").stdout
-        assert "no free inodes" in doctor and "0 B free" not in doctor
+            assert node["database_disk"]["used_part"] >= NEARLY_FULL, "which raises an alert"
+        for command in ("status", "doctor"):
+            shown = world.atoll(command).stdout
+            assert "inodes" in shown and "0 B free" not in shown, shown
 
         shutil.rmtree(folder)
         wait_until(lambda: not is_named(), "the fault ends")

@@ -95,3 +95,9 @@ def test_chunks_that_a_wrong_disk_lacks_are_safe_only_once_the_others_were_asked
     world.healing["m1-1"] = {"damaged": 6}
     world.more["m1-1"] = {"losses": {"lacked_chunks": True, "is_search_due": is_search_due}}
     assert world.told()["summary"]["answers"][1]["answer"] == answer
+
+
+@pytest.mark.parametrize(("folders", "answer"), [(["/mnt/disk1/rows/lost"], "Perhaps"), ([], "No")])
+def test_a_database_from_before_an_override_leaves_a_doubt(folders: list[str], answer: str) -> None:
+    cluster = cluster_with(9000, {"former_databases": folders})
+    assert cluster["summary"]["answers"][1]["answer"] == answer

@@ -16,7 +16,7 @@ from peer.errors import AtollError, Denied, Unavailable
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding, certificate_names
 from peer.status.health_texts import MAY_BE_LOST
 from peer.status.health_texts import remedy as remedy_of
-from peer.status.node_status import FINE, MAX_SKEW_S, URGENT, free_text, used_part
+from peer.status.node_status import FINE, MAX_SKEW_S, URGENT, free_bytes, used_part
 from peer.status.summary.todo import BY_ITSELF, PAUSED
 from peer.status.verdict import opinions
 from tools.cli.cluster import text
@@ -191,7 +191,7 @@ def space(nodes: Sequence[Node], todo: str = "") -> Iterator[Finding]:
     full = [node for node in known if node["standing"]["space"] != FINE]
     for node in full:
         name = f"{node['disk']['path']} on {node['zone']}" if "disk" in node else node["name"]
-        message = f"{name} uses {size_text(node['used_bytes'])}, and has {free_text(node, size_text)}"
+        message = f"{name} uses {size_text(node['used_bytes'])}, and has {size_text(free_bytes(node))} free"
         yield Finding("space", WARNING, message, todo or "add a disk or a peer, or delete what is not needed")
     if known and not full:
         max_percent = max(100 * (used_part(node) or 0) for node in known)

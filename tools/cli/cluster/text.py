@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, cast
 
 from peer.base.words import counted, rate_text, seconds_text, share_text, size_text, used_text
 from peer.client.model import parse_time
-from peer.status.node_status import DOWN_WORDS, fragments_to_show, free_bytes, free_text
+from peer.status.node_status import DOWN_WORDS, fragments_to_show, free_bytes
 from peer.status.summary.facts import is_only_moving, repeats_tolerance
 from tools.clikit.output import time_text
 
@@ -262,7 +262,7 @@ def node(entry: Node) -> str:
     if "disk" in entry:
         parts.append(f"disk {entry['disk']['path']}")
     if entry.get("used_bytes") is not None:
-        parts.append(f"{used_text(entry['used_bytes'])} used, {free_text(entry, size_text)}")
+        parts.append(f"{used_text(entry['used_bytes'])} used, {size_text(free_bytes(entry))} free")
     if isinstance(entry.get("share"), int | float):
         parts.append(f"{share_text(entry['share'])} of the ring")
     if not entry.get("self") and entry.get("last_heard_s") is not None:

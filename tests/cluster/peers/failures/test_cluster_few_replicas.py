@@ -59,7 +59,7 @@ def advised(server: Any) -> list[list[str]]:
             return False
         remedies.clear()
         remedies.update(
-            r["remedy"] for r in reasons if r["code"] in ("no_quorum", "rolled_back", "peer_down")
+            r.get("remedy", "") for r in reasons if r["code"] in ("no_quorum", "rolled_back", "peer_down")
         )
         return len(remedies) == 1 and bool(re.search("recover export.*recover epoch", min(remedies)))
 
@@ -96,6 +96,7 @@ def force_ring(world: ClusterWorld, command: list[str]) -> None:
 
 def commands_of_note(server: Any) -> list[list[str]]:
     wait_until(lambda: notes(server), "status names the former database", WAIT_S)
+    assert server.json_of("/v1/cluster")["summary"]["answers"][1]["answer"] == "Perhaps"
     return commands_in(*notes(server))
 
 

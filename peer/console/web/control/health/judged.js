@@ -18,8 +18,7 @@ export const freeOf = (peer) => peer.free_bytes ?? Math.max(0, peer.capacity_byt
 
 /** The free space in words; "" for a peer that does not answer. @param {Told} peer @param {(bytes: number) => string} size */
 export function freeText(peer, size) {
-  if (isDown(peer) || peer.seen_ms) return "";
-  return peer.out_of_inodes ? "no free inodes" : `${size(freeOf(peer))} free`;
+  return isDown(peer) || peer.seen_ms ? "" : `${size(freeOf(peer))} free`;
 }
 
 /** How full a peer is, from 0 to 1. @param {Told} peer */

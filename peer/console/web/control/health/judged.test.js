@@ -11,10 +11,3 @@ Deno.test("only a peer that answers has free space", () => {
   same(freeText({ ...PEER, seen_ms: 1 }, String), "");
   same(freeText(whole(MACHINE, [PEER, { ...PEER, seen_ms: 1 }]), String), "17 free");
 });
-
-Deno.test("a lack of inodes is named", () => {
-  const peer = { ...PEER, free_bytes: 0, out_of_inodes: true };
-  same(freeText(peer, String), "no free inodes");
-  same(freeText(whole(MACHINE, [peer]), String), "no free inodes");
-  same(freeText(whole(MACHINE, [peer, PEER]), String), "17 free");
-});

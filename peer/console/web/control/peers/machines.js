@@ -23,7 +23,6 @@ export function whole(machine, all) {
   return {
     ...Object.fromEntries(figures.map((key) => [key, sum(peers, key)])),
     free_bytes: sum(down ? peers : answering, "free_bytes"), // a dead machine's bar keeps its last length
-    out_of_inodes: answering.length > 0 && answering.every((peer) => peer.out_of_inodes),
     id: `machine:${name}`,
     name,
     /** What a command takes. */
