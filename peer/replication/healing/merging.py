@@ -46,6 +46,11 @@ Row = tuple[bytes, bytes, bytes, bytes | None]
 """(key, chosen ballot, value, inline bytes)"""
 
 
+def _page_end(ends: Sequence[bytes]) -> bytes | None:
+    """The key up to which every source has listed its rows. Beyond it, some source may hold rows that it has not named."""
+    return min(ends) if ends else None
+
+
 class Merging:
     """Merges partitions into one peer's registers."""
 
@@ -146,8 +151,7 @@ class Merging:
         pages = await asyncio.gather(
             *(self._source_page(source, tag, partition, leaves, after) for source in sources)
         )
-        ends = [more for _, more in pages if more is not None]
-        end = min(ends) if ends else None
+        end = _page_end([more for _, more in pages if more is not None])
         versions: Versions = {}
         for page, _ in pages:
             for key, version in page:
