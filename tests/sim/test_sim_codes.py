@@ -47,7 +47,7 @@ def test_many_seeds_with_a_code_pass_and_use_every_path() -> None:
 
 @pytest.mark.slow
 def test_a_hint_that_its_owner_declines_as_dead_breaks_no_promise() -> None:
-    assert run_object_seed(1261029471, ObjectOptions(coding=1.0)).problems == []
+    assert run_object_seed(1261029471, ObjectOptions(coding=1.0, small=0.0)).problems == []
 
 
 @pytest.mark.slow

@@ -9,6 +9,7 @@ What the simulators share:
     faults           what goes wrong, drawn from the seed
     judges           whether the clients' answers are linearizable
     control          removes one safeguard from outside; the judges must notice
+    limits           makes pages, batches, queues and caches tiny, also from outside
     batch            many seeds: totals of faults and safeguards
     command          `atoll sim`
     hours, background    the progress of long runs, from a thread

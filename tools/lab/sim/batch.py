@@ -75,12 +75,14 @@ class Totals:
 
     expected_faults: Iterable[str] = EXPECTED_FAULTS
     expected_safeguards: Mapping[str, str] = field(default_factory=lambda: EXPECTED_SAFEGUARDS)
+    expected_limits: Iterable[str] = ()
     seeds: int = 0
     operations: int = 0
     virtual_s: float = 0.0
     faults: Counter[str] = field(default_factory=Counter)
     safeguards: Counter[str] = field(default_factory=Counter)
     outcomes: Counter[str] = field(default_factory=Counter)
+    reached: Counter[str] = field(default_factory=Counter)
     bad: list[Result] = field(default_factory=list)
 
     def add(self, result: Result) -> None:
@@ -91,6 +93,7 @@ class Totals:
         self.faults.update(result.faults)
         self.safeguards.update(result.safeguards)
         self.outcomes.update(result.outcomes)
+        self.reached.update(result.reached)
         if not result.ok:
             self.bad.append(result)
 
@@ -99,6 +102,10 @@ class Totals:
         absent = [f"fault: {name}" for name in self.expected_faults if not self.faults[name]]
         absent += [f"safeguard: {name}" for name in self.expected_safeguards if not self.safeguards[name]]
         return absent
+
+    def never_reached(self) -> list[str]:
+        """The limits whose loops never took a second turn, and whose queues or caches never overflowed."""
+        return [name for name in self.expected_limits if not self.reached[name]]
 
 
 def run_seeds(

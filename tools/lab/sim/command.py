@@ -33,6 +33,7 @@ from tools.lab.sim.faults.zones import MACHINE_FAULTS
 from tools.lab.sim.founding.controls import FOUNDING_CONTROLS
 from tools.lab.sim.founding.world import ENOUGH_MACHINE_SEEDS, machine_totals, run_machine_seed
 from tools.lab.sim.hours import VirtualHours
+from tools.lab.sim.limits import REGISTER_LIMITS, SMALL, names_of
 from tools.lab.sim.machine.result import Result
 from tools.lab.sim.objects.controls import OBJECT_CONTROLS
 from tools.lab.sim.objects.day import PEERS as LONG_PEERS
@@ -87,6 +88,8 @@ def _report(totals: Totals, elapsed_s: float, stdout: Console) -> None:
     for left, right in zip_longest(faults, safeguards, fillvalue=("", "")):
         table.add_row(*map(str, (*left, *right)))
     stdout.print(table)
+    if never := totals.never_reached():
+        stdout.print(f"limits never reached: {', '.join(never)}")
     answers = ", ".join(f"{name} {count:,}" for name, count in totals.outcomes.most_common())
     stdout.print(f"answers: {answers}")
     rate = totals.seeds / elapsed_s * 60 if elapsed_s > 0 else 0.0
@@ -172,7 +175,7 @@ def _simulate(
     if (given["seed"] is not None or given.get("hours")) and asked in (None, UNSAID):
         seeds = 1
     if given.get("minority"):
-        totals = Totals(minority.EXPECTED_FAULTS, minority.EXPECTED_SAFEGUARDS)
+        totals = Totals(minority.EXPECTED_FAULTS, minority.EXPECTED_SAFEGUARDS, totals.expected_limits)
     elif given.get("disks", 1) > 1:
         totals.expected_faults, enough = dict.fromkeys((*totals.expected_faults, *MACHINE_FAULTS)), None
     started, jobs = time.monotonic(), min(given["jobs"] or os.cpu_count() or 1, seeds)
@@ -195,7 +198,7 @@ def _simulate(
 def _with_given(ctx: click.Context) -> str:
     """The subcommand with the options that shape a run, if they differ from their defaults: "objects --peers 5"."""
     defaults = {option.name: option.default for option in ctx.command.params}
-    names = [name for name in ("peers", "disks", "operations", "hours") if name in defaults]
+    names = [name for name in ("peers", "disks", "operations", "hours", "limits") if name in defaults]
     given = [name for name in names if ctx.params[name] not in (None, defaults[name])]
     flags = ["--minority"] if ctx.params.get("minority") else []
     return " ".join([str(ctx.command.name), *flags, *(f"--{name} {ctx.params[name]}" for name in given)])
@@ -251,7 +254,17 @@ _MESSAGES = click.option(
 _MINORITY = click.option(
     "--minority", is_flag=True, help="Faults strike only a minority of the peers, and no request may fail."
 )
-_OF_REGISTERS = _options(100, (_PEERS, _DISKS, _OPERATIONS, _MINORITY), _MESSAGES, _unsafe(REGISTER_CONTROLS))
+_SMALL_SHARES = {"drawn": SMALL, "small": 1.0, "real": 0.0}
+_LIMITS = click.option(
+    "--limits",
+    type=click.Choice(list(_SMALL_SHARES)),
+    default="drawn",
+    show_default=True,
+    help="Whether pages, batches, queues and caches are tiny; if drawn, in half of the seeds.",
+)
+_OF_REGISTERS = _options(
+    100, (_PEERS, _DISKS, _OPERATIONS, _MINORITY, _LIMITS), _MESSAGES, _unsafe(REGISTER_CONTROLS)
+)
 
 
 @click.group(invoke_without_command=True)
@@ -267,7 +280,7 @@ def sim(ctx: click.Context, /, **options: Any) -> None:
 @sim.command()
 @_ONE_STORY
 @needs("--messages", "--story")
-@overrides("--unsafe", "--peers", "--disks", "--operations", "--minority")
+@overrides("--unsafe", "--peers", "--disks", "--operations", "--minority", "--limits")
 @_OF_REGISTERS
 @click.pass_context
 def registers(
@@ -276,8 +289,11 @@ def registers(
     """Simulate registers, scans, epochs and identity under random faults, and check every answer."""
     _without(ctx, REGISTER_CONTROLS, given["seeds"], details=messages)
     run = partial(run_seed, details=True) if messages else run_seed
-    options = Options(peers, operations, disks=disks, minority=given["minority"])
-    _simulate(ctx, run, options, Totals(), ENOUGH_SEEDS if peers == 3 else None)
+    options = Options(
+        peers, operations, disks=disks, minority=given["minority"], small=_SMALL_SHARES[given["limits"]]
+    )
+    totals = Totals(expected_limits=names_of(REGISTER_LIMITS))
+    _simulate(ctx, run, options, totals, ENOUGH_SEEDS if peers == 3 else None)
 
 
 _ANY_PEERS = click.option(
@@ -292,14 +308,15 @@ _HOURS = click.option(
 
 @sim.command()
 @_ONE_STORY
-@overrides("--hours", "--minority")
-@_options(20, (_ANY_PEERS, _DISKS, _HOURS, _MINORITY))
+@overrides("--hours", "--minority", "--limits")
+@_options(20, (_ANY_PEERS, _DISKS, _HOURS, _MINORITY, _LIMITS))
 @click.pass_context
 def objects(ctx: click.Context, /, peers: int | None, disks: int, hours: float | None, **given: Any) -> None:
     """Whole objects with shared chunks, under random faults, while the ring changes and garbage is collected; every answer
     is checked. In half of the seeds an erasure code is set and changed."""
     usual = MINORITY if given["minority"] else ObjectOptions()
-    options = replace(usual, peers=peers) if hours is None else long_options(hours, peers or LONG_PEERS)
+    usual = replace(usual, peers=peers, small=_SMALL_SHARES[given["limits"]])
+    options = usual if hours is None else long_options(hours, peers or LONG_PEERS)
     enough = ENOUGH_OBJECT_SEEDS if peers is None else None
     _simulate(
         ctx, run_object_seed, replace(options, disks=disks), object_totals(), enough, _run_with_progress

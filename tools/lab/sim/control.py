@@ -29,6 +29,14 @@ class Replaced:
         getattr(self.owner, self.name)
 
 
+def replacing(replaced: Sequence[Replaced]) -> ExitStack:
+    """Make these replacements, until the end of the `with` block."""
+    undo = ExitStack()
+    for one in replaced:
+        undo.enter_context(patch.object(one.owner, one.name, one.by))
+    return undo
+
+
 def wrapped(owner: object, name: str, around: Callable[..., object]) -> Replaced:
     """Replace a function or method by `around`, which gets the real one before the arguments."""
     real = getattr(owner, name)
@@ -72,10 +80,7 @@ class Control:
 
     def removed(self) -> ExitStack:
         """Remove the safeguard, until the end of the `with` block."""
-        undo = ExitStack()
-        for one in self.replaced:
-            undo.enter_context(patch.object(one.owner, one.name, one.by))
-        return undo
+        return replacing(self.replaced)
 
     def run(self, seed: int, unsafe: bool, story: bool = False, **more: bool) -> Result:
         """Run one seed: without the safeguard if `unsafe`, otherwise with it."""

@@ -92,6 +92,7 @@ class BackupOptions(ObjectOptions):
     faulty_s: float = 60.0
     notifying: float = 0.0
     coding: float = 0.0
+    small: float = 0.0
     in_parts: float = 0.1
     pass_every_s: float = 60.0
     scrub_s: float = 3600.0

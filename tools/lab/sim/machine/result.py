@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 
 @dataclass
@@ -19,6 +19,8 @@ class Result:
     safeguards: Counter[str]
     outcomes: Counter[str]
     lines: list[str]
+    reached: Counter[str] = field(default_factory=Counter, kw_only=True)
+    """How often each tiny limit was reached."""
 
     @property
     def ok(self) -> bool:

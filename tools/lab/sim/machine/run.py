@@ -21,6 +21,7 @@ class Run:
         self.loop = loop
         self.story = Story(loop.time, story, details)
         self.problems: list[str] = []
+        self.reached: Counter[str] = Counter()
 
     def stream(self, name: str) -> random.Random:
         """Random numbers for one part of the run, so that its draws do not change those of the others."""
@@ -39,7 +40,7 @@ class Run:
         story = self.story
         return Result(
             self.seed, self.problems, operations, self.loop.now, story.digest(), story.faults,
-            sum(counts, story.safeguards), outcomes, story.lines,
+            sum(counts, story.safeguards), outcomes, story.lines, reached=self.reached,
         )  # fmt: skip
 
 

@@ -339,7 +339,7 @@ def _control(
     name: str, breaks: str, schedule: Schedule | None, *replaced: Replaced, seeds: int = 2,
     shows: tuple[str, ...] = ("P2", "P3", "P5"), **given: Any,
 ) -> Control:  # fmt: skip
-    options = replace(ObjectOptions(schedule=schedule, peers=3, versions=0.0, coding=0.0), **given)
+    options = replace(ObjectOptions(schedule=schedule, peers=3, versions=0.0, coding=0.0, small=0.0), **given)
     return Control(name, breaks, replaced, partial(run_object_seed, options=options), seeds, shows)
 
 

@@ -31,6 +31,7 @@ def long_options(hours: float, peers: int = PEERS) -> ObjectOptions:
         peers=peers,
         expiring=0.0,
         coding=0.0,
+        small=0.0,
         operations=0,
         clients=CLIENTS,
         keys=KEYS,

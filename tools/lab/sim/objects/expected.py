@@ -7,6 +7,7 @@ from tools.lab.sim.batch import Totals
 from tools.lab.sim.faults.codes import CODE_FAULTS
 from tools.lab.sim.faults.nemesis import CHUNK_FAULTS
 from tools.lab.sim.faults.zones import LINE_FAULTS
+from tools.lab.sim.limits import LIMITS, names_of
 from tools.lab.sim.objects.world import LEFT_OUT
 
 ENOUGH_OBJECT_SEEDS = 300  # from here on, a zero is a failure
@@ -79,4 +80,4 @@ CODE_SAFEGUARDS = {
 
 def object_totals() -> Totals:
     """Empty totals that expect the faults and safeguards of object runs."""
-    return Totals(expected_faults=EXPECTED_FAULTS, expected_safeguards=EXPECTED_SAFEGUARDS | CODE_SAFEGUARDS)
+    return Totals(EXPECTED_FAULTS, EXPECTED_SAFEGUARDS | CODE_SAFEGUARDS, names_of(LIMITS))

@@ -38,6 +38,7 @@ class SimUploads:
         self._cluster = cluster
         self._stores = stores
         self._rng = rng
+        self.max_parts = PARTS_MOST
         self._begun: list[tuple[bytes, str]] = []
         self._beside: set[asyncio.Task[Any]] = set()
         """Completions whose answers are ignored."""
@@ -55,7 +56,7 @@ class SimUploads:
             lambda objects: objects.multipart.begin(self._bucket, key, content_type=content_type)
         )
         self._begun.append((key, upload))
-        cuts = sorted(self._rng.randrange(len(data) + 1) for _ in range(self._rng.randrange(PARTS_MOST)))
+        cuts = sorted(self._rng.randrange(len(data) + 1) for _ in range(self._rng.randrange(self.max_parts)))
         pieces = {
             number: data[start:stop]
             for number, (start, stop) in enumerate(zip([0, *cuts], [*cuts, len(data)], strict=True), 1)

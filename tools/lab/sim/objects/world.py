@@ -15,7 +15,10 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import count, islice
 from unittest.mock import patch
+
+from blake3 import blake3
 
 from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.errors import AtollError, NotFound
@@ -26,9 +29,12 @@ from peer.objects.notifications import RULES, stored
 from peer.replication.chunks import put as chunk_put
 from peer.replication.chunks.store import SMALL_BYTES
 from peer.replication.healing import chunksync
+from ring.hashing import partition_of
+from tools.lab.sim import limits
 from tools.lab.sim.cluster.belief import Belief
-from tools.lab.sim.cluster.first_ring import REPLICAS
+from tools.lab.sim.cluster.first_ring import PARTITION_POWER, REPLICAS
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
+from tools.lab.sim.faults.lagging import lag_in_turns
 from tools.lab.sim.faults.minority import MinorityNemesis
 from tools.lab.sim.faults.nemesis import CHUNK_FAULTS, CLOCK_FAULTS, FAULTS, Climate, Nemesis
 from tools.lab.sim.faults.survival import Survival
@@ -69,6 +75,9 @@ EARLIER = 0.15
 """The share of peers that are taken for an earlier version, and so sync each chunk (CONFIRM-1)."""
 SAMPLING = 0.25
 """The share of seeds with `samples_heads`. No run has enough chunks in one partition for the real threshold."""
+CROWDED = 0.5
+"""The share of the seeds with small limits that have more keys and parts in the same partitions, and owners that lag."""
+CROWD_KEYS, CROWD_PARTS = 16, 9
 LEFT_OUT = ("rotten row", "gates raised", "ring upgraded")
 WEIGHTS = {name: weight for name, weight in FAULTS.items() if name not in LEFT_OUT} | CHUNK_FAULTS
 MIX = {linear.GET: 30, linear.PUT: 30, linear.DELETE: 12, linear.PUT_IF_ABSENT: 8}
@@ -106,6 +115,8 @@ class ObjectOptions(StoreOptions):
     homes: tuple[tuple[int, ...], int] | None = None  # as in HOMES; instead of `peers` and `disks`
     minority: bool = False
     """Whether faults strike only a minority, so that no request may fail. Use MINORITY."""
+    small: float = limits.SMALL
+    """The share of seeds with small limits. A schedule has none."""
 
 
 MINORITY = ObjectOptions(minority=True, wrong_clocks=0.0, purge_s=30.0)
@@ -131,6 +142,9 @@ class ObjectWorld(ObjectRun):
         cluster = self.cluster = self._new_cluster()
         is_judged = cluster.coding or cluster.disks > 1 or cluster.network.lines
         self.margins = Margins(cluster) if is_judged and len(cluster.peers) >= REPLICAS else None
+        small = options.small if options.schedule is None else 0.0
+        self.limits = limits.draw(self.stream("limits"), small, limits.LIMITS)
+        self.is_crowded = bool(self.limits) and _drawn(f"crowd {seed}") < CROWDED
         self.cluster.evict_after_s = _evict_after_s(seed, options)
         self.cluster.on_removed = self._on_removed
         self.cluster.on_start = self._on_start
@@ -153,6 +167,17 @@ class ObjectWorld(ObjectRun):
             self.versions = VersionClients(self, max(2, options.keys // 2), switched=switched)
         self.counts: Counter[str] = Counter()
         self.stopping = False
+        if self.is_crowded:
+            self._crowd()
+
+    def _crowd(self) -> None:
+        """Put all shared chunks into one partition. The versioned bucket keeps its few keys, each with many versions."""
+        rng = self.stream("crowded contents")
+        drawn = (rng.randbytes(CHUNK_BYTES) for _ in count())
+        alike = (content for content in drawn if partition_of(blake3(content).digest(), PARTITION_POWER) == 0)
+        self.contents = list(islice(alike, len(self.contents)))
+        self.keys = [f"k{number}" for number in range(max(CROWD_KEYS, self.options.keys))]
+        self.uploads.max_parts = CROWD_PARTS
 
     def _new_cluster(self) -> Cluster:
         options, seed = self.options, self.seed
@@ -219,6 +244,7 @@ class ObjectWorld(ObjectRun):
         many, sample = (2, 1) if self.options.samples_heads else (chunksync.MANY, chunksync.SAMPLE)
         with (
             as_system(),
+            limits.shrunk(self.limits, self.reached, self.story),
             patch.object(chunk_put, "SMALL_BYTES", small_bytes),
             patch.multiple(chunksync, MANY=many, SAMPLE=sample),
         ):
@@ -288,9 +314,14 @@ class ObjectWorld(ObjectRun):
             await self.nemesis.code_changes()
         clients = [self.loop.create_task(self._client(f"c{n}")) for n in range(self.options.clients)]
         nemesis = self.loop.create_task(self.nemesis.run())
+        lagging = None
+        if self.is_crowded and not self.options.minority:
+            lagging = self.loop.create_task(lag_in_turns(self.cluster, self.stream("lagging")))
         until_s = self.loop.time() + self.options.faulty_s
         while self.loop.time() < until_s or self.outcomes.total() < self.options.operations:  # noqa: ASYNC110 - virtual time
             await asyncio.sleep(max(0.1, self.options.faulty_s / 10_000))
+        if lagging is not None:
+            lagging.cancel()
         self.stopping = True
         self.nemesis.running = False
         await asyncio.gather(nemesis, *clients)

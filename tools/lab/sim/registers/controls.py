@@ -8,6 +8,8 @@ from typing import Any
 
 from peer.errors import AtollError
 from peer.replication.agreement.identity import Identity
+from peer.replication.copying import reconcile
+from peer.replication.healing import merging
 from peer.replication.healing.eviction import Eviction
 from peer.replication.healing.merging import Merging
 from peer.replication.healing.transition import Transition
@@ -22,6 +24,7 @@ from ring.epoch import Epoch, choose_voters
 from ring.members import Member
 from tools.lab.sim.control import Control, Replaced, answering, built_with, by_name, wrapped
 from tools.lab.sim.judges import linear
+from tools.lab.sim.limits import Limit
 from tools.lab.sim.machine.disk import SimDisk
 from tools.lab.sim.registers import ringmachines, ringschedules, schedules
 from tools.lab.sim.registers.workload import Habits
@@ -34,7 +37,7 @@ LISTERS = Habits(
 
 
 def _control(name: str, breaks: str, *replaced: Replaced, seeds: int = 3, **options: Any) -> Control:
-    simulate = partial(run_seed, options=Options(**options))
+    simulate = partial(run_seed, options=Options(small=0.0, **options))
     return Control(name, breaks, replaced, simulate, seeds, ("P3 ", "P4 ", "P6 ", "order "))
 
 
@@ -149,6 +152,12 @@ REGISTER_CONTROLS = by_name(
         "merge_unsettled", "where old owners differ, a new owner simply takes the higher value",
         Replaced(Merging, "_agreed", lambda self, found, sources: max(ballot or b"" for ballot in found)),
         schedule=ringschedules.two_halves,
+    ),
+    _control(
+        "merge_skips_rows", "a merge goes on after the last end of its sources' pages, instead of the first",
+        Replaced(merging, "_page_end", lambda ends: max(ends, default=None)),
+        schedule=ringschedules.stale_sources_in_pages, habits=Habits(keys=45),
+        fixed_limits={Limit(reconcile, "LIST_MOST"): 3},
     ),
     _control(
         "keep_former_rows", "a peer that owns a partition again still holds what it accepted before",

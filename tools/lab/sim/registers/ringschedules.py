@@ -83,6 +83,37 @@ async def stale_source(world: World) -> None:
     b.start()
 
 
+async def stale_sources_in_pages(world: World) -> None:
+    """X, A and B own a partition of many keys. A has missed the puts of the lower half of them, and B those of the
+    upper half. The new machine D replaces X as an owner, and X is slow to answer those who merge.
+
+    The pages of A and B end at different keys. A merge that goes on after the later end skips rows of the other source,
+    which then only that source holds. It dies.
+    """
+    x, a, b, d, key = await _joining(world)
+    network, work = world.cluster.network, world.workload
+    partitions = {one: partition_in(SPACE.row_key(one.encode())) for one in sorted(work.keys)}
+    keys = [one for one, partition in partitions.items() if partition == partitions[key]]
+    for number, one in enumerate(keys):
+        behind = a if number < len(keys) // 2 else b
+        network.lose(partial(_is_write_to, behind))
+        await work.operate("c1", x, linear.PUT, one)
+    await asyncio.sleep(GIVEN_UP_S)
+    network.doubted |= {(peer.id, x.id) for peer in (a, b, d)}
+    network.lose(lambda *what: what[1] == x.id and what[2] in COPIES)
+    d.start()
+    await _until(world, lambda: d.serving and world.cluster.whole)
+    world.story.fault("crash", b.name, "takes its copies with it")
+    b.crash()
+    for one in keys:
+        await work.operate("c2", d, linear.GET, one)
+    b.start()
+
+
+def _is_write_to(peer: SimPeer, _sender: str, target: str, kind: int) -> bool:
+    return target == peer.id and kind == ACCEPT
+
+
 async def full_bystander(world: World) -> None:
     """X, A and B own a key, and the new machine D replaces X. The disk of A or D is full, and misses a put. The change
     must end nevertheless (MERGE-6), and the put must outlast B."""

@@ -8,13 +8,15 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from ring.levels import SEEKS_LEVEL
+from tools.lab.sim import limits
 from tools.lab.sim.cluster.damage import damaged_partitions
 from tools.lab.sim.cluster.first_ring import REPLICAS
 from tools.lab.sim.cluster.holdings import rows_apart
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
+from tools.lab.sim.faults.lagging import lag_in_turns
 from tools.lab.sim.faults.minority import MinorityNemesis
 from tools.lab.sim.faults.nemesis import Climate, Nemesis
 from tools.lab.sim.judges import linear
@@ -30,6 +32,9 @@ LEAST_FAULTS = 5
 MOST_S = 180.0
 HEAL_S = 60.0
 CONVERGE_S = 200.0
+CROWDED = 0.5
+"""The share of the seeds with small limits that have CROWD keys in their three partitions, and owners that lag."""
+CROWD = 45
 
 Schedule = Callable[["World"], Awaitable[None]]
 """A sequence of events that a world runs in place of clients and faults (`tools.lab.sim.registers.schedules`)."""
@@ -47,6 +52,8 @@ class Options:
     schedule: Schedule | None = None  # instead of clients and nemesis
     disks: int = 1  # peers on each machine; `peers` then counts machines
     minority: bool = False  # faults strike only a minority, so that no request may fail
+    small: float = limits.SMALL  # the share of seeds with small limits; a schedule draws none
+    fixed_limits: dict[limits.Limit, int] = field(default_factory=dict)
 
 
 class World(Run):
@@ -66,7 +73,12 @@ class World(Run):
         self.cluster.evict_after_s = evict_after_s
         if options.schedule is None and seed % 3 == 1:
             self.cluster.level = SEEKS_LEVEL - 1
-        self.workload = Workload(self.cluster, self.stream("workload"), options.habits)
+        small = options.small if options.schedule is None else 0.0
+        self.limits = limits.draw(self.stream("limits"), small, limits.REGISTER_LIMITS)
+        self.is_crowded = bool(self.limits) and self.stream("crowd").random() < CROWDED
+        self.limits |= options.fixed_limits
+        habits = replace(options.habits, keys=CROWD, hot=0.1) if self.is_crowded else options.habits
+        self.workload = Workload(self.cluster, self.stream("workload"), habits)
         self.nemesis = Nemesis(self.cluster, self.stream("nemesis"), options.climate)
         if options.minority:
             self.nemesis = MinorityNemesis(self.cluster, self.stream("nemesis"), self.workload.use_busy_key)
@@ -79,7 +91,8 @@ class World(Run):
     def run(self) -> Result:
         """Run the simulation and check its history. Crashed, Deadlock, Stuck and failed assertions are returned in
         `problems`."""
-        self.simulate(self._main())
+        with limits.shrunk(self.limits, self.reached, self.story):
+            self.simulate(self._main())
         for peer in self.cluster.peers:
             self.cluster.collect(peer)
         self.problems += self.workload.torn
@@ -105,8 +118,13 @@ class World(Run):
             for number in range(self.options.habits.clients)
         ]
         nemesis = self.loop.create_task(self.nemesis.run(), name="nemesis")
+        lagging = None
+        if self.is_crowded and not self.options.minority:
+            lagging = self.loop.create_task(lag_in_turns(self.cluster, self.stream("lagging")))
         while not self._enough() and self.loop.time() < MOST_S:  # noqa: ASYNC110 - virtual time
             await asyncio.sleep(0.1)
+        if lagging is not None:
+            lagging.cancel()
         self.workload.stopping = True
         self.nemesis.running = False
         await asyncio.gather(nemesis, *clients)
