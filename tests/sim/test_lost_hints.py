@@ -10,12 +10,17 @@ from unittest.mock import patch
 import pytest
 
 from peer.replication import hints
+from peer.replication.garbage import attempt_state
+from peer.replication.healing import handoff
 from peer.replication.healing.antientropy import PASS_EVERY_S, RECHECK_S
 from peer.replication.hints import Hints
 from tests.support.replication.repairing import Repairing, simulate
 from tests.support.replication.uploading import NAME, upload
-from tools.lab.sim.cluster.peers import SimPeer
+from tests.support.waiting import until
+from tools.lab.sim.cluster.peers import SimPeer, links_between
+from tools.lab.sim.judges import linear
 from tools.lab.sim.objects.wholeness import Wholeness
+from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, run_object_seed
 
 
 def gateway_and_holder(cluster: Repairing) -> tuple[SimPeer, SimPeer]:
@@ -159,3 +164,20 @@ def test_a_hint_for_no_partition_is_deleted(kind: int) -> None:
         await cluster.until(lambda: not kept.total)
 
     simulate(scenario, 4, "2+2")
+
+
+def test_hints_of_more_dead_attempts_than_an_owner_remembers_are_deleted() -> None:
+    """Goal (P7): otherwise they stay for good, and with them the chunks that they keep."""
+
+    async def overwrite_while_one_is_away(world: ObjectWorld) -> None:
+        gateway, other, away = world.cluster.peers
+        world.cluster.network.cut = links_between([away], [gateway, other])
+        for _ in range(8):
+            await world.operate("c1", gateway, linear.PUT, "k0", chunks=1)
+        await until(lambda: world.stores[gateway.name].chunks.hints.total > 8)
+
+    options = ObjectOptions(
+        schedule=overwrite_while_one_is_away, peers=3, versions=0.0, in_parts=0.0, calm_s=90.0
+    )
+    with patch.object(attempt_state, "MAX_KNOWN_DEAD", 1), patch.object(handoff, "PAGE", 2):
+        assert run_object_seed(0, options).problems == []

@@ -199,6 +199,15 @@ class AttemptStates:
         `silent`.
         """
         over, self.silent = await self._over({attempt for _, attempt in pairs})
+        return await self._verdicts(pairs, over)
+
+    async def dead_among(self, pairs: Sequence[Pair]) -> set[Pair]:
+        """The pairs that `are_dead` proves dead. It leaves `silent` to the garbage collector."""
+        over, _ = await self._over({attempt for _, attempt in pairs})
+        verdicts = await self._verdicts(pairs, over)
+        return {pair for pair, is_dead in zip(pairs, verdicts, strict=True) if is_dead}
+
+    async def _verdicts(self, pairs: Sequence[Pair], over: dict[bytes, bool]) -> list[bool | None]:
         verdicts: dict[Pair, bool | None] = dict.fromkeys(pairs)
         asked: list[Pair] = []
         for pair in verdicts:

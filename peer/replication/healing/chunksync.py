@@ -261,6 +261,11 @@ class ChunkDataset:
         self._check_reference(key, back)
         return None
 
+    async def dead_among(self, references: Sequence[tuple[bytes, bytes]]) -> set[bytes]:
+        """Given references as (key, back pointer), return the keys of those whose attempts are proved dead now."""
+        dead = await self._attempts.dead_among([(back, key[NAME_END:]) for key, back in references])
+        return {key for key, back in references if (back, key[NAME_END:]) in dead}
+
     async def rebuild(self, name: bytes, attempt: bytes, back: bytes, *, bad_row: bool = False) -> bool:
         """Fetch a chunk that is quarantined or lost here, and return whether that succeeded. A fully coded chunk is not
         fetched (FRAG-5), unless it has a `bad_row`: the coder cannot read its length, and would never delete it.

@@ -280,10 +280,16 @@ class Handoff(Worker):
     async def _fetch_references(self, keeper: str, items: Sequence[Item], pulled: Pulled) -> list[Item]:
         """Fetch the missing references and their chunks until `_must_stop`. Return the hints that are done."""
         done: list[Item] = []
+        unnamed: list[Item] = []
         written: dict[bytes, Outcome] = {}
 
         async def fetch(hint: Item) -> None:
-            if not self._must_stop(pulled) and await self._fetch_reference(keeper, *hint, pulled, written):
+            if self._must_stop(pulled):
+                return
+            is_done = await self._fetch_reference(keeper, *hint, pulled, written)
+            if is_done is None:
+                unnamed.append(hint)
+            elif is_done:
                 done.append(hint)
 
         throttle = self._replica.throttle
@@ -291,20 +297,29 @@ class Handoff(Worker):
         await pulled.unconfirmed.confirm()  # a hint is done only once its chunk is durable (COPY-5)
         failures = {item: error for item, outcome in written.items() if (error := outcome.result())}
         self.last_error = next(map(str, failures.values()), self.last_error)
-        return [hint for hint in done if hint[0] not in failures]
+        return [hint for hint in done if hint[0] not in failures] + await self._dead_among(unnamed)
+
+    async def _dead_among(self, hints: Sequence[Item]) -> list[Item]:
+        """The hints whose attempts are dead. The garbage collector finds that out, too, but remembers only so many
+        attempts: with more hints than that, each would be forgotten before its next turn."""
+        dead = await self._chunk_dataset.dead_among(
+            [(_reference_in(item), value[4:]) for item, value in hints]
+        )
+        return [hint for hint in hints if _reference_in(hint[0]) in dead]
 
     async def _fetch_reference(
         self, keeper: str, item: bytes, value: bytes, pulled: Pulled, written: dict[bytes, Outcome]
-    ) -> bool:
+    ) -> bool | None:
         """Fetch the reference and the chunk of one hint, if a head names the attempt. The keeper may supply the bytes.
 
         Return whether the hint is done: this peer has both, the attempt is dead, or no peer holds the chunk. An item
-        that is added to `written` is done only if that write succeeds.
+        that is added to `written` is done only if that write succeeds. None: no head names the attempt, but its put
+        may be in progress.
         """
         dataset = self._chunk_dataset if item[0] == CHUNK else self._fragment_dataset
         if dataset is None or self._replica.me not in _targets(self._replica.epoch, item):
             return False  # the keeper redirects it when it has this epoch
-        reference = item[1:] if item[0] == CHUNK else copy_key(item[1:], FRAGMENTS)
+        reference = _reference_in(item)
         try:
             wanted = await dataset.is_wanted(reference, value[4:])
             lacks = wanted and await read_rows(
@@ -312,7 +327,7 @@ class Handoff(Worker):
             )
             if lacks and await dataset.needed([(reference, value[4:])]):
                 written[item] = await dataset.write_reference(reference, value[4:], pulled, (keeper,))
-            return wanted is not None  # None: the put may be in progress; ask again later
+            return None if wanted is None else True
         except Full:
             raise
         except Corrupt:
@@ -386,6 +401,11 @@ class Handoff(Worker):
             raise Unavailable(
                 f"{member} did not answer a request about hints ({error}); trying again"
             ) from None
+
+
+def _reference_in(item: bytes) -> bytes:
+    """The key of the reference that the hint of a chunk or a fragment names, as it would be for a copy."""
+    return item[1:] if item[0] == CHUNK else copy_key(item[1:], FRAGMENTS)
 
 
 def _targets(epoch: Epoch, item: bytes) -> Sequence[str]:

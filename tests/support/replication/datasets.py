@@ -24,6 +24,9 @@ class AllNamed:
     async def may_be_named_later(self, pairs: Sequence[Pair], *, of_dead: bool) -> set[Pair]:
         return set(pairs)
 
+    async def dead_among(self, pairs: Sequence[Pair]) -> set[Pair]:
+        return set()
+
     def known_dead(self, attempt: bytes) -> bool:
         return False
 
