@@ -85,6 +85,11 @@ class Config:
         """Seconds after which a member that believes an accusation repeats it to the accused, in a cluster of `members`."""
         return self.suspicion_s(members)[0] / (self.reminders + 1)
 
+    def hearing_s(self, members: int) -> float:
+        """Seconds for which a member must have been suspect before another's claim that it is dead is adopted. Enough
+        for a refutation to spread, and well below the time for which a member that really died has been suspect."""
+        return self.suspicion_s(members)[0] / 4
+
     def confirmations_wanted(self, members: int) -> int:
         """How many accusers besides the first bring the time to refute down to the shortest; 0 if a cluster of
         `members` is too small to have so many. With 0 the shortest time applies from the start."""

@@ -4,7 +4,8 @@ A belief is (boot, incarnation, state). Within one incarnation suspect overrules
 overrules dead.
 
 GOSSIP-1  The larger belief wins, whichever member it comes from and in whatever order beliefs arrive. So two members
-    that received the same claims believe the same, and lost, repeated or late messages do no harm.
+    that received the same claims believe the same, and lost, repeated or late messages do no harm. Only a death waits
+    a moment, if the member was not suspect before (`Swim._hear_death`).
 GOSSIP-2  Only the member itself raises its incarnation or boot. That overrules what others claim about it.
 
 A member makes its record itself. Records are ordered by their own (boot, incarnation), separately from beliefs, because

@@ -37,8 +37,12 @@ class Suspicion:
         if len(self.accusers) > self._wanted or accuser in self.accusers:
             return False
         self.accusers[accuser] = None
-        self.deadline = self.started + self._patience_s()
+        self.limit(self._patience_s())
         return True
+
+    def limit(self, patience_s: float) -> None:
+        """Bring `deadline` to at most `patience_s` after the start."""
+        self.deadline = min(self.deadline, self.started + patience_s)
 
     def _patience_s(self) -> float:
         """Seconds from the first accusation to the deadline, given the present number of accusers."""

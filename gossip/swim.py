@@ -244,8 +244,8 @@ class Swim:
 
     def _hear(self, claim: Claim) -> None:
         """Apply a claim that a member is suspect or dead, or has left: adopt it if it overrules the present belief, or
-        count its accuser if it repeats the present suspicion. A claim about this member goes to `_defend`. Older
-        claims, and those about unknown members, are only counted."""
+        count its accuser if it repeats the present suspicion. A death may have to wait (`_hear_death`). A claim about
+        this member goes to `_defend`. Older claims, and those about unknown members, are only counted."""
         state, about, boot, incarnation, accuser = claim
         if about == self.me.id:
             self._defend(state, boot, incarnation)
@@ -256,12 +256,30 @@ class Swim:
             self.stats.unknown += 1
             return
         belief = (boot, incarnation, state)
-        if belief > member.belief:
-            self._believe(member, belief, accuser)
-        elif belief == member.belief and state == SUSPECT:
-            self._confirm(member, accuser)
-        elif belief < member.belief:
+        if belief < member.belief:
             self.stats.stale += 1
+        elif state == DEAD and member.is_living:
+            self._hear_death(member, boot, incarnation, accuser)
+        elif belief > member.belief:
+            self._believe(member, belief, accuser)
+        elif state == SUSPECT:
+            self._confirm(member, accuser)
+
+    def _hear_death(self, member: Member, boot: int, incarnation: int, accuser: str) -> None:
+        """Adopt another member's verdict, but only once the accused has been suspect here for `Config.hearing_s`.
+
+        The verdict may come from members that were cut off together, such as the disks of one machine, and confirmed
+        each other's suspicions. A real death is not delayed, because its suspicion has arrived long before."""
+        suspect = (boot, incarnation, SUSPECT)
+        if suspect > member.belief:
+            self._believe(member, suspect, accuser)
+            self.send(member.address, self._claim(member, accuser))
+        assert member.suspicion is not None
+        member.suspicion.limit(self.config.hearing_s(len(self.members)))
+        if member.suspicion.deadline <= self.timers.now:
+            self._believe(member, (boot, incarnation, DEAD), accuser)
+        else:
+            self._set_due(member, min(member.due, member.suspicion.deadline))
 
     def accuse(self, member: Member) -> None:
         """Accuse `member`, because this member's own probe of it failed. An alive member becomes suspect; for a suspect

@@ -11,7 +11,15 @@ from click.testing import CliRunner
 from gossip.config import Config
 from gossip.messages import ALIVE, DEAD
 from tests.support.effort import few, only
-from tools.lab.sim.gossip.experiments import Report, expected_failure, gossip_sim, measure, stalls
+from tools.lab.sim.gossip.experiments import (
+    Report,
+    cut_off,
+    expected_failure,
+    gossip_sim,
+    measure,
+    notice_s,
+    stalls,
+)
 from tools.lab.sim.gossip.world import World
 
 NO_TCP = replace(Config(), tcp_probe=False)
@@ -125,14 +133,38 @@ def test_the_sides_of_a_network_partition_merge_when_it_ends(minutes: int) -> No
     assert all(m.state == ALIVE for node in world.nodes.values() for m in node.swim.members.known.values())
 
 
+def test_a_host_that_was_cut_off_does_not_make_the_others_believe_each_other_dead(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Goal: the disks of one host confirm each other's suspicions, but their verdicts do no harm when it returns. Without
+    the hearing they do (negative control)."""
+    seeds = range(few(8, 200))
+    assert not any(cut_off(12, 4, 15.0, seed) for seed in seeds)
+    monkeypatch.setattr(Config, "hearing_s", lambda self, members: 0.0)
+    assert any(cut_off(12, 4, 15.0, seed) for seed in seeds)
+
+
+@pytest.mark.parametrize(("size", "disks"), [(12, 4), (4, 4), (3, 3)])
+def test_the_hearing_does_not_delay_a_real_death(
+    size: int, disks: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: all know of a dead disk as soon as without the hearing, also if there is only one host."""
+    times_s = [notice_s(size, disks, 1, seed) for seed in range(3)]
+    monkeypatch.setattr(Config, "hearing_s", lambda self, members: 0.0)
+    assert times_s == [notice_s(size, disks, 1, seed) for seed in range(3)]
+    assert max(times_s) < Config().suspicion_s(size)[1]
+
+
 def test_the_command_prints_a_line_for_each_run() -> None:
-    """Goal: `gossip_sim` runs both experiments and prints a line for each run."""
+    """Goal: `gossip_sim` runs each experiment and prints a line for each run."""
     runner = CliRunner()
     result = runner.invoke(gossip_sim, ["--members", "8", "--loss", "0", "--loss", "0.1", "--seconds", "3"])
     assert result.exit_code == 0, result.output
     assert len(result.output.splitlines()) == 3
     result = runner.invoke(gossip_sim, ["--members", "8", "--stall", "1"])
     assert result.exit_code == 0 and "false_deaths=0" in result.output
+    result = runner.invoke(gossip_sim, ["--members", "2", "--host-disks", "2"])
+    assert result.exit_code == 0 and "after 0 of 40 cuts" in result.output
     assert runner.invoke(gossip_sim, ["--members", "8", "--seconds", "0"]).exit_code == 2
 
 

@@ -151,7 +151,7 @@ HANDED_TO: dict[str, dict[str, Any]] = {
     "login": {"tools.cli.admin.login_sso.sign_in": "token"},
     "bench": {"tools.lab.bench.run.run": Stopped},
     "chaos": {"Run": Stopped, "measure": ([], [])},
-    "sim gossip": {"measure": Stopped, "stalls": ""},
+    "sim gossip": {"measure": Stopped, "stalls": "", "_host_lines": Stopped},
     "sim ring": {"measure": Stopped, "space_rows": Stopped},
     "sim ring-churn": {
         "ChurnRun": SimpleNamespace(loop=None, run=lambda: RESULT), "VirtualHours": nullcontext(), "summary": "",

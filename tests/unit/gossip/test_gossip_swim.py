@@ -39,6 +39,7 @@ from tests.support.network.gossip_strategies import claims, junk, largest_record
 
 CLUSTER = "ab" * 16
 HERE = ("10.9.9.9", 1)
+HEARING_S = Config().hearing_s(10)
 
 
 def member_id(number: int) -> str:
@@ -281,12 +282,36 @@ def test_a_member_that_believes_an_accusation_repeats_it_to_the_suspect() -> Non
     assert bench.state(1) == ALIVE
 
 
+def test_a_member_that_others_declare_dead_is_told_and_has_time_to_refute() -> None:
+    """Goal: however many members claim a death, a member that was not suspect before gets a hearing. If it stays silent,
+    it is dead afterwards, even if further accusers would have given it more time."""
+    bench = OneMember(6)
+    said = bench.hear(*(Claim(DEAD, member_id(n), 1, 0, member_id(3)) for n in (1, 2)))
+    assert (record(1).address, Claim(SUSPECT, member_id(1), 1, 0, member_id(3))) in said
+    bench.wait(HEARING_S / 2)
+    for state, accuser in ((DEAD, 4), (DEAD, 5), (SUSPECT, 6)):
+        bench.hear(*(Claim(state, member_id(n), 1, 0, member_id(accuser)) for n in (1, 2)))
+    assert bench.state(1) == bench.state(2) == SUSPECT
+    bench.hear(alive(1, incarnation=1))
+    bench.wait(HEARING_S / 2)
+    assert (bench.state(1), bench.state(2)) == (ALIVE, DEAD)
+
+
+def test_the_death_of_a_member_that_has_been_suspect_for_a_while_is_adopted_at_once() -> None:
+    bench = OneMember(6)
+    bench.hear(Claim(SUSPECT, member_id(1), 1, 0, member_id(2)))
+    bench.wait(HEARING_S)
+    bench.hear(Claim(DEAD, member_id(1), 1, 0, member_id(3)))
+    assert bench.state(1) == DEAD
+
+
 def test_a_higher_boot_number_overrules_all_claims_about_an_earlier_boot() -> None:
     """Goal: a higher boot number counts more than any incarnation: a restarted member is alive at once, and claims about its
     former run are void."""
     bench = OneMember(3)
     bench.hear(alive(1, incarnation=9))
     bench.hear(Claim(DEAD, member_id(1), 1, 9, member_id(2)))
+    bench.wait(HEARING_S)
     assert bench.state(1) == DEAD
     bench.hear(alive(1, boot=2, incarnation=0, host="10.7.7.7"))
     assert bench.state(1) == ALIVE
@@ -335,6 +360,7 @@ def test_beliefs_do_not_depend_on_order_or_repetition(content: list[Message]) ->
         bench = OneMember(2)
         for message in (*order, order[0]):
             bench.hear(message, sender=3)
+        bench.wait(HEARING_S)
         known = bench.swim.members.known
         outcomes.add(tuple((known[member_id(n)].belief, known[member_id(n)].raw) for n in (1, 2)))
     assert len(outcomes) == 1
@@ -369,6 +395,7 @@ def test_at_the_member_limit_a_new_member_replaces_only_a_dead_one() -> None:
         bench.hear(alive(number))
     assert len(bench.swim.members.known) == 3 and bench.swim.members.refused == 2
     bench.hear(Claim(DEAD, member_id(2), 1, 0, member_id(1)))
+    bench.wait(HEARING_S)
     bench.hear(alive(9))
     assert bench.state(9) == ALIVE and bench.state(2) is None
 
@@ -447,7 +474,9 @@ def test_a_death_learned_in_an_exchange_counts_only_as_a_suspicion() -> None:
     two.swim = Swim(record(9), CLUSTER, two.config, random.Random(9), 0.0)
     two.hear(alive(1), alive(0), Claim(DEAD, member_id(1), 1, 0, member_id(9)))
     two.hear(Claim(DEAD, member_id(0), 1, 0, member_id(9)))
-    one.swim.serve(0.0, two.swim.join_request(0.0))
+    two.wait(HEARING_S)
+    assert two.state(0) == two.state(1) == DEAD
+    one.swim.serve(0.0, two.swim.join_request(two.clock))
     assert one.state(1) == SUSPECT
     assert one.swim.me.incarnation == 1
 

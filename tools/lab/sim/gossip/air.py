@@ -21,6 +21,7 @@ from gossip.members import Member
 from gossip.messages import Address
 from gossip.swim import Swim
 
+FIRST_PORT: Final = 7402
 DELAY_LEAST_S: Final = 0.0002
 DELAY_MOST_S: Final = 0.002
 # Linux: net.core.rmem_max, and what each small datagram costs in addition to its bytes.
@@ -53,16 +54,17 @@ class Node:
     waiting: list[tuple[int, int, Any, Any]] = field(default_factory=list)
 
 
-def address_of(index: int) -> Address:
-    """The address of machine number `index`."""
-    return f"10.{index >> 16}.{index >> 8 & 255}.{index & 255}", 7402
+def address_of(index: int, disks: int = 1) -> Address:
+    """The address of machine number `index`. Each `disks` of them in a row share a host, as the peers of one server do."""
+    first = index - index % disks
+    return f"10.{first >> 16}.{first >> 8 & 255}.{first & 255}", FIRST_PORT + index % disks
 
 
 @lru_cache(maxsize=65_536)
 def machine_at(address: Address) -> int:
     """The number of the machine at an address: the inverse of `address_of`."""
     _, high, middle, low = address[0].split(".")
-    return int(high) << 16 | int(middle) << 8 | int(low)
+    return (int(high) << 16 | int(middle) << 8 | int(low)) + address[1] - FIRST_PORT
 
 
 class Air:

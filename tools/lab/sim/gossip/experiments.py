@@ -1,14 +1,17 @@
 """Measures how fast and how reliably gossip notices a death, what that costs, and how stalled members affect the others.
 
-`measure` and `stalls` are the experiments, on a `tools.lab.sim.gossip.world.World`; `gossip_sim` prints their results.
+`measure`, `stalls`, `cut_off` and `notice_s` are the experiments, on a `World`; `gossip_sim` prints their results.
 """
 
 from __future__ import annotations
 
 import gc
+import math
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import product
+from statistics import fmean
 
 import click
 
@@ -140,6 +143,39 @@ def stalls(
     )
 
 
+def cut_off(size: int, disks: int, length_s: float, seed: int) -> int:
+    """Cut the first host off for `length_s`. Return how many members of the other hosts were believed dead there."""
+    world = World(size, 0.0, seed, disks=disks)
+    world.run(5.0)
+    world.islands = [index < disks for index in range(size)]
+    world.run(world.now + length_s)
+    world.islands = None
+    world.run(world.now + world.config.suspicion_s(size)[1])
+    return len({subject for observer, subject in world.verdicts if min(observer, subject) >= disks})
+
+
+def notice_s(size: int, disks: int, crashed: int, seed: int) -> float:
+    """Crash the first `crashed` members. Return the seconds until all others know it; infinite after ten minutes."""
+    world = World(size, 0.0, seed, disks=disks)
+    crashed_at = world.run(5.0)
+    for index in range(crashed):
+        world.end(world.nodes[index])
+    awaited = set(product(range(crashed, size), range(crashed)))
+    while not awaited <= world.verdicts.keys():
+        if world.run(world.now + 1.0) > crashed_at + 600.0:
+            return math.inf
+    return max(world.verdicts[pair] for pair in awaited) - crashed_at
+
+
+def _host_lines(size: int, disks: int, length_s: float, seeds: range) -> Iterator[str]:
+    wronged = sum(cut_off(size, disks, length_s, seed) > 0 for seed in seeds)
+    yield f"{size} members, {disks} on each host: false deaths after {wronged} of {len(seeds)} cuts"
+    for what, crashed in (("member", 1), ("host", disks)):
+        if crashed < size:
+            times_s = [notice_s(size, disks, crashed, seed) for seed in seeds]
+            yield f"  all know of a dead {what} after {fmean(times_s):.1f} s, at worst {max(times_s):.1f} s"
+
+
 _HEAD = (
     f"{'members':>7} {'loss':>5} {'suspected':>9} {'1st death':>9} {'last':>6} {'noticed':>9} {'false deaths':>12} "
     f"{'/member-h':>9} {'packets/s':>9} {'bytes/s':>8} {'TCP B/s':>8} {'failed probes':>13} {'formula':>8} {'run':>6}"
@@ -165,6 +201,7 @@ def _line(report: Report) -> str:
 
 
 @click.command("gossip")
+@overrides("--host-disks", "--stall", "--loss", "--seconds", "--encrypt", "--tcp")
 @overrides("--stall", "--loss", "--seconds", "--encrypt")
 @click.option(
     "--members", multiple=True, type=click.IntRange(2, 10_000), default=(100, 1000), show_default=True
@@ -188,6 +225,11 @@ def _line(report: Report) -> str:
     type=float,
     help="Instead: stall a tenth of the members this many seconds.",
 )
+@click.option(
+    "--host-disks",
+    type=click.IntRange(1, 100),
+    help="Instead: put this many members on each host; cut one host off for 15 s, or crash it, in 40 runs.",
+)
 def gossip_sim(
     members: Sequence[int],
     loss: Sequence[float],
@@ -196,9 +238,14 @@ def gossip_sim(
     tcp: bool,
     encrypt: bool,
     stall: Sequence[float],
+    host_disks: int | None,
 ) -> None:
     """Simulate the failure detector: detection times, false deaths, traffic."""
     config = replace(Config(), tcp_probe=tcp)
+    if host_disks:
+        for size in members:
+            click.echo("\n".join(_host_lines(size, host_disks, 15.0, range(seed, seed + 40))))
+        return
     if stall:
         for size in members:
             for length_s in stall:

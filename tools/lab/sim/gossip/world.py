@@ -35,6 +35,7 @@ class World(Air):
     """`size` members that know each other from the start.
 
     `encrypted`: seal every datagram as the runtime does. Otherwise only the size of the seal is counted.
+    `disks`: so many members in a row share a host.
     """
 
     def __init__(
@@ -46,16 +47,20 @@ class World(Air):
         *,
         encrypted: bool = False,
         drain_first: bool = True,
+        disks: int = 1,
     ) -> None:
         """Create and start the members at virtual time 0. `loss`: the share of packets that are lost."""
         super().__init__(loss, random.Random(seed), drain_first=drain_first)
         self.config = config or Config()
+        self.disks = disks
         self.victim: int | None = None
         self.sightings = Sightings()
         # (subject, boot, incarnation) of members that never crashed or stalled, but were believed dead, or
         # suspected, by another member.
         self.false_deaths: set[tuple[int, int, int]] = set()
         self.false_suspicions: set[tuple[int, int, int]] = set()
+        # When an observer first believed a subject dead, rightly or not, by (observer, subject).
+        self.verdicts: dict[tuple[int, int], float] = {}
         # The island of each member while the network is split, else None. Packets do not pass between islands.
         self.islands: list[int] | None = None
         nodes = [self._node(index, seed, encrypted) for index in range(size)]
@@ -66,7 +71,7 @@ class World(Air):
 
     def _node(self, index: int, seed: int, encrypted: bool) -> Node:
         """Create a simulated member whose identity follows from `index`, and its randomness from `seed` and `index`."""
-        host, port = address_of(index)
+        host, port = address_of(index, self.disks)
         me = Record(f"{index:016x}", f"peer-{index}", host, port, 7400, 7401, 1, 0, "0.1.0", 1)
         rng = random.Random(f"{seed}/{index}")
         swim = Swim(me, CLUSTER, self.config, rng, 0.0)
@@ -92,6 +97,8 @@ class World(Air):
         sighting. For any other it is a false suspicion or death, unless a stall was ever scheduled for that member."""
         subject = int(member.id, 16)
         boot, incarnation, state = member.belief
+        if state == DEAD:
+            self.verdicts.setdefault((node.index, subject), self.now)
         if subject == self.victim:
             if state == SUSPECT and self.sightings.suspected is None:
                 self.sightings.suspected = self.now
