@@ -227,6 +227,10 @@ class Connection(RequestHandler):
                 deadline.cancel()
 
     def _cancel_handler(self) -> None:
+        # aiohttp's own deadline is about to cancel this future, which the ending handler would then fail to resolve.
+        waiter, self._handler_waiter = self._handler_waiter, None
+        if waiter is not None and not waiter.done():
+            waiter.set_result(None)
         if self._task_handler is not None:
             self._task_handler.cancel()
 

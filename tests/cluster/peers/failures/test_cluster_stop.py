@@ -223,6 +223,27 @@ def test_a_stalled_download_is_cut_off_after_one_drain_time_not_two() -> None:
     asyncio.run(asyncio.wait_for(scenario(), WAIT_S))
 
 
+def test_cutting_off_a_paused_download_logs_nothing(caplog: pytest.LogCaptureFixture) -> None:
+    """Goal: no traceback, although aiohttp's deadline passes in the same turn of the loop as the server's own."""
+
+    async def answer(request: web.BaseRequest) -> web.StreamResponse:
+        begun.set()
+        return await asyncio.Future[web.StreamResponse]()
+
+    async def scenario() -> None:
+        _, runner = await serving(answer, drain_s=0.01)
+        reader, writer = await asyncio.open_connection(*runner.addresses[0][:2])
+        writer.write(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+        await begun.wait()
+        await runner.cleanup()
+        assert await reader.read() == b""
+        writer.close()
+
+    begun = asyncio.Event()
+    asyncio.run(asyncio.wait_for(scenario(), WAIT_S))
+    assert not caplog.text
+
+
 async def serving(answer: Handler, drain_s: float = 60.0) -> tuple[HttpServer, web.ServerRunner]:
     """Start a server on a free port."""
     server = HttpServer(answer, lambda status, code, message: web.Response(status=status))
