@@ -45,7 +45,7 @@ from peer.status.local.about import activity, watched
 from peer.status.local.vitals import FULL
 from peer.status.members import TLS
 from peer.status.placement import rezoning
-from peer.status.timeline.journal import ERROR
+from peer.status.timeline.journal import ERROR, INFO
 from peer.storage import leftovers
 from peer.storage.datadir import CLUSTER_FILE, ROOT_FILE, DataDir
 from peer.storage.durable import end_if_unreadable
@@ -388,8 +388,9 @@ class Peer:
                 f" them has a copy of {self._directory.path}. Find out which, keep the one that runs, and never start"
                 f" copies ({error})"
             )
-        log.error("%s", error)
-        self._parts.reporter.process("fatal", str(error), ERROR)
+        is_requested = type(error) is Removed  # its subclasses are removals against this peer's will
+        log.log(logging.INFO if is_requested else logging.ERROR, "%s", error)
+        self._parts.reporter.process("fatal", str(error), INFO if is_requested else ERROR)
         self.fatal = error
         self.ended.set()
 

@@ -67,6 +67,8 @@ def test_draining_undraining_and_removing_a_peer_under_load_loses_no_data(tmp_pa
             assert world.atoll("node", "remove", "peer-2", "--confirm", "peer-2").returncode == 0
             wait_until(lambda: not world.running(1), "the removed peer ends", CHANGE_S)
             assert world.stop(1) == 0  # so that systemd's Restart=on-failure does not start it again
+            logged = world.place(1).log.read_text()
+            assert "INFO atoll.peer this peer was removed from the ring" in logged and " ERROR " not in logged
             wait_settled(world, [0, 2, 3], 3)
         check_old(world, 0)
         audit(world, [0, 2, 3])
