@@ -112,7 +112,7 @@ class Copies:
         overwritten or deleted, so no quota is needed within an unversioned bucket."""
         check_key(key)
         writes = self._writes
-        known = await writes.buckets.find(bucket)
+        known, _ = await writes.find_with_cipher(bucket)
         back = known.objects(writes.power).row_key(key)
         allowance = await writes.allowance(known, callers.payer(), gains)
         with allowance, contextlib.ExitStack() as attempts:

@@ -169,11 +169,10 @@ class Objects:
         if customer is not None:
             need(self._replica.epoch, CONTENT_LEVEL)
             body = encrypted = CustomerBody(body, customer, self.uploads.work)
-        known = await self.buckets.find(bucket)
+        known, cipher = await self._writes.find_with_cipher(bucket)
         if size is not None and size > self.uploads.largest:
             raise too_large(self.uploads.largest)
         await self._writes.wake(known, key)
-        cipher = await self.keys.cipher(KeyId.of(known)) if known.key_number else None
         user = callers.payer()
         allowance = await self._writes.allowance(known, user)
         with allowance, contextlib.ExitStack() as attempts:

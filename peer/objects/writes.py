@@ -11,13 +11,15 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from peer.errors import AtollError, Conflict
+from peer.errors import AtollError, Conflict, Corrupt, NotFound
 from peer.objects import callers
 from peer.objects.allowance import UNLIMITED, Allowance, Quotas
 from peer.objects.buckets import MAX_CHANGES, Buckets
 from peer.objects.commit import Commit, CommitResult, HeadChange, QuotaScope
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.bucketkeys import KeyId
+from peer.objects.encryption.ciphers import BucketCipher
+from peer.objects.encryption.masters import MissingMaster
 from peer.objects.encryption.rekeying import Rekeying
 from peer.objects.events import Events
 from peer.objects.heads import INLINE, LIMITS, NEVER, Bucket, Head
@@ -75,6 +77,16 @@ class Writes:
                 if tries > 1 and refused.generation < bucket.generation:
                     await self.buckets.heal_gates(bucket)
 
+    async def find_with_cipher(self, name: str) -> tuple[Bucket, BucketCipher | None]:
+        """Return a bucket's record and the cipher of its new objects. The record may be outdated, as with `in_bucket`."""
+        keys, known = self.rekeying.keys, await self.buckets.find(name)
+        try:
+            return known, await keys.cipher(KeyId.of(known)) if known.key_number else None
+        except (NotFound, Corrupt, MissingMaster):
+            # The record may be that of a deleted bucket, and no gate has had the chance to say so.
+            known = await self.buckets.find(name, fresh=True)
+            return known, await keys.cipher(KeyId.of(known))
+
     async def allowance(self, known: Bucket, user: bytes, gains: QuotaScope = "all") -> Allowance:
         if self.quotas is None or gains == "none":
             return UNLIMITED
@@ -118,12 +130,7 @@ class Writes:
             nonlocal change, referred, charged
             await self.wake(known, key)
             head = change.head
-            if (
-                head is not None
-                and charged is not None
-                and LIMITS in (known.more or {}).keys() - (charged.more or {})
-            ):
-                # The bucket has got limits since the bytes were stored.
+            if head is not None and charged is not None and _has_new_limits(known, charged):
                 allowance = attempts.enter_context(await self.allowance(known, callers.payer(), change.gains))
                 await allowance.need(head.size, 1)
                 charged = known
@@ -249,3 +256,9 @@ class Writes:
 
 def _key_id(head: Head, stored_for: Bucket) -> KeyId:
     return KeyId(stored_for.id, head.key_number)
+
+
+def _has_new_limits(known: Bucket, charged: Bucket) -> bool:
+    """Whether `known` has limits to which a write was not charged when it went by the record `charged`."""
+    was_charged = charged.id == known.id and LIMITS in (charged.more or {})
+    return LIMITS in (known.more or {}) and not was_charged

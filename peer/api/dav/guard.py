@@ -22,12 +22,21 @@ from peer.objects.conditions import Conditions
 from peer.objects.heads import Head
 
 
-async def bucket_id(call: Call, bucket: str) -> bytes:
-    return (await call.context.gate.reach(call.principal, bucket, call))[0].id
+async def bucket_id(call: Call, bucket: str, *, fresh: bool = False) -> bytes:
+    return (await call.context.gate.reach(call.principal, bucket, call, fresh=fresh))[0].id
 
 
 async def locks_in(call: Call, bucket: str) -> list[Lock]:
-    return await LockTable(call.context.replica).live(await bucket_id(call, bucket)) if bucket else []
+    if not bucket:
+        return []
+    table, cached_id = LockTable(call.context.replica), await bucket_id(call, bucket)
+    locks = await table.live(cached_id)
+    submitted = call.request.headers.get("If", "") + call.request.headers.get("Lock-Token", "")
+    if "<" not in submitted or any(lock.token in submitted for lock in locks):
+        return locks
+    # The token may belong to a new bucket of this name. No gate guards the locks, so nothing else would tell.
+    present_id = await bucket_id(call, bucket, fresh=True)
+    return locks if present_id == cached_id else await table.live(present_id)
 
 
 def is_own(call: Call, lock: Lock) -> bool:

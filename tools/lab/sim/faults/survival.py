@@ -16,12 +16,13 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 
 from peer.errors import Corrupt
+from peer.objects.encryption.bucketkeys import KEYS_ID, KeyRecord, chunk_in
 from peer.objects.heads import Head
 from peer.objects.layout import named_in, names_in_manifest
 from peer.replication.chunks.rows import BOTH, COPIES, FRAGMENTS, NAME_END, decode_reference, split_names
 from peer.replication.fragments.names import COPY
 from peer.replication.garbage.attempts import OPEN
-from peer.replication.keys import HISTORY, OBJECT
+from peer.replication.keys import HISTORY, OBJECT, SYSTEM, bucket_in
 from peer.replication.value import decode_row, payload_of
 from peer.storage.records import Extent
 from ring.code import Code
@@ -139,6 +140,7 @@ class Survival:
                         named.update(dict.fromkeys(split_names(names), kind))
         listed: set[bytes] = set()
         for peer in self._cluster.peers:
+            listed.update(key.name for key in bucket_keys(peer.disk))
             for key, extent in _good_chunks(peer.disk).items():
                 if kind := named.get(key[2:], 0):
                     listed.update(split_names(names_in_manifest(kind, peer.disk.extents[extent])))
@@ -216,6 +218,18 @@ def named_attempts(peers: Iterable[SimPeer]) -> set[bytes]:
                 if key[0] in (OBJECT, HISTORY) and (payload := payload_of(decode_row(key, row).value)):
                     found[Head.decode(payload).attempt] += 1
     return {attempt for attempt, count in found.items() if count > 1}
+
+
+def bucket_keys(disk: SimDisk) -> list[KeyRecord]:
+    """The encryption keys that the good rows of this disk name. Each is stored as a chunk."""
+    found = []
+    for key, row in disk.tables["rows"].items():
+        if key[0] == SYSTEM and bucket_in(key) == KEYS_ID:
+            with suppress(Corrupt):
+                payload = payload_of(decode_row(key, row).value)
+                if payload is not None and chunk_in(key, payload):
+                    found.append(KeyRecord.decode(payload))
+    return found
 
 
 def _names_in(key: bytes, row: bytes) -> list[tuple[bytes, int]]:

@@ -5,6 +5,7 @@ Modules:
     whole_peer, bulk, extents            what a whole peer has besides its registers; transfers and files of chunk bytes
     expiry, notified                     the worker that lets objects expire; the target of notifications
     clients, uploads, version_clients    what all clients share; puts in parts; a bucket that keeps versions
+    recreated                            an encrypted bucket that is deleted and created again
     ending                               after all faults, owners and holders have exactly what heads name
     margins, wholeness                   never less redundancy than promised (P2); status promises only what is so (P7)
     windowschedules                      directed runs with faults between writes and their confirmation

@@ -111,11 +111,14 @@ class ObjectRun(Run):
         return outcome, result, error
 
     def _meaning(self, client: str, through: str, where: str, error: AtollError, begun_s: float) -> str:
-        """The outcome that an error stands for. Adds a problem for Corrupt, for ObjectReplaced within the grace
-        period, and for a FAILED request of the client "final", unless it is a Conflict or outlasted that period."""
+        """The outcome that an error stands for. Adds a problem for Corrupt, NoSuchBucket, ObjectReplaced within the
+        grace period, and a FAILED request of the client "final", unless it is a Conflict or outlasted that period."""
+        what = f"at {where}, through {through}, {self.loop.time():.3f}: {error}"
+        if error.code == "NoSuchBucket":  # no client uses a bucket while it is being deleted
+            self.problems.append(f"untrue NoSuchBucket {what}")
+            return linear.FAILED
         if isinstance(error, UnknownOutcome | Gone | NotFound | Conflict):
             return outcome_of(error)
-        what = f"at {where}, through {through}, {self.loop.time():.3f}: {error}"
         if isinstance(error, Corrupt):
             self.problems.append(f"P2 broken {what}")
         elif error.code == "ObjectReplaced":

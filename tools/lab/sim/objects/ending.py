@@ -34,6 +34,7 @@ from ring.epoch import Epoch
 from tools.lab.sim.cluster.damage import damaged
 from tools.lab.sim.cluster.holdings import Form, good_records, length_of, places, rows_apart, split_key
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
+from tools.lab.sim.faults.survival import bucket_keys
 from tools.lab.sim.objects.whole_peer import Store
 
 BUCKET = "bucket"
@@ -70,6 +71,8 @@ class Ending:
                     wanted.setdefault(name, set()).add(head.attempt)
         except AtollError as error:
             return [f"a manifest cannot be read: {error}"]
+        for key in (key for peer in members for key in bucket_keys(peer.disk)):
+            wanted.setdefault(key.name, set()).add(key.attempt)
         placed = self._placed(newest, wanted)
         for peer in self._cluster.peers:
             wrong += self._chunks(peer, placed, wanted) + self._left(peer, self._stores[peer.name])

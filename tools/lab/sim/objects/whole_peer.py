@@ -14,6 +14,7 @@ from peer.accounts.quotas.counting import Counting
 from peer.accounts.quotas.usage import Usage, lacks_of
 from peer.base.buffers import BufferPool
 from peer.notifications.sender import Sender
+from peer.objects.encryption.masters import Masters
 from peer.objects.references import NAMING
 from peer.objects.store import Objects
 from peer.replication.ballot import NONE
@@ -58,6 +59,7 @@ class StoreOptions:
     scrub_s: float = 20.0
     day_s: float = 0.0  # length of a day in lifecycle rules; 0: nothing expires
     upkeep_s: float = 15.0
+    has_master_key: bool = False
     samples_heads: bool = False  # repair takes the rows for cold, and two chunks for many (COPY-6)
     compares_clocks: bool = (
         False  # otherwise each peer believes its own, which is harder on the order of versions
@@ -114,7 +116,8 @@ class Store:
             dataset.on_many = partial(self._count_assumed, dataset.on_many)
             if options.samples_heads:
                 dataset.rows_are_cold = lambda: True
-        self.objects = Objects(replica, self.chunks, self.pool, inline_max=INLINE_MAX, garbage=garbage)
+        masters = Masters([bytes(32)] if options.has_master_key else [])
+        self.objects = Objects(replica, self.chunks, self.pool, INLINE_MAX, garbage, masters)
         self.counting = Counting(replica)
         self.usage = Usage(replica, self.counting, lambda: lacks_of(self.healing))
         watch(replica.attempts)

@@ -10,6 +10,7 @@ nothing referenced is ever deleted), and at the end the disks hold exactly what 
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 from collections import Counter
 from collections.abc import Awaitable, Callable
@@ -49,6 +50,7 @@ from tools.lab.sim.objects.clients import CHUNK_BYTES, ObjectRun
 from tools.lab.sim.objects.ending import BUCKET, Ending
 from tools.lab.sim.objects.margins import Margins
 from tools.lab.sim.objects.notified import RULE, Receiver
+from tools.lab.sim.objects.recreated import Recreated
 from tools.lab.sim.objects.uploads import SimUploads
 from tools.lab.sim.objects.version_clients import VERSIONED, VersionClients
 from tools.lab.sim.objects.whole_peer import Body, Store, StoreOptions
@@ -102,6 +104,7 @@ class ObjectOptions(StoreOptions):
         0.3  # the share of seeds in which one machine's clock is far off, and objects expire
     )
     notifying: float = 0.3  # the share of seeds in which a target gets the events of all buckets
+    recreating: float = 0.3  # the share of seeds in which an encrypted bucket is deleted and created again
     evict_after_s: float | None = None  # None: drawn, for a share of the seeds
     climate: Climate = field(default_factory=lambda: Climate(every_s=1.5, weights=dict(WEIGHTS)))
     versions: float = 0.5
@@ -136,6 +139,8 @@ class ObjectWorld(ObjectRun):
             )
         if options.schedule is None and _drawn(f"sampling {seed}") < SAMPLING:
             options = replace(options, samples_heads=True)
+        if options.schedule is None and _drawn(f"recreating {seed}") < options.recreating:
+            options = replace(options, has_master_key=True)
         self.options: ObjectOptions = options
         limit_s = options.faulty_s + options.calm_s + 300
         super().__init__(seed, VirtualLoop(limit_s, max_turns=20_000_000 + int(2000 * limit_s)), story)
@@ -245,6 +250,7 @@ class ObjectWorld(ObjectRun):
         with (
             as_system(),
             limits.shrunk(self.limits, self.reached, self.story),
+            patch.object(os, "urandom", self.stream("encryption keys").randbytes),
             patch.object(chunk_put, "SMALL_BYTES", small_bytes),
             patch.multiple(chunksync, MANY=many, SAMPLE=sample),
         ):
@@ -310,9 +316,14 @@ class ObjectWorld(ObjectRun):
     async def _work_under_faults(self) -> None:
         """Run clients and faults for at least `faulty_s`, and until `operations` requests have ended, failed ones
         included. Then begin no more faults, and wait until the clients have stopped. Faults under way go on."""
+        recreated = Recreated(self) if self.options.has_master_key else None
+        if recreated is not None:
+            await recreated.prepare()
         if self.cluster.coding and _drawn(f"code at first {self.seed}") < 0.7:
             await self.nemesis.code_changes()
         clients = [self.loop.create_task(self._client(f"c{n}")) for n in range(self.options.clients)]
+        if recreated is not None:
+            clients.append(self.loop.create_task(recreated.work(lambda: self.stopping)))
         nemesis = self.loop.create_task(self.nemesis.run())
         lagging = None
         if self.is_crowded and not self.options.minority:
