@@ -7,6 +7,7 @@
     loops       `every` and `supervised`; which loops are no workers, and why
     env         clock, randomness and tasks as an interface
     clocks      the time, and the cautious time for whatever destroys
+    awake       a clock that leaves out the pauses of this process
     setbacks    dates while a clock is behind, and their correction
 
 It imports only the base, and gets time and randomness through `env`, so the simulators run the same code. Growing pauses

@@ -10,6 +10,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Protocol
 
 from peer.errors import AtollError
+from peer.jobs.awake import AwakeClock
 from peer.jobs.clocks import Clocks
 
 
@@ -74,6 +75,9 @@ class Env(Protocol):
 
     @property
     def clocks(self) -> Clocks: ...
+
+    @property
+    def awake(self) -> AwakeClock: ...
 
     def call_later(self, delay_s: float, callback: Callable[[], None]) -> Cancellable:
         """Have `callback` called on the event loop in `delay_s` seconds. Returns the timer."""

@@ -168,7 +168,7 @@ class Commit:
                 return await self._finish(versions, result, head, kept)
             step, read = self._next_step
             steps += 1
-            if steps > MIN_STEPS and self._replica.env.now() > until_s:
+            if steps > MIN_STEPS and self._replica.env.awake.now() > until_s:
                 raise contended()
             if step == ANNOUNCE:
                 continue

@@ -64,6 +64,8 @@ TRIES: Final = 32
 """How often an event is announced again because other peers change the key."""
 WRITE_S: Final = 10.0
 """The deadline for writing a row; the sender might miss a later one. A change of a new row takes less, even with LINK-6."""
+WRITE_TRIES: Final = 3
+"""How many rows are written for one announcement if they are late, as after a pause of this process."""
 MAX_CLOSING: Final = 256
 """How many rows may be updated at a time after their clients were answered. Beyond that, requests wait for the update."""
 
@@ -268,18 +270,22 @@ class Announcement:
             ANNOUNCED, kind, operation, self._env.wall_us(), known.name, known.id, known.tenant, key, version, *details,
             rule.id, caller, CURRENT.get(), more or None,
         )  # fmt: skip
-        began_s = self._env.now()
-        place = self._registers.clock.next(self._above)
         space = events_space(self._events.replica.epoch.partition_power)
-        row = space.prefix(space.shard_of(known.id + key)) + column_of(rule.target, place)
-        try:
-            await self._registers.change(row, lambda _: Assign(event.encode()))
-        except UnknownOutcome as error:
-            raise Unavailable(f"nothing changed, because its event could not be stored: {error}") from error
-        self._event, self._row = event, row
-        if self._env.now() > began_s + WRITE_S:
-            raise Unavailable("nothing changed, because its event was stored too late; try again")  # EVENT-4
-        return place
+        queue = space.prefix(space.shard_of(known.id + key)) + column_of(rule.target)
+        for _ in range(WRITE_TRIES):
+            began_s = self._env.now()  # not `Env.awake`: the sender does not know of this peer's pauses
+            place = self._registers.clock.next(self._above)
+            try:
+                await self._registers.change(queue + place, lambda _: Assign(event.encode()))
+            except UnknownOutcome as error:
+                raise Unavailable(
+                    f"nothing changed, because its event could not be stored: {error}"
+                ) from error
+            self._event, self._row = event, queue + place
+            if self._env.now() <= began_s + WRITE_S:  # EVENT-4
+                return place
+            await self.close(False)
+        raise Unavailable("nothing changed, because its event was stored too late; try again")
 
     @property
     def _place(self) -> bytes:

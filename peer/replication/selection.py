@@ -202,7 +202,9 @@ class LastHeard:
         self._last_s[owner] = self.env.now()
 
     def silent_s(self, owner: str, since_s: float) -> float:
-        """Seconds since the owner last made progress, or since `since_s`, the start of the operation, if that is later."""
+        """Seconds since the owner last made progress, or since `since_s`, the start of the operation, if that is later.
+        The count begins anew after a pause of this process, which could hear nobody."""
+        since_s = max(since_s, self.env.awake.resumed_s())
         return self.env.now() - max(since_s, self._last_s.get(owner, since_s))
 
 
@@ -229,6 +231,7 @@ class Watchdog:
         self._needed = needed
         self._give_up = give_up
         self._since_s = heard.env.now()
+        heard.env.awake.now()  # the clock notices pauses only while it is in use
         self._timer: Cancellable | None = heard.env.call_later(SILENT_S, self._look)
 
     def _look(self) -> None:

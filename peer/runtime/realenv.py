@@ -18,6 +18,7 @@ from peer.base.failures import caught, in_short
 from peer.base.tasks import cancel_all
 from peer.base.ticks import until_tick_s
 from peer.errors import AtollError, Unavailable
+from peer.jobs.awake import AwakeClock
 from peer.jobs.clocks import Clocks
 from peer.jobs.loops import supervised
 from peer.replication.env import Awaited
@@ -49,6 +50,7 @@ class LoopEnv:
         self.call_later = loop.call_later
         self.future = partial(Awaited, loop=loop)
         self.clocks = Clocks(self.own_us, self.now)
+        self.awake = AwakeClock(self.now, self.call_later)
         self.wall_us = self.clocks.time_us
 
     def own_us(self) -> int:

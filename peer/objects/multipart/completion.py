@@ -341,7 +341,7 @@ class Completion:
                 try:
                     return await self._writes.commit(self._bucket, self._key, change, attempts, known)
                 except Forgotten:
-                    may_retry = self._alone and self._env.now() < turn.until_s
+                    may_retry = self._alone and self._env.awake.now() < turn.until_s
                     if not (may_retry and await self._writes.in_bucket(self._bucket, self._follow_newest)):
                         raise
 

@@ -68,7 +68,7 @@ async def _ask(shared: Shared, member: str, references: list[tuple[bytes, bytes]
     ring = shared.ring
     for _ in range(MAX_ASKS):
         tag = ring.tag
-        answer = await answer_of(shared.env, ring.send, member, Confirm(tag, references), SILENT_S)
+        answer = await answer_of(shared.env, shared.send, member, Confirm(tag, references), SILENT_S)
         if isinstance(answer, ConfirmOk):
             if len(answer.durable) != len(references):
                 raise Refused("its answer is malformed")

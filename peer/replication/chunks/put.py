@@ -165,7 +165,7 @@ class Put:
                 self._answered(member, error_of(reply))
 
         message = messages.AddRef(self._shared.ring.tag, *self._reference, self._stands_in_for(member))
-        call(self._shared.ring.send, member, message, CALL_S, replied)
+        call(self._shared.send, member, message, CALL_S, replied)
 
     def _stands_in_for(self, member: str) -> str:
         """The owner for which this member stands in; "" for an owner itself."""
@@ -230,7 +230,7 @@ class Put:
             self._answered(member, error_of(reply))
 
         asked[member] += size
-        ring.send(member, message, CALL_S, replied)
+        self._shared.send(member, message, CALL_S, replied)
         self._release_for(member)
 
     def _send_bulk(self, member: str, lease: Lease) -> None:

@@ -94,7 +94,7 @@ class _Fetch:
         header, self._awaits_message = self._header, True
         message = ReadRange(header.tag, header.name, header.start, header.stop - header.start)
         self._shared.asked_bytes[self._member] += message.size
-        call(self._shared.ring.send, self._member, message, self._silence_s, self._answered)
+        call(self._shared.send, self._member, message, self._silence_s, self._answered)
 
     def by_bulk(self) -> None:
         bulk = self._shared.bulk

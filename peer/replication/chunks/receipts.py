@@ -75,7 +75,7 @@ class Confirmation:
         env = self._shared.env
         while True:
             lacking = [receipt for receipt in self._receipts if not receipt.enough(receipt.durable)]
-            remaining_s = self._active_s + LATE_S - env.now()
+            remaining_s = max(self._active_s, env.awake.resumed_s()) + LATE_S - env.now()
             if not any(_is_worth_waiting(receipt, is_late=remaining_s <= 0) for receipt in lacking):
                 return list(dict.fromkeys(receipt.name for receipt in lacking))
             timer = env.call_later(max(remaining_s, GATHER_S), self._changed.set)

@@ -47,7 +47,7 @@ class Refer:
         for owner, names in by_owner.items():
             if ring.may_be_alive(owner):
                 message = messages.AddRefs(ring.tag, names, self._attempt, self._back)
-                call(ring.send, owner, message, CALL_S, partial(self._answered, owner, names))
+                call(self._shared.send, owner, message, CALL_S, partial(self._answered, owner, names))
             else:
                 self._answered(owner, names, None)
         remaining: list[bytes] = await self._future

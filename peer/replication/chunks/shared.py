@@ -141,6 +141,18 @@ class Shared:
             "sibling_fragments": 0, "decoded": 0, "searches": 0, "confirmed": 0, "unconfirmed": 0,
         }  # fmt: skip
 
+    def send(self, member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
+        """Like `Cluster.send`, but send the message once more if it fails and this process was paused meanwhile."""
+        resumed_s = self.env.awake.resumed_s()
+
+        def answered(answer: object) -> None:
+            if isinstance(answer, Unavailable) and self.env.awake.resumed_s() != resumed_s:
+                self.ring.send(member, message, deadline_s, done)
+            else:
+                done(answer)
+
+        self.ring.send(member, message, deadline_s, answered)
+
     def _is_healthy(self, member: str) -> bool:
         """Degraded members count as healthy if most are degraded, as on a shared bus: skipping one would gain nothing."""
         ring = self.ring

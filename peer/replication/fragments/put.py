@@ -196,9 +196,7 @@ class FragmentPut:
         for index in sorted(self._pending):
             references = [(seating.k, index, seating.name, self._attempt, self._back)]
             message = messages.AddFragmentRefs(seating.tag, references)
-            call(
-                self._shared.ring.send, seating.holders[index], message, CALL_S, partial(self._probed, index)
-            )
+            call(self._shared.send, seating.holders[index], message, CALL_S, partial(self._probed, index))
 
     async def _send_until_decided(self, lease: Lease) -> None:
         await self._wait_until(lambda: bool(self._to_send))

@@ -108,7 +108,7 @@ class Confirm:
                 fields = [(self._seatings[i].k, index, *self._references[i]) for i, index in page]
                 self._asked.append(member)
                 message = messages.AddFragmentRefs(self.result.tag, fields)
-                call(self._shared.ring.send, member, message, CALL_S, partial(self._answered, member, page))
+                call(self._shared.send, member, message, CALL_S, partial(self._answered, member, page))
 
     def _answered(self, member: str, page: list[tuple[int, int]], reply: Answer[Items[bool]]) -> None:
         self._asked.remove(member)

@@ -70,7 +70,7 @@ class Survey:
             if member not in self.held and member not in self.failures and member not in self.pending:
                 self.pending.add(member)
                 message = messages.Locate(self.tag, self._name)
-                call(self._shared.ring.send, member, message, LOCATE_S, partial(self._answered, member))
+                call(self._shared.send, member, message, LOCATE_S, partial(self._answered, member))
 
     def _answered(self, member: str, reply: Answer[Items[tuple[int, int]]]) -> None:
         self.pending.discard(member)

@@ -72,7 +72,7 @@ from peer.replication.value import (
 
 BUDGET_S = 4.5
 """The time for a change or read, so that a client has its answer in 5 s. Waiting for the key (WAITING-1), for a congested
-link (LINK-6) or for disks to spin up (SPIN-1) may add to it."""
+link (LINK-6) or for disks to spin up (SPIN-1) may add to it. It is measured on `Env.awake`, as is every `until_s` here."""
 ROUND_S = 2.0  # deadline of one round of messages
 RETRY = Backoff(0.008, 0.25, jitter=(0.5, 1.0))  # between two attempts at a change
 IN_FLIGHT_US = 1_000_000
@@ -234,28 +234,28 @@ class Registers:
     async def peek(self, key: bytes, *, gate: int) -> ReadOk:
         """Return the value that a change would find now, without a repair. It need not be chosen. Raises like `read`."""
         await self.wake(key)
-        shared, until_s = self._shared, self._env.now() + BUDGET_S
+        shared, until_s = self._shared, self._env.awake.now() + BUDGET_S
         while True:
             owners, message = self._ring.owners_of_row(key), messages.Read(self._ring.tag, key, gate, False)
-            order, left_s = shared.prefer(owners.everyone), min(ROUND_S, until_s - self._env.now())
+            order, left_s = shared.prefer(owners.everyone), min(ROUND_S, until_s - self._env.awake.now())
             round_ = ask_majority(self._env, shared.send, message, owners, order, left_s, shared.late)
             if await round_.future:
                 return max((reply for _, reply in round_.oks), key=lambda reply: reply.ballot)
             await shared.after_refusal(round_, message.tag, until_s)
 
     async def _read(self, key: bytes, gate: int, want_side: bool) -> Current:
-        until_s = self._env.now() + BUDGET_S
+        until_s = self._env.awake.now() + BUDGET_S
         for _ in range(MAX_READS):
             answer = await self._shared.read_once(key, gate, want_side, until_s)
             if isinstance(answer, ReadOk):
                 return _current(answer)
             if (
                 not self._shared.may_be_in_flight(answer)
-                or self._env.now() > until_s - BUDGET_S + ROUND_S / 2
+                or self._env.awake.now() > until_s - BUDGET_S + ROUND_S / 2
             ):
                 break
         self.counts["identities"] += 1
-        left_s = max(0.2, until_s - self._env.now())
+        left_s = max(0.2, until_s - self._env.awake.now())
         try:
             return await self.change(key, _read_repair, gate=gate, want_side=want_side, budget_s=left_s)
         except (Full, ReadOnly):
@@ -310,7 +310,7 @@ class _Shared:
         env, ring = self.env, self.ring
         while True:
             owners = ring.owners_of_row(key)
-            left_s = min(ROUND_S, until_s - env.now())
+            left_s = min(ROUND_S, until_s - env.awake.now())
             read_value = messages.Read(ring.tag, key, gate, want_side)
             if owners.joint:
                 joint_read = ask_majority(env, self.send, read_value, owners, owners.everyone, left_s)
@@ -336,7 +336,7 @@ class _Shared:
 
     async def after_refusal(self, answers: Answers, tag: int, until_s: float) -> None:
         """Handle a round that found no majority and changed nothing. Return if the caller should retry, else raise."""
-        if self.env.now() >= until_s or not await wait_to_retry(self.env, self.ring, tag, [answers]):
+        if self.env.awake.now() >= until_s or not await wait_to_retry(self.env, self.ring, tag, [answers]):
             raise error_of([answers])
 
     def send_ticket(self, member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
@@ -370,7 +370,7 @@ class _Change:
         self.tries = 0
         self.prepared: Round[PrepareOk]  # the round that prepared the current ballot
         self.turn = turn
-        self.until_s = shared.env.now() + budget_s - turn.lost_s  # when retries end
+        self.until_s = shared.env.awake.now() + budget_s - turn.lost_s  # when retries end
         self.conflicts = self.pauses = 0
         self.outcome: Current | None = None  # set if a read has shown that the change was made
         self.tag = -1  # the epoch that both rounds of this attempt use
@@ -583,7 +583,7 @@ class _Change:
     async def _handle_failure(self, round_: Round[Any]) -> None:
         """Handle a round without a majority. Return when another attempt may succeed. Otherwise raise UnknownOutcome if
         an accept is in doubt, SlowDown if conflicts used up the time, or `error_of` the round."""
-        if self.shared.env.now() < self.until_s and await self._recover_from(round_):
+        if self.shared.env.awake.now() < self.until_s and await self._recover_from(round_):
             return
         if self.in_doubt:
             self.shared.counts["unknown"] += 1
@@ -615,7 +615,11 @@ class _Change:
             return True
         if await wait_to_retry(shared.env, shared.ring, self.tag, [answers]):
             return True
-        if self.in_doubt and shared.env.now() + HEDGE_S < self.until_s and self.tries - self.conflicts < 3:
+        if (
+            self.in_doubt
+            and shared.env.awake.now() + HEDGE_S < self.until_s
+            and self.tries - self.conflicts < 3
+        ):
             await self._back_off()
             return True  # the next prepare may show the outcome
         return False
@@ -627,20 +631,22 @@ class _Change:
             shared.counts["turns"] += 1
             owners = partial(shared.ring.owners_of_row, self.key)
             turn.ticket = Ticket(env, shared.send_ticket, owners, self.key, shared.clock.next(self.highest))
-        ticket, left_s = turn.ticket, self.until_s - env.now()
+        ticket, left_s = turn.ticket, self.until_s - env.awake.now()
         ticket.ask()
         while not (ticket.is_granted or self.outcome):
-            if env.now() >= min(turn.until_s, ticket.heard_s + min(left_s, ROUND_S)):
+            if env.awake.now() >= turn.until_s or ticket.silent_s >= min(left_s, ROUND_S):
                 break
             await (self._look_for_outcome() if self.bases else ticket.changed.wait())
-        self.until_s = (env.now() if ticket.is_granted else ticket.heard_s) + left_s
+        self.until_s = env.awake.now() + left_s - (0.0 if ticket.is_granted else ticket.silent_s)
 
     async def _look_for_outcome(self) -> None:
         """Read whether an accept in doubt was chosen, before other changes push its id out of the history. Unlike a
         prepare, a read outbids nobody."""
         env = self.shared.env
         try:
-            chosen = await self.shared.read_once(self.key, self.gate, self.want_side, env.now() + CHECK_S)
+            chosen = await self.shared.read_once(
+                self.key, self.gate, self.want_side, env.awake.now() + CHECK_S
+            )
         except AtollError as error:
             if isinstance(error, GateRefused) and error.state == "newer":
                 self._adopt_generation(error.generation)
@@ -675,7 +681,7 @@ class _Change:
         self.pauses += 1
 
     def _round_s(self) -> float:
-        return max(0.05, min(ROUND_S, self.until_s - self.shared.env.now()))
+        return max(0.05, min(ROUND_S, self.until_s - self.shared.env.awake.now()))
 
 
 def _current(reply: ReadOk | PrepareOk) -> Current:

@@ -14,6 +14,8 @@ from peer.replication.registers.gates import GateRefused
 from peer.replication.spinup import SpinUps
 
 PAUSE_S = 0.05
+RESUMED_S = 1.5
+"""A round that fails so soon after a pause of this process has probably lost its time to the pause."""
 
 
 class Ring(Cluster, Protocol):
@@ -37,7 +39,7 @@ class Ring(Cluster, Protocol):
 
 async def wait_to_retry(env: Env, ring: Ring, tag: int, rounds: Sequence[Answers]) -> bool:
     """If rounds under the epoch `tag` failed because the ring is changing or an owner is starting, wait and return True.
-    A silent owner is no reason to retry, unless it is joining."""
+    A silent owner is no reason to retry, unless it is joining or this process was paused."""
     refusals = [refusal for answers in rounds for refusal in answers.refusals]
     epochs = [(reply.tag, member) for member, reply in refusals if isinstance(reply, messages.Stale)]
     if ring.tag != tag:
@@ -46,16 +48,18 @@ async def wait_to_retry(env: Env, ring: Ring, tag: int, rounds: Sequence[Answers
         await ring.catch_up(*max(epochs))
     elif any(reply.status == FENCED for _, reply in refusals):
         await ring.lift_fence()
-    elif epochs or any(reply in NOT_READY for _, reply in refusals) or _awaits_joiner(ring, rounds):
+    elif epochs or any(reply in NOT_READY for _, reply in refusals) or _may_answer_soon(env, ring, rounds):
         await env.sleep(PAUSE_S)
     else:
         return False
     return True
 
 
-def _awaits_joiner(ring: Ring, rounds: Sequence[Answers]) -> bool:
-    """A joining peer becomes an owner shortly before it learns of that and starts to accept connections."""
+def _may_answer_soon(env: Env, ring: Ring, rounds: Sequence[Answers]) -> bool:
     silent = {member for answers in rounds for member, _ in answers.silent}
+    if silent and env.now() < env.awake.resumed_s() + RESUMED_S:
+        return True
+    # A joining peer becomes an owner shortly before it learns of that and starts to accept connections.
     return any(map(ring.may_be_alive, silent & ring.epoch.joining))
 
 

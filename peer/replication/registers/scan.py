@@ -322,9 +322,9 @@ class Scans:
     async def _page_in_any_epoch(
         self, space: Space, start: bytes, end: bytes, limit: int, gate: int, shard: int | None, view: View | None
     ) -> Page:  # fmt: skip
-        until_s = self._env.now() + BUDGET_S
+        until_s = self._env.awake.now() + BUDGET_S
         for retries in count():
-            tag, began_s = self._ring.tag, self._env.now()
+            tag, began_s = self._ring.tag, self._env.awake.now()
             try:
                 page_limit = max(1, min(limit, MAX_ROWS + 1))
                 if view is not None and shard is None and self._ring.epoch.format_level >= SEEKS_LEVEL:
@@ -333,8 +333,10 @@ class Scans:
                         return page
                 return await self._page(space, start, end, page_limit, gate, shard)
             except _NoMajority as failed:
-                retry_s = min(self._env.now() - began_s, SCAN_S / 2)  # without the wait for silent owners
-                has_time = self._env.now() + retry_s < until_s
+                retry_s = min(
+                    self._env.awake.now() - began_s, SCAN_S / 2
+                )  # without the wait for silent owners
+                has_time = self._env.awake.now() + retry_s < until_s
                 may_retry = has_time or (retries < MIN_RETRIES and _are_outdated(failed.rounds))
                 if not (may_retry and await wait_to_retry(self._env, self._ring, tag, failed.rounds)):
                     raise error_of(failed.rounds, "the owners") from None
@@ -514,7 +516,7 @@ class Scans:
 
     async def _wait_while_alive(self, rounds: list[Round[R]], enough: Callable[[], bool]) -> bool:
         """Wait SCAN_S for `enough()`, and up to READING_S while an owner that has not answered is alive."""
-        until_s = self._env.now() + READING_S  # a message to this peer itself has no deadline
+        until_s = self._env.awake.now() + READING_S  # a message to this peer itself has no deadline
         if await self._wait_until(rounds, enough, SCAN_S / 2):
             return True
         while awaited := _awaited(rounds):
@@ -528,7 +530,7 @@ class Scans:
                     break
             if enough():
                 return True
-            if not alive.oks or self._env.now() >= until_s:
+            if not alive.oks or self._env.awake.now() >= until_s:
                 break
         return False
 

@@ -106,7 +106,11 @@ class Ticket:
         self._granted: set[str] = set()
         self._answered: set[str] = set()  # since `heard_s`
         self.heard_s = 0.0
-        """When a majority last answered."""
+        """When a majority last answered, on `Env.awake`."""
+
+    @property
+    def silent_s(self) -> float:
+        return self._env.awake.now() - self.heard_s
 
     @property
     def is_granted(self) -> bool:
@@ -114,7 +118,7 @@ class Ticket:
         return self._owners().majority(self._granted)
 
     def ask(self) -> None:
-        self.heard_s = self._env.now()
+        self.heard_s = self._env.awake.now()
         self._granted.clear()
         self._repeat()
 
@@ -143,4 +147,4 @@ class Ticket:
         self._answered.add(owner)
         if self._owners().majority(self._answered):
             self._answered.clear()
-            self.heard_s = self._env.now()
+            self.heard_s = self._env.awake.now()

@@ -40,17 +40,17 @@ class Turn:
         self.lost_s = 0.0
         """How long the current request has waited since the last progress on this key."""
         self.until_s = 0.0
-        """When the current request stops waiting for others."""
+        """When the current request stops waiting for others, on `Env.awake`."""
         self.ballot: bytes | None = None
         """The ballot of the register after the current request's last change."""
         self.ticket: Ticket | None = None
 
     async def __aenter__(self) -> Turn:
-        task, arrived_s = asyncio.current_task(), self._env.now()
+        task, arrived_s = asyncio.current_task(), self._env.awake.now()
         if task is not self._task:
             if self._key in self._turns:
                 await self._wait()
-                self.lost_s = self._env.now() - max(self._progress_s, arrived_s)
+                self.lost_s = self._env.awake.now() - max(self._progress_s, arrived_s)
                 if self.lost_s > MAX_LOST_S:
                     self._release()
                     raise Unavailable(
@@ -65,7 +65,7 @@ class Turn:
         if isinstance(error, asyncio.CancelledError):
             self._progress_s = max(self._progress_s, self.ticket.heard_s if self.ticket else 0.0)
         elif not isinstance(error, Unavailable) or error.code == "SlowDown":
-            self._progress_s, self.lost_s = self._env.now(), 0.0
+            self._progress_s, self.lost_s = self._env.awake.now(), 0.0
         self._depth -= 1
         if not self._depth:
             self._release()

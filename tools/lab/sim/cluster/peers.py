@@ -225,6 +225,11 @@ class SimPeer(ReplicaMachine):
             if not answer.done():
                 answer.set_exception(Gone("the connection broke"))
 
+    @property
+    def has_requests(self) -> bool:
+        """Whether a client waits for its answer."""
+        return bool(self._requests)
+
     async def request(self, work: Callable[[], Awaitable[Any]], patience_s: float = 8.0) -> Any:
         """Run a client's request on this peer and return its result. Raises the AtollError of `work`; NotServing,
         without beginning `work`, if the peer does not serve; Gone if the peer crashes or does not answer within

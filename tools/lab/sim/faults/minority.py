@@ -15,11 +15,13 @@ from tools.lab.sim.judges.availability import Availability
 from tools.lab.sim.machine.network import LOST
 
 OUTAGES = ("killed", "frozen", "cut off", "cut off one way", "on a bad link", "frozen and removed")
+PAUSED = "paused at work"
+"""Unlike in an outage, the requests of the peer itself must succeed."""
 BESIDES = {
     "busy key": 4, "gates raised": 8, "peer joins": 8, "peer drains": 8, "false suspicion": 3, "clock jump": 2,
 }  # fmt: skip
 """These may overlap with an outage and with each other."""
-EXPECTED_FAULTS = (*OUTAGES, *BESIDES)
+EXPECTED_FAULTS = (*OUTAGES, PAUSED, *BESIDES)
 EXPECTED_SAFEGUARDS = {
     "served during an outage": "a request succeeded while a minority had a fault",
     "joint": "a request needed a majority of the old and of the new owners",
@@ -42,7 +44,7 @@ class MinorityNemesis(Nemesis):
         self._has_outage = self._has_busy_key = False
 
     def _weights(self) -> dict[str, int]:
-        weights = BESIDES | {"outage": 30}
+        weights = BESIDES | {"outage": 30, PAUSED: 10}
         if self.cluster.disks > 1:
             weights["machine drains"] = 4
         if self.cluster.coding:
@@ -87,6 +89,24 @@ class MinorityNemesis(Nemesis):
         await self.until(lambda: all(peer.serving or peer.removed for peer in peers), 60)
         await asyncio.sleep(REST_S)
         self.judge.strike([])
+        self._has_outage = False
+
+    async def paused_at_work(self) -> None:
+        """Pause a peer in the middle of a request, for longer than the deadlines of that request."""
+        peer, pause_s = self.peer(), self.rng.choice((2.5, 6.0, 12.0))
+        if self._has_outage:
+            return
+        self._has_outage = True
+        await self.until(lambda: peer.has_requests, 2.0, every_s=0.002)
+        await asyncio.sleep(self.short_s(0.1))
+        if peer.has_requests and self.judge.has_majorities([peer]):
+            self.note(PAUSED, peer, f"for {pause_s} s")
+            self.judge.pause(peer)
+            peer.pause()
+            await asyncio.sleep(pause_s)
+            peer.resume()
+            await asyncio.sleep(REST_S)
+            self.judge.pause(None)
         self._has_outage = False
 
     def _begin(self, kind: str, peers: list[SimPeer]) -> None:

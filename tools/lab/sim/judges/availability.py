@@ -7,9 +7,11 @@ import math
 from collections.abc import Sequence
 
 from peer.errors import AtollError
-from tools.lab.sim.cluster.peers import Cluster, SimPeer
+from tools.lab.sim.cluster.peers import Cluster, Gone, SimPeer
 
 LOOK_EVERY_S = 0.05
+AFTER_A_STALL = ("many other writes followed", "the key was deleted before the outcome")
+"""The errors that the manual allows a peer which has stalled in the middle of a write."""
 
 
 class Availability:
@@ -18,6 +20,7 @@ class Availability:
         self.allowed_codes = {"ObjectReplaced"}  # `ObjectRun` checks that its grace period was over
         self._struck: Sequence[SimPeer] = ()
         self._struck_until_s: dict[SimPeer, float] = {}
+        self._paused: SimPeer | None = None
         self._no_majority_s = -math.inf
         self._outside_ring_s: dict[SimPeer, float] = {}
 
@@ -26,6 +29,10 @@ class Availability:
         self._struck_until_s |= dict.fromkeys(self._struck, self._cluster.loop.time())
         self._struck_until_s |= dict.fromkeys(peers, math.inf)
         self._struck = peers
+
+    def pause(self, peer: SimPeer | None) -> None:
+        """Note which peer is paused, or has just resumed. Its clients may give up, but its requests must not fail."""
+        self._paused = peer
 
     def has_majorities(self, without: Sequence[SimPeer]) -> bool:
         """Whether the other running peers are a majority of each partition's owners, old and new."""
@@ -43,7 +50,8 @@ class Availability:
             in_ring = {member.id for member in self._cluster.epoch.everybody}
             outside = (peer for peer in self._cluster.peers if peer.id not in in_ring)
             self._outside_ring_s |= dict.fromkeys(outside, self._cluster.loop.time())
-            if self._struck and not self.has_majorities(self._struck):
+            away = self._struck if self._paused is None else [self._paused]
+            if away and not self.has_majorities(away):
                 self._no_majority_s = self._cluster.loop.time()
             await asyncio.sleep(LOOK_EVERY_S)
 
@@ -54,6 +62,8 @@ class Availability:
         has_left = peer.replica is None or not peer.replica.is_member
         has_left |= begun_s <= self._outside_ring_s.get(peer, -math.inf)
         if has_left or begun_s <= excused_until_s + LOOK_EVERY_S:
+            return
+        if peer is self._paused and (isinstance(error, Gone) or str(error).startswith(AFTER_A_STALL)):
             return
         cluster.story.safeguards["served during an outage"] += bool(self._struck) and error is None
         is_failure = error is not None and (error.status >= 500 or error.code == "ConditionalRequestConflict")

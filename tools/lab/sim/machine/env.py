@@ -13,6 +13,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from peer.errors import AtollError
+from peer.jobs.awake import AwakeClock
 from peer.jobs.clocks import Clocks
 from peer.replication.env import Awaited
 from tools.lab.sim.machine import loop
@@ -58,6 +59,7 @@ class SimEnv:
         self._late: list[Callable[[], object]] = []
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self.clocks = Clocks(lambda: self.own_us(), self.now)
+        self.awake = AwakeClock(self.now, self.call_later)
 
     # Called by the peer
 
