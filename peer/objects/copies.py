@@ -112,10 +112,12 @@ class Copies:
         overwritten or deleted, so no quota is needed within an unversioned bucket."""
         check_key(key)
         writes = self._writes
-        known, _ = await writes.find_with_cipher(bucket)
+        known, cipher = await writes.find_with_cipher(bucket)
         back = known.objects(writes.power).row_key(key)
         allowance = await writes.allowance(known, callers.payer(), gains)
         with allowance, contextlib.ExitStack() as attempts:
+            if cipher is not None:
+                writes.rekeying.keys.keep(KeyId.of(known), cipher, until=attempts)
             if not (replaces and source.bucket_id == known.id and known.versioning == NEVER):
                 await allowance.need(source.head.size, 1)
             attempt = attempts.enter_context(writes.replica.attempts.one())

@@ -176,6 +176,8 @@ class Objects:
         user = callers.payer()
         allowance = await self._writes.allowance(known, user)
         with allowance, contextlib.ExitStack() as attempts:
+            if cipher is not None:
+                self.keys.keep(KeyId.of(known), cipher, until=attempts)
             await allowance.need(size or 0, 1)
             body = metered(body, size, allowance)
             attempt = attempts.enter_context(self._replica.attempts.one())

@@ -2,51 +2,61 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
 from peer.objects.encryption.masters import Masters
 from peer.objects.heads import LIMITS, Bucket
-from peer.objects.writes import _has_new_limits
+from peer.objects.writes import Writes, _has_new_limits
 from tests.support.dav.inside import InsideDav
 from tests.support.dav.locks import lockinfo
 from tests.support.replication.repairing import Repairing, simulate
 from tools.lab.sim.objects.recreated import SOURCE, Recreated
-from tools.lab.sim.objects.whole_peer import Store
 
 NAME = "again"
 
 
+async def use_after_recreation(cluster: Repairing, *, use: str, has_cached_key: bool) -> None:
+    """Take one step of `Recreated` through a peer that knows only the former, encrypted bucket."""
+    steps, (owner, stale, _) = Recreated(cluster.world), cluster.peers
+    for peer in cluster.peers:
+        cluster.store(peer).objects.keys.masters = Masters([bytes(32)])
+    keys = cluster.store(stale).objects.keys
+
+    async def create(bucket: str, *, encrypted: bool) -> None:
+        await cluster.on(owner, lambda store: store.objects.keys.set_policy(encrypted))
+        await cluster.on(owner, lambda store: store.objects.buckets.create(bucket, shards=1))
+
+    await create(SOURCE, encrypted=True)
+    await cluster.on(owner, partial(steps._put, SOURCE))
+    await create(NAME, encrypted=True)
+    for encrypted in (True, False):
+        keys._opened.clear()
+        await cluster.on(stale, partial(steps._put if has_cached_key else steps._list, NAME))
+        await cluster.on(owner, partial(steps._delete, NAME))
+        await create(NAME, encrypted=encrypted)
+        await cluster.on(stale, partial(getattr(steps, use), NAME))
+    assert cluster.world.problems == [] and not keys._kept
+
+
 @pytest.mark.parametrize("use", ["_put", "_copy", "_upload", "_set", "_list"])
-@pytest.mark.parametrize("first_use", ["_list", "_put"], ids=["key unknown", "key cached"])
-def test_every_use_succeeds_although_the_cached_record_names_a_key_that_is_gone(first_use, use):
-    async def scenario(cluster: Repairing) -> None:
-        steps, (owner, stale, _) = Recreated(cluster.world), cluster.peers
-        for peer in cluster.peers:
-            cluster.store(peer).objects.keys.masters = Masters([bytes(32)])
+def test_every_use_succeeds_although_the_cached_record_names_a_key_that_is_gone(use):
+    simulate(partial(use_after_recreation, use=use, has_cached_key=False), 3, None)
 
-        def step(name: str, bucket: str = NAME) -> Callable[[Store], Awaitable[None]]:
-            return lambda store: getattr(steps, name)(bucket, store)
 
-        async def create(bucket: str, *, encrypted: bool) -> None:
-            await cluster.on(owner, lambda store: store.objects.keys.set_policy(encrypted))
-            await cluster.on(owner, lambda store: store.objects.buckets.create(bucket, shards=1))
+@pytest.mark.parametrize("use", ["_put", "_copy"])
+def test_a_write_keeps_the_former_key_until_it_has_encrypted_its_bytes_anew(use, monkeypatch):
+    commit = Writes.commit
 
-        await create(SOURCE, encrypted=False)
-        await cluster.on(owner, step("_put", SOURCE))
-        await create(NAME, encrypted=True)
-        for encrypted in (True, False):
-            await cluster.on(stale, step(first_use))
-            await cluster.on(owner, step("_delete"))
-            await create(NAME, encrypted=encrypted)
-            await cluster.on(stale, step(use))
-            cluster.store(stale).objects.keys._opened.clear()
-        assert cluster.world.problems == []
+    async def forget_keys_and_commit(self, *arguments):
+        self.rekeying.keys._opened.clear()
+        return await commit(self, *arguments)
 
-    simulate(scenario, 3, None)
+    monkeypatch.setattr(Writes, "commit", forget_keys_and_commit)
+    simulate(partial(use_after_recreation, use=use, has_cached_key=True), 3, None)
 
 
 def test_a_write_that_was_charged_to_a_former_bucket_is_charged_to_the_new_one():

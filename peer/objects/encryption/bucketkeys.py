@@ -24,7 +24,7 @@ import logging
 import os
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Any, Final, NamedTuple, NoReturn
 
 import msgpack
@@ -131,6 +131,7 @@ class BucketKeys:
         self._pool = pool
         self._garbage = garbage
         self._opened: OrderedDict[KeyId, BucketCipher] = OrderedDict()
+        self._kept: list[tuple[KeyId, BucketCipher]] = []
         self._reloaded_s = replica.env.now() - RELOAD_EVERY_S
 
     # --- using keys
@@ -138,11 +139,17 @@ class BucketKeys:
     async def cipher(self, key: KeyId) -> BucketCipher | None:
         if not key.number:
             return None
-        cached = self._opened.get(key)
+        cached = self._opened.get(key) or dict(self._kept).get(key)
         if cached is not None:
             return cached
         opened = BucketCipher(await self._open(key, await self._chunks.load(await self.chunk_of(key))))
         return remember(self._opened, key, opened, CACHE_SIZE)
+
+    def keep(self, key: KeyId, cipher: BucketCipher, until: ExitStack) -> None:
+        """Keep a cipher even if it leaves the cache. A write that turns out to have used the key of a deleted bucket
+        needs it to encrypt its bytes anew."""
+        self._kept.append((key, cipher))
+        until.callback(self._kept.remove, (key, cipher))
 
     async def chunk_of(self, key: KeyId) -> bytes:
         record = await self._read(key)
