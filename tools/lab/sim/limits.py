@@ -15,7 +15,7 @@ import inspect
 import random
 import sys
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sized
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import cache, partial
@@ -55,11 +55,12 @@ class Limit:
     module: ModuleType
     constant: str
     tiny: tuple[int, ...] = FEW
-    backlog: tuple[type, str, str] | None = None
-    """(class, method, attribute), if the method takes a slice of that collection. `Watched` cannot see slices."""
+    backlog: tuple[type, str, Callable[..., Sized]] | None = None
+    """If a method takes a slice of a collection, which `Watched` cannot see: (class, method, its arguments -> that
+    collection)."""
 
     def __post_init__(self) -> None:
-        getattr(self.module, self.constant)
+        assert max(self.tiny) < getattr(self.module, self.constant), f"{self.name} is smaller already"
         if self.backlog is not None:
             getattr(self.backlog[0], self.backlog[1])
 
@@ -73,14 +74,16 @@ def _of(module: ModuleType, constants: str, tiny: tuple[int, ...] = FEW) -> list
 
 
 REGISTER_LIMITS = (
-    *_of(antientropy, "BATCH GAINED_BATCH", (32, 64)),
+    *_of(antientropy, "BATCH", (32, 64)),
+    *_of(antientropy, "GAINED_BATCH", (4, 8)),
     *_of(digests, "SLICE_ROWS"),
     *_of(gates, "GATES_KEPT"),
     *_of(indexing, "ROWS_PER_STEP SHARDS_PER_STEP"),
     *_of(merging, "SETTLES_AT_ONCE", (1, 2)),
     *_of(meta, "_PAGE"),
     *_of(promises, "ENTRIES_KEPT"),
-    *_of(reconcile, "LIST_MOST FETCH_KEYS_MOST", (1, 2, 5)),
+    *_of(reconcile, "LIST_MOST", (1, 2, 5)),
+    Limit(reconcile, "FETCH_KEYS_MOST", (1, 2, 5), (reconcile.Copies, "rows", lambda *given: given[-1])),
     *_of(reconcile, "LIST_BYTES_MOST", (150, 300)),  # at least one key must fit
     *_of(reconcile, "PARTITIONS_MOST", PARTITIONS),
     *_of(registersync, "FETCH_BYTES_MOST", (1, 200)),
@@ -88,9 +91,11 @@ REGISTER_LIMITS = (
     *_of(scan, "SHARDS_PER_MESSAGE", (1, 2)),
     *_of(seek, "MAX_EXAMINED MAX_READ_AHEAD MAX_UNSURE"),
     *_of(transition, "SLICE_ROWS"),
-    *_of(transition, "BATCH", PARTITIONS),
-    Limit(transition, "CLEAN_BATCH", PARTITIONS, (transition.Transition, "_clean", "_todo")),
-    Limit(transition, "SEARCH_BATCH", PARTITIONS, (transition.Transition, "_merge", "_todo")),
+    Limit(transition, "BATCH", PARTITIONS, (transition.Transition, "_merge_some", lambda *given: given[-1])),
+    Limit(transition, "CLEAN_BATCH", PARTITIONS, (transition.Transition, "_clean", lambda self: self._todo)),
+    Limit(
+        transition, "SEARCH_BATCH", PARTITIONS, (transition.Transition, "_merge", lambda self, _: self._todo)
+    ),
 )
 LIMITS = (
     *REGISTER_LIMITS,
@@ -98,7 +103,7 @@ LIMITS = (
     *_of(antientropy, "MAX_SOON MAX_REPORTED"),
     *_of(attempt_state, "MAX_PAIRS MAX_KNOWN_DEAD MAX_GUESSED"),
     *_of(attempts, "MAX_ASKED"),
-    Limit(attempts, "MAX_LISTED", FEW, (attempts.Attempts, "on_list", "_open")),
+    Limit(attempts, "MAX_LISTED", FEW, (attempts.Attempts, "on_list", lambda self, *_: self._open)),
     *_of(audit, "MAX_NOTES NOTES_PER_STEP"),
     *_of(bucketkeys, "CACHE_SIZE ROWS_PER_PAGE", (1, 2)),
     *_of(buckets, "CACHE_SIZE SCAN_ROWS", (1, 2)),
@@ -109,7 +114,7 @@ LIMITS = (
     *_of(garbage, "MAX_NOTED NOTED_PER_STEP KEYS_PER_STEP KEYS_PER_MESSAGE CHECKS_PER_STEP"),
     *_of(garbage, "MAX_REPLACED MAX_FAILED MAX_DOUBTED"),
     *_of(hints, "UNWRITTEN_MOST PAGE"),  # `KEYS_MOST` stays, as a fallback without room for a hint refuses puts
-    Limit(hints, "A_COMMIT", FEW, (hints.Hints, "_write", "_new")),
+    Limit(hints, "A_COMMIT", FEW, (hints.Hints, "_write", lambda self: self._new)),
     *_of(holder, "MAX_REFERENCES"),
     *_of(misplaced, "ROWS_PER_PAGE ROWS_PER_STEP"),
     *_of(orphans, "CHUNKS_PER_STEP MAX_REFERENCES MAX_OFFERED"),
@@ -198,8 +203,8 @@ def shrunk(values: dict[Limit, int], reached: Counter[str], story: Story) -> Exi
         watched.reached = partial(reached.update, [limit.name])
         replaced += [Replaced(module, limit.constant, watched) for module in _holders(limit)]
         if limit.backlog is not None:
-            owner, method, attribute = limit.backlog
-            replaced.append(wrapped(owner, method, partial(_count_backlog, watched, attribute)))
+            owner, method, backlog = limit.backlog
+            replaced.append(wrapped(owner, method, partial(_count_backlog, watched, backlog)))
     return replacing(replaced)
 
 
@@ -219,10 +224,12 @@ def _imports(module: ModuleType) -> set[tuple[str | None, str]]:
     return {(statement.module, alias.name) for statement in imports for alias in statement.names}
 
 
-def _count_backlog(limit: Watched, attribute: str, real: Callable[..., Any], self: object, *more: Any) -> Any:
-    if len(getattr(self, attribute)) > int(limit):
+def _count_backlog(
+    limit: Watched, backlog: Callable[..., Sized], real: Callable[..., Any], *given: Any
+) -> Any:
+    if len(backlog(*given)) > int(limit):
         limit.reached()
-    return real(self, *more)
+    return real(*given)
 
 
 async def _count_merged_pages(reached: Counter[str], real: Callable[..., Any], *arguments: Any) -> Any:
