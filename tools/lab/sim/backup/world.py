@@ -91,6 +91,7 @@ class BackupOptions(ObjectOptions):
     think_s: float = 0.4
     faulty_s: float = 60.0
     notifying: float = 0.0
+    recreating: float = 0.0  # it encrypts new buckets, which a plain backup leaves out
     coding: float = 0.0
     small: float = 0.0
     in_parts: float = 0.1
