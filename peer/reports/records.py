@@ -404,7 +404,7 @@ class Redundancy(TypedDict):
     """Replaces `moving` if the move is stalled, or if copies may be missing for another reason. The value is a clause that
     says so."""
     objects: Count
-    """About how many objects there are; 0 until they are counted."""
+    """About how many objects there are, recently deleted ones included; 0 until they are counted."""
     left_s: Amount | None
     """About how many seconds it takes until all objects have their replicas; null if that cannot be estimated."""
     bytes_per_s: NotRequired[Count]

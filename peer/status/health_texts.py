@@ -1068,6 +1068,14 @@ def hints_dropped() -> Reason:
 REMEDIES: Final[Mapping[str, str]] = {name: code.remedy for name, code in CODES.items() if code.remedy}
 
 
+def share_text(part: int, total: int) -> str:
+    """Words to put before "files" or "objects". They name no total, because the peers' counts include tombstones."""
+    if part >= total:
+        return "all"
+    percent = min(round(100 * part / total), 99)
+    return f"about {percent} % of the" if percent else "under 1 % of the"
+
+
 def rough_duration(seconds: float) -> str:
     """As in "about 5 min"."""
     if seconds < 2:

@@ -20,6 +20,7 @@ from peer.status.health_texts import (
     MAY_BE_LOST,
     MIRROR_COMPARING,
     STARTING,
+    share_text,
 )
 from peer.status.node_status import CAUTION, FINE, URGENT
 from peer.status.summary import facts
@@ -133,8 +134,7 @@ def _is_lost(cluster: ClusterFacts) -> Reply:
     if facts.is_tolerance_unknown(cluster) and facts.down_names(cluster):
         return "Not known", "some fragments may be only on disks that do not answer", CAUTION
     if "coding" not in cluster and (lacking := redundancy["lacking"]):
-        total = redundancy["objects"]
-        how_many = "all" if lacking >= total else f"about {lacking:,} of {total:,}"
+        how_many = share_text(lacking, redundancy["objects"])
         if redundancy.get("moving"):
             return "No", f"{how_many} files are being moved, and keep their old copies meanwhile", FINE
         if gaps := redundancy.get("besides_moving"):

@@ -2,8 +2,8 @@
 
 The sentence never claims more than is known. It says that all copies are there only if no owner is dead, silent or
 behind, no data is moving, and no repair is due. Numbers of objects are estimates: each living peer reports how many
-objects it holds in how many partitions, and objects are spread evenly over partitions. Under an erasure code no number
-is given, because each chunk of an object is on other peers.
+objects it holds in how many partitions, and objects are spread evenly over partitions. These include tombstones, so the
+sentence gives only a share. Under an erasure code it gives none, because each chunk of an object is on other peers.
 
 A *mover* is a peer that merges or fetches partitions.
 """
@@ -20,7 +20,7 @@ from peer.base.words import counted, listed, names
 from peer.replication.agreement.epochs import tag_of
 from peer.reports import records
 from peer.reports.report import WorkerReport
-from peer.status.health_texts import rough_duration
+from peer.status.health_texts import rough_duration, share_text
 from peer.status.members import Snapshot
 from peer.status.node_status import full_database_disk
 from peer.status.placement.ringview import RingView
@@ -379,11 +379,9 @@ class Redundancy:
         )
 
     def _objects_text(self, lacking: int) -> str:
-        if not self.objects:
+        if not self.objects or not lacking:  # the number is unknown, or rounds to 0
             return "Some objects"
-        if not lacking:  # the number is unknown, or rounds to 0
-            return f"Some of {self.objects:,} objects"
-        return "All objects" if lacking >= self.objects else f"About {lacking:,} of {self.objects:,} objects"
+        return f"{share_text(lacking, self.objects).capitalize()} objects"
 
     def _time_left_text(self, left_s: float | None, members: Collection[str]) -> str:
         """The end of a sentence: why these members make no progress, or else the remaining time."""

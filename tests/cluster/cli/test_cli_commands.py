@@ -312,7 +312,9 @@ def test_status_health_node_ring_and_cluster_print_the_peers_answer(
     cluster.verdict = "degraded"
     degraded = atoll("health")
     assert degraded.code == 10 and degraded.out == "degraded\n" and "peer-2 is dead" in degraded.err
-    assert "About 12 of 60 objects lack a copy." in degraded.err and "about 12 of 60" in atoll("status").out
+    assert (
+        "About 12 of 60 objects lack a copy." in degraded.err and "about 20 % of the" in atoll("status").out
+    )
     assert atoll("health", "-o", "json").json["redundancy"]["lacking"] == 12
     cluster.verdict = "unavailable"
     assert atoll("health", "-o", "json").code == 11

@@ -149,9 +149,7 @@ def test_catching_up_and_too_few_peers_have_their_own_answers() -> None:
     lacking = {"whole": False, "lacking": 14_210, "objects": 48_900, "left_s": 900.0, "message": "x"}
     told = summarize(cluster(codes=(("catching_up", "peer-2"),), redundancy=lacking))
     assert short(told) == ("Working, while copies are being made", "Yes", "No", "Not now", "In 15 min")
-    assert (
-        told["answers"][1]["because"] == "about 14,210 of 48,900 files have a copy missing, but can be read"
-    )
+    assert told["answers"][1]["because"] == "about 29 % of the files have a copy missing, but can be read"
     assert told["todo"] is None, "it heals by itself"
     few = summarize(cluster(node(1), codes=(("too_few_peers", "peer-1"),)))
     assert short(few) == ("Working, with too few peers", "Yes", "No", "No", "Not yet")

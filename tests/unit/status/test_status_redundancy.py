@@ -71,7 +71,7 @@ def test_the_objects_of_a_dead_peer_lack_a_copy_without_a_time_estimate(epoch: E
     told = judged(epoch, infos(epoch, 2), dead=(2,))
     assert told["lacking"] == pytest.approx(share * OBJECTS, rel=0.02)
     assert (told["whole"], told["left_s"], told["objects"]) == (False, None, OBJECTS)
-    subject = "All" if share == 1 else f"About {told['lacking']:,} of 20,480"
+    subject = "All" if share == 1 else f"About {100 * told['lacking'] / OBJECTS:.0f} % of the"
     assert told["message"] == f"{subject} objects lack one of their copies until p2 is back."
 
 
@@ -97,7 +97,7 @@ def test_missing_copies_decrease_while_a_dead_member_is_removed() -> None:
     joint = joint_of(FIVE, removed(FIVE, member(2).id))
     workers = [worker("transition", left_s=40.2), worker("scrub", left_s=80_000.0)]
     told = judged(joint, infos(joint, 2, merging=16, workers=workers), dead=(2,))
-    assert told["message"] == "About 1,280 of 20,480 objects lack one of their copies; about 40 s left."
+    assert told["message"] == "About 6 % of the objects lack one of their copies; about 40 s left."
     assert (told["whole"], told["left_s"]) == (False, 40.2)
     unbegun = judged(joint, infos(joint, 2), dead=(2,))
     assert unbegun["lacking"] == pytest.approx(0.6 * OBJECTS, rel=0.02), "nobody has begun to merge"
@@ -118,7 +118,7 @@ def test_objects_still_to_be_copied_to_new_owners_are_reported() -> None:
     assert not judged(joint, infos(joint))["whole"]
     told = judged(FIVE, infos(FIVE, fetching=32, workers=[worker("anti-entropy", left_s=150.0)]))
     assert told["message"] == (
-        "About 2,560 of 20,480 objects are still to be copied to their new owners; about 2 min left."
+        "About 12 % of the objects are still to be copied to their new owners; about 2 min left."
     )
 
 
@@ -129,7 +129,7 @@ def test_hints_count_as_missing_copies_only_for_a_living_owner() -> None:
     told = infos(THREE, hints=hints)
     told[member(2).id]["healing"]["workers"] = [worker("hints", rate=30.0), worker("garbage", left_s=9e9)]
     answer = judged(THREE, told, behind=(2,))
-    assert answer["message"] == "About 1,204 of 20,480 objects lack one of their copies; about 40 s left."
+    assert answer["message"] == "About 6 % of the objects lack one of their copies; about 40 s left."
     assert (answer["lacking"], answer["left_s"], answer["whole"]) == (1204, 40.1, False)
     dead = judged(THREE, infos(THREE, 2, hints=hints), dead=(2,))
     assert dead["lacking"] == OBJECTS
@@ -140,16 +140,16 @@ def test_stalled_healing_is_reported_with_its_cause_instead_of_a_time() -> None:
     told = infos(THREE, hints={member(2).id: 5})
     told[member(2).id]["healing"]["workers"] = [worker("hints", rate=30.0, state="paused")]
     answer = judged(THREE, told)
-    assert answer["message"] == "About 5 of 20,480 objects lack one of their copies; repair is paused on p2."
+    assert answer["message"] == "Under 1 % of the objects lack one of their copies; repair is paused on p2."
     assert answer["left_s"] is None
     told[member(2).id] |= {"condition": {"read_only": "Read-only file system"}}
     assert judged(THREE, told)["message"] == (
-        "About 5 of 20,480 objects lack one of their copies; the disk of p2 takes no writes."
+        "Under 1 % of the objects lack one of their copies; the disk of p2 takes no writes."
     )
     told[member(2).id] |= {"condition": {}, "full": "1 MiB free is below the floor of 64 MiB"}
     assert (
         judged(THREE, told)["message"]
-        == "About 5 of 20,480 objects lack one of their copies; the disk of p2 is full."
+        == "Under 1 % of the objects lack one of their copies; the disk of p2 is full."
     )
 
 
