@@ -11,6 +11,7 @@ import pytest
 
 from peer.replication import hints
 from peer.replication.garbage import attempt_state
+from peer.replication.garbage.garbage import SETTLED_S
 from peer.replication.healing import handoff
 from peer.replication.healing.antientropy import PASS_EVERY_S, RECHECK_S
 from peer.replication.hints import Hints
@@ -19,7 +20,7 @@ from tests.support.replication.uploading import NAME, upload
 from tests.support.waiting import until
 from tools.lab.sim.cluster.peers import SimPeer, links_between
 from tools.lab.sim.judges import linear
-from tools.lab.sim.objects.wholeness import Wholeness
+from tools.lab.sim.objects.wholeness import snapshot_of
 from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, run_object_seed
 
 
@@ -39,8 +40,7 @@ def full(peer: SimPeer) -> Iterator[None]:
 def doubts(cluster: Repairing) -> bool:
     """Whether status would say `hints_dropped`."""
     up = {peer: cluster.replica(peer) for peer in cluster.living}
-    judge = Wholeness(cluster.cluster, cluster.world.stores, cluster.world.margins)
-    return judge._snapshot(up[cluster.holders(NAME)[0]], up).hints_dropped
+    return snapshot_of(up[cluster.holders(NAME)[0]], up, cluster.world.stores).hints_dropped
 
 
 def test_a_hint_that_is_dropped_during_an_upload_counts_until_a_pass_after_it() -> None:
@@ -150,6 +150,28 @@ def test_a_late_hint_for_a_former_owner_is_redirected() -> None:
         await cluster.until(lambda: not kept.total)
 
     simulate(scenario, 4, None)
+
+
+def test_a_former_owner_offers_no_chunk_of_a_deleted_object() -> None:
+    """Only present owners hear of a deletion. A hint for the chunk would make status say "degraded"."""
+
+    async def scenario(cluster: Repairing) -> None:
+        names = await cluster.fill(8)
+        for peer in cluster.peers:
+            cluster.healing(peer).garbage.grace_s = 20.0
+        for name in names[:4]:  # these chunks stay, and lose only a reference
+            await cluster.put_as(b"copy" + name, name)
+        await asyncio.sleep(2 * SETTLED_S)  # new references are checked once anyway
+        await cluster.grow()
+        await asyncio.sleep(2)
+        assert sum(len(peer.disk.extents) for peer in cluster.peers[:3]) == 3 * 8
+        for name in names:
+            await cluster.delete(name)
+        with patch.object(Hints, "missed_chunk") as offered:
+            await cluster.until(lambda: sum(len(peer.disk.extents) for peer in cluster.peers) == 3 * 4, 120)
+        assert not offered.called
+
+    simulate(scenario, 3, None)
 
 
 @pytest.mark.parametrize("kind", [hints.REGISTER, hints.CHUNK, hints.FRAGMENT])

@@ -15,6 +15,7 @@ import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import compress
 from typing import Any
 
 from peer.errors import AtollError
@@ -22,7 +23,7 @@ from peer.replication import messages
 from peer.replication.chunks.rows import COPIES, chunk_partition, copy_key
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Cluster, Env, Reply, RowStore, durable, read_rows
-from peer.replication.garbage.attempt_state import AttemptStates, ask_for_each
+from peer.replication.garbage.attempt_state import AttemptStates, Pair, ask_for_each
 from peer.replication.hints import Hints
 from peer.replication.messages import Backs, Items, Request, T
 from ring.epoch import Epoch
@@ -275,6 +276,7 @@ class Orphans:
                 else:
                     lacking[chunk].append(member)
         done = {}
+        unheld: dict[bytes, list[str]] = {}
         for chunk in chunks:
             owners = {owner for group in sets[chunk] for owner in group}
             if owners <= held_by[chunk]:
@@ -282,10 +284,12 @@ class Orphans:
             else:
                 self.add(chunk, RETRY_S)
                 if not held_by[chunk]:
-                    self._offer(chunk, lacking[chunk])
+                    unheld[chunk] = lacking[chunk]
+        for chunk, lacking_owners in unheld.items():
+            await self._offer(chunk, lacking_owners)
         return done
 
-    def _offer(self, chunk: bytes, owners: Sequence[str]) -> None:
+    async def _offer(self, chunk: bytes, owners: Sequence[str]) -> None:
         """Keep hints for the owners of a chunk that none of them has: they may have joined later, and not know that this
         peer owned it. With an erasure code, the coder hands the chunk over instead."""
         if (
@@ -295,10 +299,25 @@ class Orphans:
         ):
             return
         owing = self._hints.owing()
-        for attempt, back in self._store.references_of(chunk, MAX_REFERENCES):
+        owners = [owner for owner in owners if owing.get(owner, 0) < MAX_OFFERED]
+        if not owners:
+            return
+        read = partial(self._store.references_of, chunk, MAX_REFERENCES)
+        references = await read_rows(self._env, self._rows, read)
+        pairs = [(back, attempt) for attempt, back in references if back is not None]
+        if dead := await self._dead_among(pairs):
+            # Only present owners hear of a deletion. They may lack nothing else, which the next check shows.
+            await self._drop([chunk + attempt for _, attempt in dead])
+            return
+        for back, attempt in pairs:
             for owner in owners:
-                if back is not None and owing.get(owner, 0) < MAX_OFFERED:
-                    self._hints.missed_chunk(owner, chunk + attempt, back)
+                self._hints.missed_chunk(owner, chunk + attempt, back)
+
+    async def _dead_among(self, pairs: Sequence[Pair]) -> list[Pair]:
+        """`are_dead` writes to each head, so it is spared those that name their attempt."""
+        answers = await self._states.named(pairs)
+        unnamed = [pair for pair, is_named in zip(pairs, answers, strict=True) if not is_named]
+        return list(compress(unnamed, await self._states.are_dead(unnamed)))
 
     def _by_member(self, sets: dict[bytes, Sets]) -> dict[str, list[bytes]]:
         asked: dict[str, list[bytes]] = {}

@@ -94,6 +94,7 @@ class BackupOptions(ObjectOptions):
     recreating: float = 0.0  # it encrypts new buckets, which a plain backup leaves out
     coding: float = 0.0
     small: float = 0.0
+    moving: float = 0.0
     in_parts: float = 0.1
     pass_every_s: float = 60.0
     scrub_s: float = 3600.0

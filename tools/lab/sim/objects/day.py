@@ -32,6 +32,7 @@ def long_options(hours: float, peers: int = PEERS) -> ObjectOptions:
         expiring=0.0,
         coding=0.0,
         small=0.0,
+        moving=0.0,
         operations=0,
         clients=CLIENTS,
         keys=KEYS,

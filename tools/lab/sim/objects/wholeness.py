@@ -47,22 +47,15 @@ class Wholeness:
 
     def look(self) -> None:
         """Add a failure if a peer with the newest epoch would promise more than the disks have."""
-        cluster, epoch = self._cluster, self._cluster.newest()
-        up = {
-            peer: peer.replica
-            for peer in cluster.peers
-            if peer.replica and peer.env and peer.serving and not peer.env.paused
-        }
+        cluster, up = self._cluster, _up(self._cluster)
         for peer in cluster.peers:
             state = peer in up, peer.starts
             if peer not in self._states or self._states[peer][0] != state:
                 self._states[peer] = state, cluster.loop.time()
-        judge = next(
-            (replica for replica in up.values() if replica.epoch == epoch and replica.is_member), None
-        )
+        judge = _judge(cluster, up)
         if judge is None:
             return
-        snapshot, partitions = self._snapshot(judge, up), Partitions(judge.owners_of)
+        snapshot, partitions = snapshot_of(judge, up, self._stores), Partitions(judge.owners_of)
         coded = partitions.coded(snapshot)
         if snapshot.epoch.seats is not None and Redundancy(snapshot, coded).to_map()["whole"]:
             self._judge_whole(snapshot.epoch)
@@ -103,15 +96,39 @@ class Wholeness:
                 )
                 return
 
-    def _snapshot(self, judge: Replica, up: Mapping[SimPeer, Replica]) -> Snapshot:
-        epoch = judge.epoch
-        infos = {
-            peer.id: _report(self._stores[peer.name], replica)
-            for peer, replica in up.items()
-            if epoch.member(peer.id) is not None
-        }
-        views = {peer.id: _view(peer, replica) for peer, replica in up.items()}
-        return Snapshot(epoch, judge.me, views, infos, infos.keys(), (), {})
+
+def reasons_of_status(cluster: Cluster, stores: Mapping[str, Store]) -> list[str]:
+    """Why status is not healthy. That the cluster is too small for its replicas does not count."""
+    up = _up(cluster)
+    judge = _judge(cluster, up)
+    if judge is None:
+        return ["no member with the newest epoch serves"]
+    health = verdict(snapshot_of(judge, up, stores), Partitions(judge.owners_of), ())
+    return [reason["message"] for reason in health["reasons"] if reason["code"] != "too_few_peers"]
+
+
+def _up(cluster: Cluster) -> dict[SimPeer, Replica]:
+    return {
+        peer: peer.replica
+        for peer in cluster.peers
+        if peer.replica and peer.env and peer.serving and not peer.env.paused
+    }
+
+
+def _judge(cluster: Cluster, up: Mapping[SimPeer, Replica]) -> Replica | None:
+    epoch = cluster.newest()
+    return next((replica for replica in up.values() if replica.epoch == epoch and replica.is_member), None)
+
+
+def snapshot_of(judge: Replica, up: Mapping[SimPeer, Replica], stores: Mapping[str, Store]) -> Snapshot:
+    epoch = judge.epoch
+    infos = {
+        peer.id: _report(stores[peer.name], replica)
+        for peer, replica in up.items()
+        if epoch.member(peer.id) is not None
+    }
+    views = {peer.id: _view(peer, replica) for peer, replica in up.items()}
+    return Snapshot(epoch, judge.me, views, infos, infos.keys(), (), {})
 
 
 def _implies_that_a_machine_may_fail(snapshot: Snapshot, partitions: Partitions) -> bool:

@@ -49,6 +49,7 @@ from tools.lab.sim.objects import expiry
 from tools.lab.sim.objects.clients import CHUNK_BYTES, ObjectRun
 from tools.lab.sim.objects.ending import BUCKET, Ending
 from tools.lab.sim.objects.margins import Margins
+from tools.lab.sim.objects.moving import move_with_real_periods
 from tools.lab.sim.objects.notified import RULE, Receiver
 from tools.lab.sim.objects.recreated import Recreated
 from tools.lab.sim.objects.uploads import SimUploads
@@ -105,6 +106,7 @@ class ObjectOptions(StoreOptions):
     )
     notifying: float = 0.3  # the share of seeds in which a target gets the events of all buckets
     recreating: float = 0.3  # the share of seeds in which an encrypted bucket is deleted and created again
+    moving: float = 0.1  # the share of seeds that end with `move_with_real_periods`
     evict_after_s: float | None = None  # None: drawn, for a share of the seeds
     climate: Climate = field(default_factory=lambda: Climate(every_s=1.5, weights=dict(WEIGHTS)))
     versions: float = 0.5
@@ -283,6 +285,8 @@ class ObjectWorld(ObjectRun):
         await self.nemesis.fill_seats()
         await self.cluster.until_serving(SERVING_S)
         await asyncio.sleep(6.0)  # longer than any deadline and any delayed message
+        if self.options.schedule is None and _drawn(f"moving {self.seed}") < self.options.moving:
+            await move_with_real_periods(self)
         await self._check_the_end()
         end_watchers(watchers)
 
