@@ -63,6 +63,11 @@ class Owners:
         """Whether these members include a majority of every set."""
         return all(2 * sum(owner in members for owner in owners) > len(owners) for owners in self.sets)
 
+    def is_new(self, member: str) -> bool:
+        """Whether this owner is not among the old ones. Until it has cleaned the partition, it refuses every message
+        that names it (MSG-3), so listings ask it for such shards separately."""
+        return self.joint and member not in self.sets[0]
+
 
 class Answers:
     """The answers to a round that were not OK. `refusals` has (member, reply) for each reply with another status,

@@ -296,8 +296,7 @@ class Replica:
     def newly_owned(self, partition: int) -> bool:
         """Whether a partition's owners are changing (a joint epoch), and this peer is not among the old ones. The
         caller must know that this peer is an owner: that is not checked."""
-        owners = self._owners[partition]
-        return owners.joint and self.me not in owners.sets[0]
+        return self._owners[partition].is_new(self.me)
 
     def _may_lack(self, row_key: bytes) -> bool:
         """Whether this peer may lack a row that exists, because it is a new owner and may not have merged the row yet."""

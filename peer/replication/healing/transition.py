@@ -50,6 +50,7 @@ BATCH = 64  # partitions compared at once
 AT_ONCE = 4  # partitions merged at once
 STEP_S, STEP_BYTES, STEP_ROWS = 2.0, 1 << 20, 1_000  # beyond these, a step begins no further merge
 CLEAN_BATCH = 1024  # partitions marked CLEAN in one commit
+CLEAN_S = 0.25  # after this time, those found empty so far are marked
 SEARCH_BATCH = 4096  # partitions among which a step looks for those with the same sources
 SLICE_ROWS = 500  # registers deleted at once
 ASK_S = 2.0  # deadline of one request
@@ -203,20 +204,26 @@ class Transition(Worker):
     async def _clean(self) -> bool:
         """Delete rows and purge floors left from an earlier time as owner, and mark the emptied partitions CLEAN, so
         that this peer answers for them. Return whether there was anything to do."""
-        unclean = [partition for partition in self._todo if self._replica.unclean(partition)]
+        unclean = sorted(filter(self._replica.unclean, self._todo))[:CLEAN_BATCH]
         if not unclean:
             return False
-        tag = self._tag
-        done: list[int] = []
-        for partition in unclean[:CLEAN_BATCH]:
-            if len(done) % BATCH == BATCH - 1:
-                await self.env.sleep(0)  # do not block the event loop (WORK-1)
+        tag, until_s = self._tag, self.env.now() + CLEAN_S
+        empty: list[int] = []
+        for start in range(0, len(unclean), BATCH):
+            batch = unclean[start : start + BATCH]
+            held = await read_rows(self.env, self._rows, partial(self._held, batch))
+            await self.env.sleep(0)  # do not block the event loop (WORK-1)
             if not self._is_current(tag):
                 return True
-            if await self._discard(partition):
-                break  # enough for one step; the partition is not empty yet
-            done.append(partition)
-        await self._advance(tag, done, CLEAN, self._replica.acceptor.floors.forget(done))
+            empty += [partition for partition in batch if partition not in held]
+            if held or self.env.now() >= until_s:
+                break
+        for partition in empty:
+            self._replica.register_dataset.digests.drop(partition)
+        if empty:
+            await self._advance(tag, empty, CLEAN, self._replica.acceptor.floors.forget(empty))
+        if held and self._is_current(tag):
+            await self._discard(min(held))
         return True
 
     async def _discard(self, partition: int) -> bool:

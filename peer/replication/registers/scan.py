@@ -18,7 +18,7 @@ SCAN-1  A page lists every key of its range that existed during the whole scan, 
     could otherwise be listed now and be missing in the final epoch.
 SCAN-2  A page is valid up to the smallest last key among truncated answers. Keys beyond it belong to the next page.
 SCAN-3  An owner answers only for shards that it owns and whose gate admits the request. A missing answer never means
-    "empty".
+    "empty". It answers for all shards of a message or for none, because the coordinator takes an answer for whole.
 SCAN-4  A scan waits for the pending commit of a gate. Rows queued before the gate are then visible. Otherwise a bucket
     could be found empty and be deleted while puts to it were still queued, which are acknowledged later.
 SCAN-5  The rows and the request alone determine where an answer is cut, so that rows and digests cover the same range.
@@ -30,7 +30,7 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import accumulate, count
@@ -277,6 +277,15 @@ class _Request:
                 shard.rows = ShardRows.of(answer)
 
 
+def _split(shards: list[_Shard], member: str) -> Iterator[list[_Shard]]:
+    """The shards of each message to a member. Those that it gains go separately (`Owners.is_new`)."""
+    kept = [shard for shard in shards if not shard.owners.is_new(member)]
+    gained = [shard for shard in shards if shard.owners.is_new(member)] if len(kept) < len(shards) else []
+    for part in (kept, gained):
+        for start in range(0, len(part), SHARDS_PER_MESSAGE):
+            yield part[start : start + SHARDS_PER_MESSAGE]
+
+
 def _smallest_bound(answers: list[ShardRows]) -> bytes | None:
     """Where the first truncated answer ends, without its shard prefix. The page is valid up to there (SCAN-2)."""
     return min((answer.last[PREFIX_BYTES:] for answer in answers if answer.truncated), default=None)
@@ -355,7 +364,12 @@ class Scans:
                 seek.rounds, lambda: seek.has_majorities() or seek.lacks_index()
             ):
                 raise _NoMajority(seek.rounds)
-            if not (seek.has_majorities() or await self._wait_briefly(seek.rounds, seek.has_majorities)):
+            # A new owner that is not clean would refuse a scan as well, which costs cold disks far more.
+            patience_s = READING_S if seek.is_only_unclean() else 2 * WALK_S
+            if not (
+                seek.has_majorities()
+                or await self._wait_briefly(seek.rounds, seek.has_majorities, patience_s)
+            ):
                 return None
         merged = seek.judge()
         if (merged is None or merged.unsure) and not seek.has_all():
@@ -444,9 +458,11 @@ class Scans:
             return shard.owners.majority(shard.answers)
 
         def refused() -> dict[tuple[str, int], list[_Shard]]:
-            return {
-                (sent.member, ROWS): batches[sent.member, ROWS] for sent in requests if sent.round.refusals
-            }
+            again: dict[tuple[str, int], list[_Shard]] = {}
+            for sent in requests:
+                if sent.round.refusals:
+                    again.setdefault((sent.member, ROWS), []).extend(sent.batch)
+            return again
 
         again_s = self._env.now() + SCAN_S
         await self._gather(requests, shards, lambda shard: has_majority(shard) or bool(refused()))
@@ -465,8 +481,7 @@ class Scans:
         fields = (query.start, query.end, query.limit, query.gate)
         requests = []
         for (member, mode), shards in batches.items():
-            for start in range(0, len(shards), SHARDS_PER_MESSAGE):
-                batch = shards[start : start + SHARDS_PER_MESSAGE]
+            for batch in _split(shards, member):
                 message = messages.Scan(
                     query.tag, [shard.prefix for shard in batch], *fields, mode, query.walk
                 )
@@ -497,8 +512,10 @@ class Scans:
             else self._wait_until(rounds, collect, timeout_s)
         )
 
-    async def _wait_briefly(self, rounds: list[Round[R]], enough: Callable[[], bool]) -> bool:
-        """Wait HEDGE_S for `enough()`. Live owners get the time of a walk, because another owner's disk would be as cold."""
+    async def _wait_briefly(
+        self, rounds: list[Round[R]], enough: Callable[[], bool], patience_s: float = 2 * WALK_S
+    ) -> bool:
+        """Wait HEDGE_S for `enough()`. Live owners get `patience_s` more, because another owner's disk would be as cold."""
         if await self._wait_until(rounds, enough, HEDGE_S):
             return True
         if not (awaited := _awaited(rounds)):
@@ -506,7 +523,7 @@ class Scans:
         alive = self._ping(awaited)
         if await self._wait_until(rounds, enough, HEDGE_S):
             return True
-        return len(alive.oks) == len(awaited) and await self._wait_until(rounds, enough, 2 * WALK_S)
+        return len(alive.oks) == len(awaited) and await self._wait_until(rounds, enough, patience_s)
 
     def _ping(self, members: list[str]) -> Round[EpochOk]:
         """Send the members a message that needs no disk, to learn which are alive."""

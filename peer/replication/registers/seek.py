@@ -290,11 +290,17 @@ class Seek:
 
         order = ring.prefer(everyone)  # one order for all shards, so that few peers are asked
         wanted: dict[str, tuple[list[Group], list[Group]]] = {}
+        gained: dict[str, list[Group]] = {}
         for owners, group in groups.items():
             need = None if owners.joint else owners.need
             group.asked = [member for member in order if member in owners.everyone][:need]
             for rank, member in enumerate(group.asked):
-                wanted.setdefault(member, ([], []))[bool(rank) and not owners.joint].append(group)
+                if owners.is_new(member):
+                    gained.setdefault(member, []).append(group)
+                else:
+                    wanted.setdefault(member, ([], []))[bool(rank) and not owners.joint].append(group)
+        for member, new_groups in gained.items():  # separately, as these may be refused
+            self._ask(member, new_groups, [])
         for member in reversed(wanted):  # this peer last, so that the others work meanwhile
             self._ask(member, *wanted[member])
 
@@ -324,6 +330,10 @@ class Seek:
     def lacks_index(self) -> bool:
         """Whether an owner has abstained or has another epoch. It might still answer a scan of its rows."""
         return any(r.refused_with(ABSTAIN) or r.refused_with(messages.STALE) for r in self.rounds)
+
+    def is_only_unclean(self) -> bool:
+        """Whether all refusals so far are of new owners that have yet to clean their shards."""
+        return all(refusal == messages.UNCLEAN for r in self.rounds for _, refusal in r.refusals)
 
     def has_majorities(self) -> bool:
         """Whether a majority of each shard's owners has answered (SEEK-2)."""

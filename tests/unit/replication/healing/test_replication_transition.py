@@ -174,3 +174,26 @@ def test_a_new_owner_cleans_at_once_and_keeps_the_rows_that_arrive_afterwards(mo
         assert new.holds() == b"value"
 
     simulate(scenario, 4)
+
+
+@pytest.mark.parametrize("fetch_s", [0.01, 1.0])
+def test_cold_partitions_are_cleaned_in_few_reads_and_answer_before_the_last(fetch_s, monkeypatch) -> None:
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
+        replica = peers[0].replica
+        await replica.epochs.install(joint_of(replica.epoch, removed(replica.epoch, peers[-1].id)))
+        unclean_at_read = []
+
+        async def read_cold(*arguments):
+            unclean_at_read.append(sum(map(replica.unclean, range(256))))
+            await asyncio.sleep(fetch_s)
+            return await read_rows(*arguments)
+
+        monkeypatch.setattr(module, "read_rows", read_cold)
+        monkeypatch.setattr(module, "BATCH", 16)
+        transition = Transition(replica, peers[0].rows, lambda gone: 0)
+        while await transition.step_while_paused():
+            pass
+        assert not any(map(replica.unclean, range(256)))
+        assert unclean_at_read == ([64, 48, 32, 16] if fetch_s == 1.0 else [64] * 4)
+
+    simulate(scenario, 4)

@@ -10,9 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.errors import Unavailable
+from peer.replication import replica
 from peer.replication.agreement.proposals import renumbered
+from peer.replication.keys import OBJECT, Space, gate_key_of
 from peer.replication.messages import ACCEPT, NO_GATE, PREPARE, SCAN, SEEK, TICKET
 from peer.replication.registers.coordinator import Assign
+from peer.replication.registers.gates import OPEN, gate_payload
 from peer.replication.registers.seek import View
 from peer.replication.registers.tickets import LEASE_S
 from peer.replication.value import OP_IDS_KEPT, names_operation, reaches_back_to, wrap
@@ -181,6 +184,38 @@ def test_a_request_waits_until_a_new_owner_has_cleaned_its_partition(request_of,
         world.loop.call_later(cleaning_s, new.replica.cleaned, range(256))
         (wait,) = await timed(world, lambda: request_of(gateway))
         assert cleaning_s <= wait < 2 * cleaning_s
+
+    simulate(scenario, 4)
+
+
+@pytest.mark.parametrize("view", [None, View()], ids=["rows", "index"])
+@pytest.mark.parametrize("fetch_s", [0.0, 4.0])
+def test_a_listing_needs_no_new_owner_while_the_old_ones_answer(view, fetch_s, monkeypatch):
+    """Every member gains some shards, and none has cleaned them. The answers for the others take `fetch_s`."""
+
+    def delayed(world, answer):
+        return lambda *args, **more: world.loop.call_later(fetch_s, partial(answer, *args, **more))
+
+    async def scenario(world, *peers):
+        gateway, space = peers[0], Space(OBJECT, b"unfilled", 64, 8)
+        change = gateway.replica.registers.change
+        for shard in range(space.shards):
+            await change(gate_key_of(space.prefix(shard)), lambda _: Assign(gate_payload(OPEN, 1)))
+        keys = [b"%02d" % number for number in range(40)]
+        for key in keys:
+            await change(space.row_key(key), lambda _: Assign(b"v"), gate=1)
+        joint = joint_of(gateway.replica.epoch, removed(gateway.replica.epoch, peers[-1].id))
+        for peer in peers:
+            peer.replica.acceptor.index.ready = True
+            await peer.replica.epochs.install(joint)
+        for name in ("answer_scan", "answer_seek"):
+            monkeypatch.setattr(replica, name, delayed(world, getattr(replica, name)))
+        began = world.now
+        page = await gateway.replica.scans.page(space, b"", b"", 1000, 1, view=view)
+        assert [
+            key for key, _ in page.entries
+        ] == keys and world.now - began < 2 * fetch_s + replica.POSTPONE_S
+        assert gateway.replica.scans.counts["by_index"] == (view is not None)
 
     simulate(scenario, 4)
 

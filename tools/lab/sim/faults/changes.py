@@ -9,18 +9,26 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 
 from peer.errors import AtollError, Conflict
+from peer.replication.keys import SYSTEM, Space
+from peer.replication.messages import NO_GATE
+from peer.replication.registers.seek import View
 from ring.changes import aborted, drained, removed, replaced, undrained
 from ring.epoch import Epoch
 from ring.members import ACTIVE
-from tools.lab.sim.cluster.first_ring import REPLICAS
+from tools.lab.sim.cluster.first_ring import PARTITION_POWER, REPLICAS
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
 from tools.lab.sim.faults.striking import Striking
+from tools.lab.sim.machine.disk import DiskTraits
 
 MACHINES_MORE = 2
 PATIENCE_S = 20.0
 AWAY_S = 8.0
+WIDE_SPACE = Space(SYSTEM, b"unfilled", 64, PARTITION_POWER)
+"""As many shards as a real bucket has, so that every member gains some in a drain. This table needs no gates."""
 
 
 class RingFaults(Striking):
@@ -66,6 +74,30 @@ class RingFaults(Striking):
                 if self.may_lose() and self.survives(peer) and self._owns_nothing(peer):
                     await self._let_go(peer, "drained, now removed")
         self._busy = False
+
+    async def cold_drain(self) -> None:
+        """`peer_drains`, while all rows are cold and a client lists. Only `judges.availability` sees its answers."""
+        if self._busy or not self._may_spare(self.peer()):
+            return
+        self.note("cold drain", None, "every read of rows waits for a disk")
+        disks = [peer.traits for peer in self.cluster.peers]
+        for traits in disks:
+            traits.cold, traits.evicts = 1.0, 0.0
+        drain = self.cluster.loop.create_task(self.peer_drains(), name="drain")
+        while not drain.done():
+            await self._list(self.peer())
+            await asyncio.sleep(0.5)
+        for traits in disks:
+            traits.cold, traits.evicts = DiskTraits.cold, DiskTraits.evicts
+        await drain
+
+    async def _list(self, peer: SimPeer) -> None:
+        if peer.replica is not None:
+            view = self.rng.choice((None, View()))
+            with suppress(AtollError):
+                await peer.request(
+                    partial(peer.replica.scans.page, WIDE_SPACE, b"", b"", 10, NO_GATE, view=view)
+                )
 
     async def peer_removed(self) -> None:
         """Crash a random peer and remove it from the ring, if the cluster can afford that. Its machine may then run for

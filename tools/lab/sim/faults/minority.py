@@ -19,6 +19,7 @@ PAUSED = "paused at work"
 """Unlike in an outage, the requests of the peer itself must succeed."""
 BESIDES = {
     "busy key": 4, "gates raised": 8, "peer joins": 8, "peer drains": 8, "false suspicion": 3, "clock jump": 2,
+    "cold drain": 8,
 }  # fmt: skip
 """These may overlap with an outage and with each other."""
 EXPECTED_FAULTS = (*OUTAGES, PAUSED, *BESIDES)

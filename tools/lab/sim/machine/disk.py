@@ -43,6 +43,7 @@ class DiskTraits:
     wake_s: float = 0.00005  # from queueing to the writer's start: batches queued meanwhile join the group
     notice_s: float = 0.0003  # at most, from visible to `done`
     cold: float = 0.0  # the share of reads that find the rows cold
+    evicts: float = 0.1  # the share of cold rows that leave the cache again before they are used
     queue_soft: int = 4096  # batches
     queue_hard: int = 65536
     motor: Motor = field(default_factory=Motor)
@@ -213,7 +214,7 @@ class SimCache:
         return self._traits.cold > 0 and self._rng.random() < self._traits.cold
 
     def impatiently(self, read: Callable[[], T]) -> T:
-        if self._traits.cold and self.cold and self._rng.random() < 0.1:
+        if self._traits.cold and self.cold and self._rng.random() < self._traits.evicts:
             raise Cold
         return read()
 

@@ -161,7 +161,7 @@ REGISTER_CONTROLS = by_name(
     ),
     _control(
         "keep_former_rows", "a peer that owns a partition again still holds what it accepted before",
-        Replaced(Transition, "_discard", answering(False)), Replaced(Transition, "_discard_leftovers", answering(False)),
+        Replaced(Transition, "_held", lambda *_: set()),
         schedule=ringschedules.ballots_of_former_times,
     ),
     _control(
