@@ -116,6 +116,8 @@ class _Unsealed:
 class BackupWorld(ObjectWorld):
     """A schedule begins when the first copy is complete."""
 
+    may_be_absent = (FLEETING,)
+
     def __init__(self, seed: int, options: BackupOptions, story: bool = False) -> None:
         self.chance = random.Random(f"backup {seed}")
         options = replace(options, peers=options.peers or self.chance.choice((3, 3, 4, 5, 6)))

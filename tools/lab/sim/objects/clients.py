@@ -27,6 +27,8 @@ class ObjectRun(Run):
 
     cluster: Cluster
     options: StoreOptions
+    may_be_absent: tuple[str, ...] = ()
+    """The buckets that clients use although they may not exist. All others exist throughout each request."""
 
     def __init__(self, seed: int, loop: VirtualLoop, story: bool) -> None:
         super().__init__(seed, loop, story)
@@ -114,7 +116,7 @@ class ObjectRun(Run):
         """The outcome that an error stands for. Adds a problem for Corrupt, NoSuchBucket, ObjectReplaced within the
         grace period, and a FAILED request of the client "final", unless it is a Conflict or outlasted that period."""
         what = f"at {where}, through {through}, {self.loop.time():.3f}: {error}"
-        if error.code == "NoSuchBucket":  # no client uses a bucket while it is being deleted
+        if error.code == "NoSuchBucket" and where not in self.may_be_absent:
             self.problems.append(f"untrue NoSuchBucket {what}")
             return linear.FAILED
         if isinstance(error, UnknownOutcome | Gone | NotFound | Conflict):
