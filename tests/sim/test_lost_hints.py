@@ -203,3 +203,9 @@ def test_hints_of_more_dead_attempts_than_an_owner_remembers_are_deleted() -> No
     )
     with patch.object(attempt_state, "MAX_KNOWN_DEAD", 1), patch.object(handoff, "PAGE", 2):
         assert run_object_seed(0, options).problems == []
+
+
+def test_status_is_healthy_soon_after_deletions_during_a_move() -> None:
+    options = ObjectOptions(peers=4, coding=0.0, small=0.0, faulty_s=3.0, operations=10, moving=1.0)
+    result = run_object_seed(0, options)
+    assert result.problems == [] and result.faults["deletions during a move"]

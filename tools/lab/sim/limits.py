@@ -196,6 +196,7 @@ def shrunk(values: dict[Limit, int], reached: Counter[str], story: Story) -> Exi
     if values:
         replaced.append(Replaced(batches, "MIN_ITEMS", min(FEW)))  # it must not exceed a message's limit
         replaced.append(wrapped(scan.Scans, "page", _count_listed_pages))
+        replaced.append(wrapped(scan.Scans, "_second_round", _with_plain_limit))
     for limit, value in values.items():
         story.note("world", f"{limit.name} is {value}")
         watched = Watched(value)
@@ -236,6 +237,11 @@ async def _count_merged_pages(reached: Counter[str], real: Callable[..., Any], *
     versions, following = await real(*arguments)
     reached[MERGED_PAGES] += following is not None
     return versions, following
+
+
+def _with_plain_limit(real: Callable[..., Any], scans: scan.Scans, shards: object, query: Any) -> Any:
+    """A message to the peer itself is not encoded, and its check would refuse a `Watched`."""
+    return real(scans, shards, query._replace(limit=int(query.limit)))
 
 
 async def _count_listed_pages(real: Callable[..., Any], *arguments: Any, **named: Any) -> Any:

@@ -285,7 +285,7 @@ class ObjectWorld(ObjectRun):
         await self.nemesis.fill_seats()
         await self.cluster.until_serving(SERVING_S)
         await asyncio.sleep(6.0)  # longer than any deadline and any delayed message
-        if self.options.schedule is None and _drawn(f"moving {self.seed}") < self.options.moving:
+        if self.options.schedule is None and _drawn(f"last move {self.seed}") < self.options.moving:
             await move_with_real_periods(self)
         await self._check_the_end()
         end_watchers(watchers)
