@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 from peer.replication.copying import reconcile
 from peer.replication.healing import antientropy, recovery, transition
+from peer.replication.registers import scan
 from tools.lab.sim.command import sim
 from tools.lab.sim.limits import MERGED_PAGES, Limit, shrunk
 from tools.lab.sim.machine.story import Story
@@ -50,6 +51,11 @@ def test_a_limit_counts_as_reached_only_when_it_is(
             assert not reached
             assert use(size, reconcile.LIST_MOST) == use(size, 3)
     assert list(reached) == ["copying.reconcile.LIST_MOST"]
+
+
+def test_a_tiny_limit_may_be_part_of_a_message_of_a_peer_to_itself() -> None:
+    options = Options(minority=True, small=0.0, fixed_limits={Limit(scan, "MAX_ROWS"): 5})
+    assert World(1, options).run().problems == []
 
 
 def test_about_half_of_the_seeds_have_small_limits_and_half_of_those_are_crowded() -> None:

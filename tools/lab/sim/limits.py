@@ -26,7 +26,7 @@ from peer.objects import buckets, damage_search, upload, writes
 from peer.objects.encryption import bucketkeys
 from peer.objects.lifecycle import upkeep
 from peer.objects.multipart import completion, parts, uploads
-from peer.replication import hints, meta, ownrows
+from peer.replication import hints, meta, ownrows, replica
 from peer.replication.chunks import coordinator as chunks
 from peer.replication.chunks import refer, rows, window
 from peer.replication.copying import digests, reconcile, registersync, unconfirmed
@@ -196,7 +196,7 @@ def shrunk(values: dict[Limit, int], reached: Counter[str], story: Story) -> Exi
     if values:
         replaced.append(Replaced(batches, "MIN_ITEMS", min(FEW)))  # it must not exceed a message's limit
         replaced.append(wrapped(scan.Scans, "page", _count_listed_pages))
-        replaced.append(wrapped(scan.Scans, "_second_round", _with_plain_limit))
+        replaced.append(wrapped(replica, "own", _with_plain_numbers))
     for limit, value in values.items():
         story.note("world", f"{limit.name} is {value}")
         watched = Watched(value)
@@ -225,6 +225,12 @@ def _imports(module: ModuleType) -> set[tuple[str | None, str]]:
     return {(statement.module, alias.name) for statement in imports for alias in statement.names}
 
 
+def _with_plain_numbers(real: Callable[..., Any], message: tuple[Any, ...]) -> Any:
+    """A peer's message to itself is not packed, and its reader refuses a subclass of int."""
+    fields = [int(field) if isinstance(field, Watched) else field for field in message]
+    return real(tuple.__new__(type(message), fields))
+
+
 def _count_backlog(
     limit: Watched, backlog: Callable[..., Sized], real: Callable[..., Any], *given: Any
 ) -> Any:
@@ -237,11 +243,6 @@ async def _count_merged_pages(reached: Counter[str], real: Callable[..., Any], *
     versions, following = await real(*arguments)
     reached[MERGED_PAGES] += following is not None
     return versions, following
-
-
-def _with_plain_limit(real: Callable[..., Any], scans: scan.Scans, shards: object, query: Any) -> Any:
-    """A message to the peer itself is not encoded, and its check would refuse a `Watched`."""
-    return real(scans, shards, query._replace(limit=int(query.limit)))
 
 
 async def _count_listed_pages(real: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
