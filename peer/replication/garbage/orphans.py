@@ -15,7 +15,7 @@ import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import compress
+from itertools import chain
 from typing import Any
 
 from peer.errors import AtollError
@@ -285,39 +285,46 @@ class Orphans:
                 self.add(chunk, RETRY_S)
                 if not held_by[chunk]:
                     unheld[chunk] = lacking[chunk]
-        for chunk, lacking_owners in unheld.items():
-            await self._offer(chunk, lacking_owners)
+        await self._offer(unheld)
         return done
 
-    async def _offer(self, chunk: bytes, owners: Sequence[str]) -> None:
-        """Keep hints for the owners of a chunk that none of them has: they may have joined later, and not know that this
-        peer owned it. With an erasure code, the coder hands the chunk over instead."""
-        if (
-            self._hints is None
-            or self._cluster.epoch.seats is not None
-            or self._store.find(chunk[2:]) is None
-        ):
+    async def _offer(self, lacking: Mapping[bytes, Sequence[str]]) -> None:
+        """Keep hints for the owners of chunks that none of them has: they may have joined later, and not know that this
+        peer owned them. With an erasure code, the coder hands the chunks over instead."""
+        if self._hints is None or self._cluster.epoch.seats is not None:
             return
-        owing = self._hints.owing()
-        owners = [owner for owner in owners if owing.get(owner, 0) < MAX_OFFERED]
-        if not owners:
+        references: dict[bytes, list[Pair]] = {}
+        for chunk, owners in lacking.items():
+            if self._store.find(chunk[2:]) is not None and self._with_room(self._hints, owners):
+                read = partial(self._store.references_of, chunk, MAX_REFERENCES)
+                found = await read_rows(self._env, self._rows, read)
+                references[chunk] = [(back, attempt) for attempt, back in found if back is not None]
+        if not references:
             return
-        read = partial(self._store.references_of, chunk, MAX_REFERENCES)
-        references = await read_rows(self._env, self._rows, read)
-        pairs = [(back, attempt) for attempt, back in references if back is not None]
-        if dead := await self._dead_among(pairs):
-            # Only present owners hear of a deletion. They may lack nothing else, which the next check shows.
-            await self._drop([chunk + attempt for _, attempt in dead])
-            return
-        for back, attempt in pairs:
-            for owner in owners:
-                self._hints.missed_chunk(owner, chunk + attempt, back)
+        dead = await self._dead_among(list(dict.fromkeys(chain(*references.values()))))
+        dropped: list[bytes] = []
+        for chunk, pairs in references.items():
+            if dead_here := [chunk + attempt for back, attempt in pairs if (back, attempt) in dead]:
+                # Only present owners hear of a deletion. They may lack nothing else, which the next check shows.
+                dropped += dead_here
+                continue
+            for owner in self._with_room(self._hints, lacking[chunk]):
+                for back, attempt in pairs:
+                    self._hints.missed_chunk(owner, chunk + attempt, back)
+        if dropped:
+            await self._drop(dropped)
 
-    async def _dead_among(self, pairs: Sequence[Pair]) -> list[Pair]:
-        """`are_dead` writes to each head, so it is spared those that name their attempt."""
+    @staticmethod
+    def _with_room(hints: Hints, owners: Sequence[str]) -> list[str]:
+        owing = hints.owing()
+        return [owner for owner in owners if owing.get(owner, 0) < MAX_OFFERED]
+
+    async def _dead_among(self, pairs: Sequence[Pair]) -> set[Pair]:
+        """The proof writes to each head, so it is tried only for the heads that are known not to name their attempt."""
         answers = await self._states.named(pairs)
-        unnamed = [pair for pair, is_named in zip(pairs, answers, strict=True) if not is_named]
-        return list(compress(unnamed, await self._states.are_dead(unnamed)))
+        return await self._states.dead_among(
+            [pair for pair, is_named in zip(pairs, answers, strict=True) if is_named is False]
+        )
 
     def _by_member(self, sets: dict[bytes, Sets]) -> dict[str, list[bytes]]:
         asked: dict[str, list[bytes]] = {}
