@@ -112,7 +112,12 @@ class Copies:
         overwritten or deleted, so no quota is needed within an unversioned bucket."""
         check_key(key)
         writes = self._writes
-        known, cipher = await writes.find_with_cipher(bucket)
+        known, cipher = await writes.buckets.find(bucket), None
+        shares_chunks = source.head.kind != INLINE and KeyId(
+            source.bucket_id, source.head.key_number
+        ).matches(KeyId.of(known))
+        if not shares_chunks:  # otherwise no key is needed, and none is opened
+            known, cipher = await writes.find_with_cipher(bucket)
         back = known.objects(writes.power).row_key(key)
         allowance = await writes.allowance(known, callers.payer(), gains)
         with allowance, contextlib.ExitStack() as attempts:
