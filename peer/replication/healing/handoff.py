@@ -313,8 +313,8 @@ class Handoff(Worker):
         """Fetch the reference and the chunk of one hint, if a head names the attempt. The keeper may supply the bytes.
 
         Return whether the hint is done: this peer has both, the attempt is dead, or no peer holds the chunk. An item
-        that is added to `written` is done only if that write succeeds. None: no head names the attempt, but its put
-        may be in progress.
+        that is added to `written` is done only if that write succeeds. None: the head could not be read, or does not
+        name the attempt yet.
         """
         dataset = self._chunk_dataset if item[0] == CHUNK else self._fragment_dataset
         if dataset is None or self._replica.me not in _targets(self._replica.epoch, item):

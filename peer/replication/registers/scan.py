@@ -280,7 +280,7 @@ class _Request:
 def _split(shards: list[_Shard], member: str) -> Iterator[list[_Shard]]:
     """The shards of each message to a member. Those that it gains go separately (`Owners.is_new`)."""
     kept = [shard for shard in shards if not shard.owners.is_new(member)]
-    gained = [shard for shard in shards if shard.owners.is_new(member)] if len(kept) < len(shards) else []
+    gained = [shard for shard in shards if shard.owners.is_new(member)]
     for part in (kept, gained):
         for start in range(0, len(part), SHARDS_PER_MESSAGE):
             yield part[start : start + SHARDS_PER_MESSAGE]
@@ -342,9 +342,8 @@ class Scans:
                         return page
                 return await self._page(space, start, end, page_limit, gate, shard)
             except _NoMajority as failed:
-                retry_s = min(
-                    self._env.awake.now() - began_s, SCAN_S / 2
-                )  # without the wait for silent owners
+                # A retry does not repeat the wait for silent owners.
+                retry_s = min(self._env.awake.now() - began_s, SCAN_S / 2)
                 has_time = self._env.awake.now() + retry_s < until_s
                 may_retry = has_time or (retries < MIN_RETRIES and _are_outdated(failed.rounds))
                 if not (may_retry and await wait_to_retry(self._env, self._ring, tag, failed.rounds)):
