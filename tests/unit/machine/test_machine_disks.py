@@ -238,6 +238,12 @@ def test_accepting_a_disk_keeps_the_database_that_it_has(tmp_path: Path) -> None
     (path / "use-this-disk").touch()
     served(path, rows=fast)
     assert (path / "rows").readlink() == folder
+    other = tmp_path / "other"
+    other.mkdir()
+    (path / "use-this-disk").touch()
+    disk_plans = planned(path, rows=fast)
+    disks.prepare(disk_plans.disks[0], replace(disk_plans, machine=replace(disk_plans.machine, rows=other)))
+    assert (path / "rows").readlink() == folder and not list(other.iterdir())
 
 
 def test_rows_lie_on_the_fast_disk_and_are_waited_for(tmp_path: Path) -> None:
