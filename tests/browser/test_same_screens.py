@@ -17,6 +17,7 @@ from textual.pilot import Pilot
 
 from peer.client import Event
 from peer.status.placement.partitions import MOVED, MOVING
+from peer.status.self_healing import mechanisms
 from tests.support.api.fake_api import fake_cluster
 from tests.support.cli.runner import Atoll
 from tests.support.console.browser import browsers, page_without_peer
@@ -191,3 +192,18 @@ def test_status_top_and_the_web_ui_agree_during_a_join_and_a_removal(
         facts["title"] for facts in web
     }
     assert all(any(facts[fact] for facts in top) for fact in top[0]), "a pattern finds nothing"
+
+
+def test_the_web_ui_shows_the_figures_of_self_healing_that_the_peers_send() -> None:
+    nodes: Any = [
+        {"id": "1", "name": "peer-1", "state": "alive"},
+        {"id": "2", "name": "peer-2", "state": "dead"},
+    ]
+    report: Any = {"healing": {"hints": {"2": 110}, "read_repairs": {"count": 5, "last_us": 0}}}
+    moment = recorded()[0] | {"requests": {"nodes": [], "self_healing": mechanisms(nodes, {"1": report}, 0)}}
+    with browsers() as browser:
+        page = page_without_peer(browser)
+        page.add_style_tag(url="/style/page.css")
+        page.evaluate(SHOW, json.dumps(moment))
+        shown = flat(page.inner_text(".healing"))
+    assert "110 hints wait for peer-2" in shown and "5 stale copies" in shown

@@ -16,10 +16,10 @@ function tile(mechanism) {
   return h(
     "li",
     {},
-    h("h3", {}, title),
+    h("b", {}, title),
     h("p", { class: () => `state ${look()}`, hidden: () => !mechanism.value.now }, () => mechanism.value.now),
     h("p", {}, () => mechanism.value.total),
-    h("small", {}, purpose),
+    h("p", { class: "soft" }, purpose),
   );
 }
 
