@@ -6,6 +6,7 @@ Modules:
     expiry, notified                     the worker that lets objects expire; the target of notifications
     clients, uploads, version_clients    what all clients share; puts in parts; a bucket that keeps versions
     recreated                            an encrypted bucket that is deleted and created again
+    moving                               deletions during a move, with the real periods; status must become healthy
     ending                               after all faults, owners and holders have exactly what heads name
     margins, wholeness                   never less redundancy than promised (P2); status promises only what is so (P7)
     windowschedules                      directed runs with faults between writes and their confirmation

@@ -7,17 +7,15 @@ repair what leaves a real cluster degraded for an hour.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from peer.replication.garbage.garbage import GRACE_S, PASS_EVERY_S
 from peer.replication.garbage.orphans import RETRY_S
 from peer.replication.healing.scrub import EVERY_S
-from tools.lab.sim.judges import linear
+from tools.lab.sim.objects.clients import ObjectRun
+from tools.lab.sim.objects.whole_peer import StoreOptions
 from tools.lab.sim.objects.wholeness import reasons_of_status
-
-if TYPE_CHECKING:
-    from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld
 
 HEALTHY_AFTER_S = (180.0, GRACE_S + 90.0)
 """When status is watched. In between, the grace period ends. Garbage collection may then find that a misplaced fragment
@@ -27,12 +25,12 @@ LOOK_EVERY_S = 1.0
 JOIN_S = 120.0
 
 
-async def move_with_real_periods(world: ObjectWorld) -> None:
+async def move_with_real_periods(world: ObjectRun, move: Callable[[], Awaitable[None]]) -> None:
     """Call it after the faults. In the end the periods are short again, so that the disks become clean soon."""
     short = world.options
     world.loop.limit_s += JOIN_S + max(HEALTHY_AFTER_S) + WATCH_S
     _set_periods(world, replace(short, grace_s=GRACE_S, pass_every_s=PASS_EVERY_S, scrub_s=EVERY_S))
-    await _delete_during_a_move(world)
+    await move()
     await _judge_health(world)
     _set_periods(world, short)
     for store in world.stores.values():
@@ -41,7 +39,7 @@ async def move_with_real_periods(world: ObjectWorld) -> None:
         store.healing.garbage.start()
 
 
-def _set_periods(world: ObjectWorld, options: ObjectOptions) -> None:
+def _set_periods(world: ObjectRun, options: StoreOptions) -> None:
     world.options = options  # for the peers that start from now on
     for store in world.stores.values():
         store.healing.garbage.grace_s = options.grace_s
@@ -49,21 +47,7 @@ def _set_periods(world: ObjectWorld, options: ObjectOptions) -> None:
         store.healing.scrub.pass_every_s = options.scrub_s
 
 
-async def _delete_during_a_move(world: ObjectWorld) -> None:
-    cluster = world.cluster
-    for key in world.keys:
-        await world.operate("mover", cluster.any_serving(world.rng), linear.PUT, key, chunks=3)
-    await asyncio.sleep(world.rng.uniform(0.0, 30.0))
-    await world.nemesis.peer_joins()
-    await cluster.until_serving(JOIN_S)
-    world.story.fault("deletions during a move", "world", "with the real periods of the workers")
-    for key in world.keys:
-        await asyncio.sleep(world.rng.expovariate(2.0))
-        if world.rng.random() < 0.8:  # the final reads check the others
-            await world.operate("mover", cluster.any_serving(world.rng), linear.DELETE, key)
-
-
-async def _judge_health(world: ObjectWorld) -> None:
+async def _judge_health(world: ObjectRun) -> None:
     ended_s = world.loop.time()
     for begin_s in HEALTHY_AFTER_S:
         await asyncio.sleep(ended_s + begin_s - world.loop.time())

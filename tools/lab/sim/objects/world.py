@@ -49,7 +49,7 @@ from tools.lab.sim.objects import expiry
 from tools.lab.sim.objects.clients import CHUNK_BYTES, ObjectRun
 from tools.lab.sim.objects.ending import BUCKET, Ending
 from tools.lab.sim.objects.margins import Margins
-from tools.lab.sim.objects.moving import move_with_real_periods
+from tools.lab.sim.objects.moving import JOIN_S, move_with_real_periods
 from tools.lab.sim.objects.notified import RULE, Receiver
 from tools.lab.sim.objects.recreated import Recreated
 from tools.lab.sim.objects.uploads import SimUploads
@@ -286,9 +286,22 @@ class ObjectWorld(ObjectRun):
         await self.cluster.until_serving(SERVING_S)
         await asyncio.sleep(6.0)  # longer than any deadline and any delayed message
         if self.options.schedule is None and _drawn(f"last move {self.seed}") < self.options.moving:
-            await move_with_real_periods(self)
+            await move_with_real_periods(self, self._delete_during_a_move)
         await self._check_the_end()
         end_watchers(watchers)
+
+    async def _delete_during_a_move(self) -> None:
+        cluster = self.cluster
+        for key in self.keys:
+            await self.operate("mover", cluster.any_serving(self.rng), linear.PUT, key, chunks=3)
+        await asyncio.sleep(self.rng.uniform(0.0, 30.0))
+        await self.nemesis.peer_joins()
+        await cluster.until_serving(JOIN_S)
+        self.story.fault("deletions during a move", "world", "with the real periods of the workers")
+        for key in self.keys:
+            await asyncio.sleep(self.rng.expovariate(2.0))
+            if self.rng.random() < 0.8:  # the final reads check the others
+                await self.operate("mover", cluster.any_serving(self.rng), linear.DELETE, key)
 
     async def _check_the_end(self) -> None:
         """Read everything through every peer, and wait until the disks are clean."""
