@@ -242,7 +242,7 @@ def test_accepting_a_disk_keeps_the_database_that_it_has(tmp_path: Path) -> None
     other.mkdir()
     (path / "use-this-disk").touch()
     disk_plans = planned(path, rows=fast)
-    disks.prepare(disk_plans.disks[0], replace(disk_plans, machine=replace(disk_plans.machine, rows=other)))
+    disks.prepare(disk_plans.disks[0], disk_plans._replace(machine=replace(disk_plans.machine, rows=other)))
     assert (path / "rows").readlink() == folder and not list(other.iterdir())
 
 
