@@ -211,8 +211,9 @@ def test_fragments_stay_with_the_former_database(tmp_path: Path) -> None:
         (tmp_path / "empty").rename(disks[0])  # the survivor knows none of the files
         lost = ["--lost", "peer-2", "--lost", "peer-3", "--accept-data-loss"]
         assert world.atoll("recover", "epoch", "--data", str(disks[0]), *lost).returncode == 0
-        world.restart(0)
-        world.start_again()
+        # One by one. Two that start together may stay in the old ring, and then expose the survivor as an old copy.
+        for peer in range(3):
+            world.restart(peer)
         wait_until(lambda: len(notes(world)) == 2, "status names both databases", WAIT_S)
         for peer in (1, 2):
             wait_until(lambda peer=peer: storage(world, peer)["dying_bytes"], "they are garbage", WAIT_S)
