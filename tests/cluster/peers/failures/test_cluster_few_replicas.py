@@ -211,13 +211,14 @@ def test_fragments_stay_with_the_former_database(tmp_path: Path) -> None:
         (tmp_path / "empty").rename(disks[0])  # the survivor knows none of the files
         lost = ["--lost", "peer-2", "--lost", "peer-3", "--accept-data-loss"]
         assert world.atoll("recover", "epoch", "--data", str(disks[0]), *lost).returncode == 0
-        # One by one. Two that start together may stay in the old ring, and then expose the survivor as an old copy.
+        # A peer that meets a joint ring starts under its former id, and would expose the survivor as an old copy.
         for peer in range(3):
             world.restart(peer)
+            wait_until(lambda: world.json_of("/v1/cluster")["epoch"]["kind"] == "final", "the join has ended")
         wait_until(lambda: len(notes(world)) == 2, "status names both databases", WAIT_S)
         for peer in (1, 2):
             wait_until(lambda peer=peer: storage(world, peer)["dying_bytes"], "they are garbage", WAIT_S)
-        export, _ = commands_in(notes(world)[0])
+        export, _ = commands_in(min(notes(world)))  # that of peer-2
         for peer in range(3):
             world.stop(peer)
         check_export(world, export[1:], [disks[0], disks[2]], tmp_path / "out")
