@@ -85,7 +85,7 @@ def hints_fetched(healing: HealingReport) -> int:
 def _hints_handed_off(healing: HealingReport) -> int:
     """The keepers' count is the one to show, because a target has usually just restarted, and lost its own."""
     handoff = _worker(healing, "hints")
-    counts = handoff["detail"] if handoff else {}
+    counts = handoff.get("detail", {}) if handoff else {}
     return max(0, counts.get("delivered", 0) - counts.get("redirected", 0))
 
 
