@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
 
 from tests.support.effort import few
 
@@ -40,3 +43,19 @@ def pause(began_s: float, check_s: float = 0.0) -> None:
     the checks use little CPU time. After a check that took long, such as one of a cluster's health, up to a third."""
     waited_s = time.monotonic() - began_s
     time.sleep(max(POLL_S, min(waited_s / 10, POLL_MOST_S), min(waited_s / 3, 50 * check_s, MAX_PAUSE_S)))
+
+
+def wait_until_session_ends(session: int) -> None:
+    """Wait for the peers of a killed supervisor, which hold their ports and locks for a moment longer than it."""
+    wait_until(lambda: not _runs_in(session), f"the processes of session {session} have ended")
+
+
+def _runs_in(session: int) -> bool:
+    """A process that shows as a zombie keeps its files until its last thread has ended."""
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):
+            if os.getsid(int(pid)) == session:
+                fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+                if fields[0] not in "ZX" or int(fields[17]) > 1:
+                    return True
+    return False

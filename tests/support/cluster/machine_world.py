@@ -21,7 +21,6 @@ import subprocess
 import sys
 import tarfile
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from pathlib import Path
 from signal import Signals
 from typing import Any
@@ -30,7 +29,7 @@ from peer.client import Client
 from tests.support.cluster import forked
 from tests.support.cluster.world import FEW, PATIENCE_S, Answer
 from tests.support.ports import Block
-from tests.support.waiting import wait_until
+from tests.support.waiting import wait_until, wait_until_session_ends
 from tools.dev.cluster import LAUNCHER
 from tools.dev.layout import peer_environment
 
@@ -38,17 +37,6 @@ ACCESS, SECRET = "root-of-the-tests", "secret-of-the-tests-0123456789"
 PORTS_APART = 10
 """Enough for eight disks."""
 END_S = 60.0
-
-
-def _runs_in(session: int) -> bool:
-    """A process that shows as a zombie keeps its files until its last thread has ended."""
-    for pid in filter(str.isdigit, os.listdir("/proc")):
-        with suppress(OSError):
-            if os.getsid(int(pid)) == session:
-                fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-                if fields[0] not in "ZX" or int(fields[17]) > 1:
-                    return True
-    return False
 
 
 class Machine:
@@ -148,8 +136,7 @@ class Machine:
         if self.process is not None and self.running:
             self.signal(signal.SIGKILL)
             self.exit_code()
-            session = self.process.pid
-            wait_until(lambda: not _runs_in(session), f"the peers of {self.name} have ended")
+            wait_until_session_ends(self.process.pid)
 
     def call(self, method: str, path: str, body: bytes | None = None, timeout_s: float = 30.0) -> Answer:
         """One request with the root key, on a new connection. Raises OSError if the machine does not answer."""

@@ -22,6 +22,7 @@ import pytest
 from tests.support.cluster import forked
 from tests.support.deploy.sd_notify import Listener
 from tests.support.ports import Block
+from tests.support.waiting import wait_until_session_ends
 from tools.cli import root
 from tools.cli.setup import command, steps, system
 from tools.cli.setup.host import observe_host
@@ -200,5 +201,6 @@ class LocalHost:
         with suppress(ProcessLookupError):
             (os.killpg if number == signal.SIGKILL else os.kill)(self._service.pid, number)
         self._service.wait(120)
+        wait_until_session_ends(self._service.pid)
         self._listener.close()
         self._service = None
