@@ -2,6 +2,7 @@
 
 unit/<package>/      no sockets, no processes: `make check`
 sim/                 seeded simulations
+spec/                models of the consensus, which Spin checks
 cluster/<package>/   real sockets, peers and clients
 browser/             the page in Chromium
 terminal/            `atoll top`, driven by keys

@@ -48,6 +48,7 @@ fi
 [ "${1:-}" != windows ] || command -v wine >/dev/null || bare+=(wine wine64)
 PATH=$PATH:/usr/sbin command -v apache2 >/dev/null || bare+=(apache2-bin)
 PATH=$PATH:/usr/sbin command -v haproxy >/dev/null || bare+=(haproxy)
+command -v spin >/dev/null || bare+=(spin)
 command -v wg >/dev/null || bare+=(wireguard-tools)  # what it recommends is a kernel
 command -v wireguard-go >/dev/null || bare+=(wireguard-go)
 PATH=$PATH:/usr/sbin command -v ufw >/dev/null || bare+=(ufw)  # it stays disabled, except in namespaces of tests

@@ -23,6 +23,7 @@ ALSO = {
     "terminal": "tui reports",
     "repo": "atoll container deploy",
     "sim": "backup gossip jobs lab objects replication ring",
+    "spec": "replication",
     "cluster/access": "api s3",
     "cluster/accounts": "access oidc",
     "cluster/api": "access accounts bucketsettings console http moves objects rewind",
