@@ -96,7 +96,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     last = {item.path for item in items if "cluster" in item.fixturenames and item.get_closest_marker("rest")}
     items.sort(key=lambda item: item.path in last)
     for item in items:
-        if item.path.parent.name != "sim":
+        if item.path.parent.name not in ("sim", "spec"):
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
 
 

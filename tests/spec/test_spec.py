@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
-from tests.support.spin import MODELS, Search, check, declared, plan_of
+from tests import ROOT
+from tests.support.spin import MODELS, Incomplete, Search, check, declared, plan_of
 
 PLANS = {path.stem: plan_of(path.stem) for path in sorted(MODELS.glob("*.pml"))}
 
@@ -16,7 +19,9 @@ def case(*values: str, search: Search):
 
 HOLDS = [case(model, search=search) for model, plan in PLANS.items() for search in plan.holds]
 CONTROLS = [
-    case(model, rule, search=search) for model, plan in PLANS.items() for rule, search in plan.controls.items()
+    case(model, rule, search=search)
+    for model, plan in PLANS.items()
+    for rule, search in plan.controls.items()
 ]
 GOALS = [
     case(model, goal, search=search) for model, plan in PLANS.items() for goal, search in plan.goals.items()
@@ -53,3 +58,19 @@ def test_controls_and_goals_have_bounds_that_hold_with_all_rules(model):
     plan = PLANS[model]
     used = {search.bounds for search in [*plan.controls.values(), *plan.goals.values()]}
     assert used <= {search.bounds for search in plan.holds}
+
+
+def test_the_source_has_each_label_that_a_model_cites():
+    files = [*ROOT.glob("peer/**/*.py"), *ROOT.glob("ring/*.py")]
+    defined = set(re.findall(r"(?m)^ *([A-Z]+-\d+)  ", "".join(path.read_text() for path in files)))
+    models = "".join(path.read_text() for path in MODELS.glob("*.pml"))
+    cited = {f"{name}-{number}" for name, number in re.findall(r"\b([A-Z]+)[-_](\d+)", models)}
+    assert cited and cited <= defined
+
+
+@pytest.mark.parametrize(
+    ("limits", "cause"), [({"max_depth": 10}, "depth too small"), ({"max_memory_mib": 20}, "MEMLIM")]
+)
+def test_a_search_that_was_cut_short_has_no_verdict(limits, cause):
+    with pytest.raises(Incomplete, match=cause):
+        check("register", Search("COPIES SLOW_READS"), **limits)

@@ -13,8 +13,6 @@ from typing import NamedTuple
 from tests import ROOT
 
 MODELS = ROOT / "tests" / "spec"
-MAX_DEPTH = 100_000
-MAX_MEMORY_MIB = 8000
 DEADLINE_S = 3600
 CUT_SHORT = ("max search depth too small", "MEMLIM", "out of memory", "Search not completed", "Interrupted")
 
@@ -67,12 +65,19 @@ def declared(model: str, kind: str) -> set[str]:
     return set(re.findall(r"\w+", " ".join(re.findall(rf"mtype:{kind} = {{([^}}]*)}}", text))))
 
 
-def check(model: str, search: Search, without: str = "0", show: str = "0", limits: str = "") -> Verdict:
-    """Search the model, with one rule switched off, or for one goal. `limits` are further options of the verifier."""
+def check(
+    model: str,
+    search: Search,
+    without: str = "0",
+    show: str = "0",
+    max_depth: int = 100_000,
+    max_memory_mib: int = 8000,
+) -> Verdict:
+    """Search the model, perhaps `without` one rule, or to `show` a run that reaches a goal."""
     constants = [*search.bounds.split(), f"WITHOUT={without}", f"SHOW={show}"]
     # The optimiser takes longer than a search that soon finds what it looks for.
     is_short = (without, show) != ("0", "0") and not search.large
-    options = ["-O0" if is_short else "-O1", "-w", "-DSAFETY", "-DNOFAIR", f"-DMEMLIM={MAX_MEMORY_MIB}"]
+    options = ["-O0" if is_short else "-O1", "-w", "-DSAFETY", "-DNOFAIR", f"-DMEMLIM={max_memory_mib}"]
     if not search.exact:
         options.append("-DHC4")
     with tempfile.TemporaryDirectory() as folder:
@@ -82,7 +87,7 @@ def check(model: str, search: Search, without: str = "0", show: str = "0", limit
         _run(folder, "cc", *options, "-o", "pan", "pan.c")
         # -E: a process may wait for ever, as for a lost message. -w: the size of the hash table, which grows.
         size = "-w26" if search.large else "-w20"
-        return read_report(_run(folder, "./pan", "-E", "-n", size, f"-m{MAX_DEPTH}", *limits.split()))
+        return read_report(_run(folder, "./pan", "-E", "-n", size, f"-m{max_depth}"))
 
 
 def read_report(report: str) -> Verdict:
