@@ -2,7 +2,8 @@
 
 - Input that is not HTTP is refused with an error in the port's own format.
 - A client gets its last answer even if invalid input or queued requests follow.
-- An offer of `h2c` is ignored. A request for another upgrade, or with a trailer, is the last of its connection.
+- An offer of `h2c` or `TLS/1.2` is ignored. A request for another upgrade, or with a trailer, is the last of its
+  connection.
 - The last answer of a connection has `Connection: close`.
 - A target in absolute form (`GET http://host/path`) reaches the handler as a path and a Host header.
 - A client that closes its sending side too early (a short body) still gets its answer.
@@ -40,7 +41,9 @@ MAX_HEAD_BYTES = 128 * 1024
 """The limit for the request line and headers together. aiohttp limits each line, but buffers all of them."""
 TOO_LARGE = 431, "RequestHeaderFieldsTooLarge"
 _END_WITHOUT_TRAILER = b"\n0\r\n\r\n"
-_H2C = b"\r\nUpgrade: h2c\r\n"
+_OFFER = re.compile(rb"\r\nUpgrade: (?:h2c|TLS/1\.2)(?=\r\n)")
+_QUOTED_INPUT = re.compile(r"""\bb['"]([\w-]+: )?.*""")
+"""The rejected line in an error of the parser. It may hold a secret, so answers repeat only the header's name."""
 _ABSOLUTE_TARGET = re.compile(r"(?i)(https?)://(?:[^/?#]*@)?([^/?#]*)/?(.*)")
 
 
@@ -59,13 +62,14 @@ def _set_client_address(transport: asyncio.BaseTransport) -> None:
     ADDRESS.set(str(address[0]) if address else "")
 
 
-def _without_h2c(data: bytes) -> bytes:
-    """Remove the offer of HTTP/2, which Java's HttpClient makes with each request. `data` must begin within a head."""
-    at = data.find(_H2C, 0, MAX_LINE_BYTES)
+def _without_offer(data: bytes) -> bytes:
+    """Remove the offer of HTTP/2 that Java's HttpClient makes with each request, or that of TLS by Apache HttpClient
+    5.4. `data` must begin within a head."""
+    offer = _OFFER.search(data, 0, MAX_LINE_BYTES)
     # After an empty line it would be part of a body. That line may have begun in the previous read.
-    if at < 0 or data[0] in b"\r\n" or b"\n\r\n" in data[: at + 2]:
+    if offer is None or data[0] in b"\r\n" or b"\n\r\n" in data[: offer.start() + 2]:
         return data
-    return data.replace(_H2C, b"\r\n", 1)
+    return data[: offer.start()] + data[offer.end() :]
 
 
 def _in_origin_form(message: RawRequestMessage) -> RawRequestMessage:
@@ -250,7 +254,7 @@ class Connection(RequestHandler):
         in_head = self._newest_body is None or self._newest_body.is_eof()
         queued = len(self._messages)
         if in_head and not queued and data:  # behind queued requests the parser may hold input back
-            data = _without_h2c(data)
+            data = _without_offer(data)
         self._parse(data)
         if len(self._messages) > queued:
             message, content = self._messages[-1]
@@ -387,6 +391,7 @@ class Connection(RequestHandler):
         else:
             detail = " ".join((message or str(exc)).split())[:200]
             remedy = _remedy(exc, detail)
+            detail = _QUOTED_INPUT.sub(r"\1...", detail)
             response = self._refuse(400, "BadRequest", f"not a valid HTTP/1.1 request: {remedy} ({detail})")
         response.force_close()
         return response

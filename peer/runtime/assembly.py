@@ -556,6 +556,7 @@ class Assembly:
             replica=self.replica,
             targets=targets,
             domain=config.domain,
+            api_port=config.api_port,
             sites=config.sites,
             health=partial(minio_status, context),
             encrypt=partial(encrypt_bucket, context),

@@ -47,6 +47,8 @@ class S3Context(context.Context):
     """The status for one of MinIO's health checks (`peer.api.operators.health.minio_status`)."""
     encrypt: Callable[[Objects, str], Awaitable[None]] = _no_master
     """Switches a bucket's encryption on (`peer.api.operators.encryption.encrypt_bucket`)."""
+    api_port: int = 0
+    """The port of the HTTP API, for clients that meant it."""
     verifying: int = 0
     """The number of STS requests that are waiting for a provider's token to be verified."""
 

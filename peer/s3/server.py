@@ -20,7 +20,7 @@ from peer.s3 import minio, site
 from peer.s3.access import authorize
 from peer.s3.auth import sts
 from peer.s3.auth.senders import identify_sender
-from peer.s3.auth.signature import authenticate
+from peer.s3.auth.signature import UNKNOWN_SCHEME, authenticate
 from peer.s3.context import S3Call, S3Context
 from peer.s3.errors import REQUEST_ID, S3Error, error_response, locate
 from peer.s3.headers import sift_headers, write_conditions
@@ -78,9 +78,11 @@ class S3Server(Server[S3Context]):
             call.signed = await identify_sender(
                 call, lambda secret_of: authenticate(call, secret_of, call.arrived_s, host_bucket)
             )
-        except AtollError:
+        except AtollError as error:
             with suppress(AtollError):
                 call.subject = call.bucket, decode_segment(key), None
+            if str(error) == UNKNOWN_SCHEME:
+                raise _wrong_port(call) from None
             raise
         if query:
             call.query = query_of(call.method, query)
@@ -107,6 +109,12 @@ class S3Server(Server[S3Context]):
 
     def render(self, error: AtollError, request_id: str, method: str = "") -> web.Response:
         return error_response(error, request_id, method)
+
+
+def _wrong_port(call: S3Call) -> S3Error:
+    place = "the proxy's address for it" if call.forwarded else f"port {call.context.api_port}"
+    advice = f"This is the S3 port, which needs signed requests. For curl -u or Bearer, use the HTTP API, at {place}."
+    return S3Error("InvalidArgument", f"{UNKNOWN_SCHEME}. {advice}", ArgumentName="Authorization")
 
 
 def _send_continue(call: S3Call) -> None:

@@ -35,6 +35,7 @@ Headers = CIMultiDict[str] | CIMultiDictProxy[str]
 Arguments = list[tuple[str, str]]
 
 V2 = "AWS"
+UNKNOWN_SCHEME = "Unsupported Authorization Type"
 MAX_SKEW_S = 15 * 60
 MAX_EXPIRES_S = 7 * 24 * 3600
 EMPTY_SHA256 = hashlib.sha256().hexdigest()
@@ -48,8 +49,13 @@ USUAL_HEADERS = frozenset(
 )  # fmt: skip
 """Headers that clients often send, and that need no signature. The set only saves time: a request with other headers is
 checked name by name."""
-_REMOVED_BY_PROXIES = {"content-length": "0", "expect": "100-continue", "transfer-encoding": "chunked"}
-"""Headers that proxies remove, each with the only value that it can have had."""
+_REMOVED_BY_PROXIES = {
+    "content-length": "0",
+    "expect": "100-continue",
+    "transfer-encoding": "chunked",
+    "upgrade": "TLS/1.2",
+}
+"""Headers that proxies or `peer.http.protocol` remove, each with the only value that it can have had."""
 # multidict finds names of this type without converting them to lower case.
 _AMZ_DATE, _CONTENT_SHA256 = istr("x-amz-date"), istr("x-amz-content-sha256")
 _DECODED_LENGTH, _TOKEN = istr("x-amz-decoded-content-length"), istr("x-amz-security-token")
@@ -128,9 +134,7 @@ def authenticate(call: Call[Any], secret_of: SecretOf, now: float, host_bucket: 
     signed = _SignedRequest(call.method, path, _arguments(query) if query else [], headers)
     if query and ("X-Amz-Algorithm" in (given := dict(signed.arguments)) or "Signature" in given):
         if authorization:
-            raise bad_argument(
-                "Authorization",
-                authorization,
+            raise _bad_authorization(
                 "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature query string parameter"
                 " or the Authorization header should be specified",
             )
@@ -331,7 +335,7 @@ def _parse_authorization(authorization: str, service: str) -> _Claim:
                 "InvalidRequest",
                 f"The authorization mechanism you have provided is not supported. Please use {V4}.",
             )
-        raise bad_argument("Authorization", authorization, "Unsupported Authorization Type")
+        raise _bad_authorization(UNKNOWN_SCHEME)
     fields = {}
     for part in rest.split(","):
         name, _, value = part.strip().partition("=")
@@ -345,6 +349,11 @@ def _parse_authorization(authorization: str, service: str) -> _Claim:
         raise S3Error(
             "AuthorizationHeaderMalformed", f"The authorization header is malformed; {error}"
         ) from None
+
+
+def _bad_authorization(message: str) -> S3Error:
+    """Unlike Amazon's error, it does not repeat the header, which may hold a secret."""
+    return S3Error("InvalidArgument", message, ArgumentName="Authorization")
 
 
 def _missing_component(missing: str) -> S3Error:
@@ -505,11 +514,7 @@ def _verify_v2_header(
     """Verify a version 2 Authorization header (`AWS KEY:SIGNATURE`) and its date."""
     access_key, _, signature = authorization[4:].strip().rpartition(":")
     if not access_key or not signature:
-        raise bad_argument(
-            "Authorization",
-            authorization,
-            "AWS authorization header is invalid.  Expected AwsAccessKeyId:signature",
-        )
+        raise _bad_authorization("AWS authorization header is invalid.  Expected AwsAccessKeyId:signature")
     headers = signed.headers
     plain_date = "" if _AMZ_DATE in headers else headers.get("Date", "")  # x-amz-date is signed as a header
     date, sent_s = _date_of(headers.get(_AMZ_DATE, plain_date))
@@ -660,6 +665,7 @@ def _canonical_value(lines: Sequence[str]) -> str:
 _SPACES = re.compile(r"[ \t]+")
 _DATE = re.compile(r"[0-9]{8}T[0-9]{6}Z")
 _SHA256 = re.compile(r"[0-9a-fA-F]{64}")
+_SIGNATURE = re.compile(r"[0-9a-f]{64}|[A-Za-z0-9+/]{27}=")
 
 
 @lru_cache(256)
@@ -720,6 +726,8 @@ def _mismatch(access_key: str, given: str, text: str, canonical: str = "") -> S3
     """Return SignatureDoesNotMatch with the string to sign, for debugging clients, unless that holds an SSE-C key."""
     if "-customer-key" in (text + canonical).lower():
         text = canonical = ""
+    if not _SIGNATURE.fullmatch(given):  # it may be the secret itself, as in `AWS ACCESS:SECRET`
+        given = ""
     fields = {"StringToSign": text, "StringToSignBytes": _bytes(text).hex(" ")}
     if canonical:
         fields |= {"CanonicalRequest": canonical, "CanonicalRequestBytes": _bytes(canonical).hex(" ")}

@@ -160,7 +160,7 @@ def test_a_request_behind_the_last_answer_is_discarded(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"some text"], ids=["no body", "body"])
-@pytest.mark.parametrize("protocol", [b"websocket", b"TLS/1.2"])
+@pytest.mark.parametrize("protocol", [b"websocket", b"TLS/1.0", b"TLS/1.2, websocket"])
 def test_an_upgrade_request_is_the_last_of_its_connection(
     tmp_path: Path, protocol: bytes, body: bytes
 ) -> None:
@@ -186,10 +186,12 @@ def test_input_behind_an_upgrade_request_does_not_reset_the_connection(tmp_path:
     Served(tmp_path, False).run(play)
 
 
-def test_an_offer_of_h2c_loses_no_request_and_changes_no_body_wherever_a_read_ends() -> None:
-    body = b"\r\nUpgrade: h2c\r\n" * 2
+@pytest.mark.parametrize("protocol", [b"h2c", b"TLS/1.2"])
+def test_an_ignored_offer_loses_no_request_and_changes_no_body_wherever_a_read_ends(protocol: bytes) -> None:
+    line = b"\r\nUpgrade: %b\r\n" % protocol
+    body = line * 2
     length = b"Content-Length: %d\r\n" % len(body)
-    sent = head(b"/", length + UPGRADE % b"h2c") + body + (head(b"/", length) + body) * 2
+    sent = head(b"/", length + UPGRADE % protocol) + body + (head(b"/", length) + body) * 2
 
     async def echo(request: web.BaseRequest) -> web.Response:
         return web.Response(body=(await request.read()).hex().encode())
@@ -205,12 +207,12 @@ def test_an_offer_of_h2c_loses_no_request_and_changes_no_body_wherever_a_read_en
         wire.close()
         return bytes(wire.sent)
 
-    offer = sent.index(b"\r\nUpgrade: h2c")
+    offer = sent.index(line)
     for cut in range(len(sent)):
         reply = asyncio.run(reply_to(sent[:cut], sent[cut:]))
         is_last = b"Connection: close" in reply
         assert reply.count(b"HTTP/1.") == reply.count(body.hex().encode()) == (1 if is_last else 3), cut
-        assert not is_last or 0 < cut < offer + 16
+        assert not is_last or 0 < cut < offer + len(line)
 
 
 @pytest.mark.parametrize("body", [b"0\r\nSum: 0\r\n\r\n", b"1\r\nx\r\n"], ids=["trailer", "incomplete"])

@@ -27,6 +27,10 @@ def port() -> Iterator[SimS3]:
         yield inside
 
 
+def test_a_signed_offer_of_tls_is_accepted_although_it_is_removed(port: SimS3) -> None:
+    assert port.ask("GET", "/box", {"Upgrade": "TLS/1.2"}).status == 200
+
+
 def refusal(port: SimS3, operation: str, **document: Any) -> str:
     body = Recorder().send(f"put_bucket_{operation}", Bucket="box", **document).body
     answer = port.ask("PUT", f"/box?{operation.removesuffix('_configuration')}", body=body)
