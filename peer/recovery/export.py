@@ -13,12 +13,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Self, assert_never
 
-from peer.errors import Corrupt, Invalid, NotFound
+from peer.errors import Corrupt, NotFound
 from peer.objects.compression import decompress_chunk
 from peer.objects.encryption.bucketkeys import KeyId, KeyRecord, column_of, key_row
 from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.encryption.customer import NONCE_BYTES
-from peer.objects.encryption.masters import Masters, MissingMaster, masters_in, sealed_by
+from peer.objects.encryption.masters import Masters, MissingMaster, read_masters, sealed_by
 from peer.objects.heads import INLINE, Bucket, Head, bucket_names
 from peer.objects.keyrows import (
     HeadRow,
@@ -60,9 +60,7 @@ class Export:
 
     def __init__(self, paths: Sequence[Path], master_file: Path | None = None) -> None:
         """Lock and open the directories. `master_file`: a file with the master keys that encrypted buckets need."""
-        self._masters = Masters(
-            () if master_file is None else masters_in(_text_of(master_file), str(master_file))
-        )
+        self._masters = Masters(() if master_file is None else read_masters(master_file, str(master_file)))
         self._ciphers: dict[KeyId, BucketCipher] = {}
         self._stack = ExitStack()
         self.disks: list[Disk] = []
@@ -216,11 +214,3 @@ def _current(found: KeyRow, payloads: Payloads) -> HeadRow | HistoryRow | None:
             return None
         case _:
             assert_never(found)
-
-
-def _text_of(file: Path) -> str:
-    """The content of the file with the master keys. Raises Invalid if it cannot be read."""
-    try:
-        return file.read_text("ascii", "replace")
-    except OSError as error:
-        raise Invalid(f"{file} cannot be read: {error.strerror}") from None

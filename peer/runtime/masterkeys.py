@@ -10,13 +10,11 @@ import os
 import shlex
 import subprocess
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Final
 
 from peer.accounts.mail.hook import environment
-from peer.base.textfile import plain_bytes
 from peer.errors import AtollError, Invalid, StartupError
-from peer.objects.encryption.masters import Masters, masters_in
+from peer.objects.encryption.masters import Masters, masters_in, read_masters
 from peer.runtime.settings import PeerConfig, is_initialised
 
 VARIABLE: Final = "ATOLL_ENCRYPTION_KEY"
@@ -24,7 +22,6 @@ COMMAND_S: Final = 30.0
 FILE_EVERY_S: Final = 10.0
 COMMAND_EVERY_S: Final = 300.0
 """How often the file, or the output of the command, is read again."""
-MOST_BYTES: Final = 64 * 1024
 
 
 def check(config: PeerConfig) -> None:
@@ -65,27 +62,16 @@ def _read(config: PeerConfig) -> list[bytes]:
     """Read the keys from the file, or else the command, or else VARIABLE; [] if none of them is given. A command may
     take COMMAND_S. Raises Invalid, whose message never contains what was read, but may quote the command's stderr."""
     if config.encryption_key_file is not None:
-        return masters_in(
-            _text_of(config.encryption_key_file), f"--encryption-key-file {config.encryption_key_file}"
-        )
+        return read_masters(config.encryption_key_file, f"--encryption-key-file {config.encryption_key_file}")
     if config.encryption_key_command:
         return masters_in(_printed_by(config.encryption_key_command), "what --encryption-key-command prints")
     given = os.environ.get(VARIABLE)
-    return masters_in(given.removeprefix("\ufeff"), VARIABLE) if given else []
+    return masters_in(given, VARIABLE) if given else []
 
 
-def _text_of(file: Path) -> str:
-    """The first MOST_BYTES of the key file. Raises Invalid if it cannot be read."""
-    try:
-        with file.open("rb") as opened:
-            return plain_bytes(opened.read(MOST_BYTES), str(file)).decode("ascii", "replace")
-    except OSError as error:
-        raise Invalid(f"--encryption-key-file {file} cannot be read: {error.strerror}") from None
-
-
-def _printed_by(command: str) -> str:
-    """Run the command without a shell and without the variables `ATOLL_*`, and return the first MOST_BYTES of its
-    stdout. Raises Invalid if it fails or takes longer than COMMAND_S."""
+def _printed_by(command: str) -> bytes:
+    """Run the command without a shell and without the variables `ATOLL_*`, and return its stdout. Raises Invalid
+    if it fails or takes longer than COMMAND_S."""
     if not command.strip():
         raise Invalid("--encryption-key-command is empty")
     try:
@@ -107,6 +93,4 @@ def _printed_by(command: str) -> str:
     if ended.returncode:
         message = ended.stderr.decode("utf-8", "replace").strip()[-200:]
         raise Invalid(f"--encryption-key-command ended with exit code {ended.returncode}: {message}")
-    return plain_bytes(ended.stdout[:MOST_BYTES], "the key of --encryption-key-command").decode(
-        "ascii", "replace"
-    )
+    return ended.stdout

@@ -15,16 +15,19 @@ import math
 import os
 import re
 from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
 from typing import Final
 
 from blake3 import blake3
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from peer.errors import AtollError, Corrupt, Unavailable, invalid_argument
+from peer.base.textfile import plain_bytes
+from peer.errors import AtollError, Corrupt, Invalid, Unavailable, invalid_argument
 
 FINGERPRINT_BYTES: Final = 8
 MAX_KEYS: Final = 16
+MAX_TEXT_BYTES: Final = 64 * 1024
 FIRST_KEY_STEPS: Final = (
     "the cluster has no master key. An operator makes one as Atoll's user, outside the data directories, with `(set -C;"
     " umask 077; openssl rand -hex 32 > master.key)`, keeps a copy, because encrypted objects are lost without it, and"
@@ -37,9 +40,20 @@ _FINGERPRINTS: Final = "atoll encryption at rest 1: fingerprint of a master key"
 _KEY: Final = re.compile(r"[0-9a-fA-F]{64}")
 
 
-def masters_in(text: str, source: str) -> list[bytes]:
+def read_masters(file: Path, source: str) -> list[bytes]:
+    """Read a file with master keys. Raises Invalid, which names `source`."""
+    try:
+        with file.open("rb") as opened:
+            return masters_in(opened.read(MAX_TEXT_BYTES), source)
+    except OSError as error:
+        raise Invalid(f"{source} cannot be read: {error.strerror}") from None
+
+
+def masters_in(text: str | bytes, source: str) -> list[bytes]:
     """Parse master keys. Errors name `source`, and never show the text."""
-    lines = [line.partition("#")[0].strip() for line in text.splitlines()]
+    if isinstance(text, bytes):  # comments may be in any code page
+        text = plain_bytes(text[:MAX_TEXT_BYTES], source).decode("ascii", "replace")
+    lines = [line.partition("#")[0].strip() for line in text.removeprefix("\ufeff").splitlines()]
     keys = [line for line in lines if line]
     if not keys or len(keys) > MAX_KEYS or not all(map(_KEY.fullmatch, keys)):
         raise invalid_argument(

@@ -7,6 +7,7 @@ here changes the machine.
 from __future__ import annotations
 
 import asyncio
+import os
 import shlex
 import socket
 from collections.abc import Iterable, Mapping, Sequence
@@ -17,6 +18,7 @@ from pathlib import Path
 from peer.alerts.receivers import addresses_in
 from peer.base.addresses import address_text, is_own
 from peer.base.rootkey import ROOT_OFF
+from peer.base.textfile import plain_bytes
 from peer.client.sync import Client
 from peer.errors import AtollError
 from peer.machine.disk_scan import DiskScan, scan_disks
@@ -190,7 +192,7 @@ def _read_secret(host: Host, name: str) -> str:
             )
             if not text:
                 return ""
-        return "\n".join(key.hex() for key in masters_in(text.removeprefix("\ufeff"), option))
+        return "\n".join(key.hex() for key in masters_in(text, option))
     if name == "alert":  # either the receivers themselves, or the path of a file with them
         text = _read_secret_file(host, value) if value.startswith("/") else value
         return ",".join(addresses_in(text, mails=True))
@@ -201,12 +203,12 @@ def _read_secret(host: Host, name: str) -> str:
 
 def _read_secret_file(host: Host, file: str) -> str:
     """Read files in /etc/atoll directly, and any other file as the owner of the data disk."""
-    text = (
-        Path(file).read_text()
+    content = (
+        Path(file).read_bytes()
         if Path(file).parent == system.ETC
-        else _run_as_disk_owner(host, "cat", "--", file)
+        else os.fsencode(_run_as_disk_owner(host, "cat", "--", file))
     )
-    return text.removeprefix("\ufeff").strip()
+    return os.fsdecode(plain_bytes(content, file)).strip()
 
 
 def _run_as_disk_owner(host: Host, *command: str) -> str:
