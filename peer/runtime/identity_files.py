@@ -72,6 +72,17 @@ def write_files(directory: DataDir, config: PeerConfig, me: str, epoch: Epoch) -
     write_options(directory, config, me)
 
 
+def warn_of_ignored_root_key(config: PeerConfig, epoch: Epoch) -> None:
+    """Users of MinIO expect that another key in the options replaces the old one."""
+    given = config.root_access_key, config.root_secret_key
+    if config.root_access_key and given != (epoch.root_access_key, epoch.root_secret_key):
+        log.warning(
+            "the given root key (ATOLL_ROOT_ACCESS_KEY, ATOLL_ROOT_SECRET_KEY, or their options) is not this cluster's,"
+            " and is ignored: it only sets the key of a new cluster. To replace the cluster's key, run"
+            " `atoll key root --replace`. Then update or remove these settings"
+        )
+
+
 def write_root_key(directory: DataDir, epoch: Epoch) -> None:
     """Write DIR/root.json."""
     directory.write_json(ROOT_FILE, _root_file(epoch))

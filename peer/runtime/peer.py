@@ -35,7 +35,7 @@ from peer.runtime.cluster_file import joined_at
 from peer.runtime.drain import close_ports, drain, drain_before_removal
 from peer.runtime.duplicate import Search
 from peer.runtime.housekeeping import do_housekeeping
-from peer.runtime.identity_files import write_files, write_root_key
+from peer.runtime.identity_files import warn_of_ignored_root_key, write_files, write_root_key
 from peer.runtime.resignation import Resignation
 from peer.runtime.segment_check import in_thread, open_segments
 from peer.runtime.settings import PeerConfig, is_initialised
@@ -147,6 +147,7 @@ class Peer:
         write_files(self._directory, config, self.me, self._replica.epoch)
         if parts.api_port is not None and self._directory.read_json(ROOT_FILE) is None:
             write_root_key(self._directory, self._replica.epoch)  # every disk of `atoll serve` has it
+        warn_of_ignored_root_key(config, self._replica.epoch)
         parts.keys.check_own_copy(OwnRows(self._replica, parts.rows))
         await parts.timekeeper.compare()  # before the first certificate and the first stamp
         self._secure()

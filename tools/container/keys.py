@@ -19,7 +19,7 @@ from pathlib import Path
 from peer.base.rootkey import new_root_key
 from peer.base.system import exists
 from peer.errors import AtollError, Invalid
-from peer.storage.datadir import KEY_FILE, ROOT_FILE
+from peer.storage.datadir import KEY_FILE, PEER_FILE, ROOT_FILE
 from peer.storage.durable import write_file
 from tools.clikit.exits import USAGE
 from tools.clikit.session import keys_in
@@ -47,7 +47,9 @@ def share(shared: Path, environment: Mapping[str, str]) -> dict[str, str]:
             write_file(shared / KEY_FILE, secrets.token_hex(32).encode() + b"\n")
     finally:
         os.close(lock)
-    found = keys_in(shared / ROOT_FILE) if exists(shared / ROOT_FILE) else ()
+    # Only founding needs the shared root key. A member gets the user's, if any, and warns if it is not the cluster's.
+    is_needed = exists(shared / ROOT_FILE) and not exists(own / PEER_FILE)
+    found = keys_in(shared / ROOT_FILE) if is_needed else ()
     return {"ATOLL_CLUSTER_KEY_FILE": str(shared / KEY_FILE), **dict(zip(_ROOT, found, strict=False))}
 
 

@@ -42,6 +42,16 @@ def test_the_key_of_a_data_volume_comes_before_a_new_one_and_no_root_key_is_inve
     assert {path.name: path.read_text() for path in shared.iterdir()} == {"cluster.key": "5a" * 32}
 
 
+def test_a_member_keeps_the_root_key_of_its_environment_so_that_it_can_warn_of_it(
+    tmp_path: Path, shared: Path
+) -> None:
+    own = {"ATOLL_DATA": str(tmp_path)}
+    share(shared, own | GIVEN)
+    (tmp_path / "peer.json").write_text("{}")
+    for given in ({}, dict.fromkeys(GIVEN, "another")):
+        assert list(share(shared, own | given)) == ["ATOLL_CLUSTER_KEY_FILE"]
+
+
 def test_half_a_root_key_is_refused_and_makes_no_keys(tmp_path: Path, shared: Path) -> None:
     with pytest.raises(Invalid, match="belong together"):
         share(shared, {"ATOLL_DATA": str(tmp_path), "ATOLL_ROOT_ACCESS_KEY": "admin"})
