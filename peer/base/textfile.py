@@ -58,3 +58,12 @@ def plain_bytes(content: bytes, name: str) -> bytes:
     if found is not None:
         raise Invalid(f"{name} is saved as {found}, from line 1 on; save it as UTF-8")
     return content.removeprefix(_MARK).replace(b"\r\n", b"\n").replace(b"\r", b"\n")
+
+
+def line_break_warnings(secret: str, what: str) -> list[str]:
+    """A warning for a password or other secret of several lines, which nobody can type at a prompt."""
+    if "\n" in secret:
+        return [
+            f"{what} has a line break, which counts as part of it; if you meant only the first line, remove the rest"
+        ]
+    return []

@@ -148,3 +148,10 @@ def parse_time(text: str | float, what: str = "the time") -> float:
     ):
         raise Invalid(f"{what} {text!r}: give seconds, or a number with a unit, as in 90s, 500ms, 2h or 7d")
     return sum(float(number) * _TIME_UNITS[unit] for number, unit in parts)
+
+
+def minutes_warnings(text: str, what: str) -> list[str]:
+    """A warning for a time such as `6M`, which other programs read as months. Beside hours or seconds, M is clear."""
+    if re.search(r"[0-9] ?M(?![A-Za-z])", text) and not re.search(r"(?i)[0-9] ?[hs]", text):
+        return [f"{what} {text.strip()}: M means minutes; for months give days, as in 180d"]
+    return []

@@ -21,6 +21,7 @@ from tests.support.console.browser import page_of, until, violations
 from tests.support.console.steps import PASSWORD, Owner, choose, enter, upload
 from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
+from tools.cli.data.cors_origins import as_browsers_send
 from tools.clikit.profiles import write_profile
 
 ROUTED = [one.name for one in SETTINGS if one.type is not None]
@@ -210,6 +211,23 @@ def test_every_setting_has_a_row_and_its_command_does_the_same(
         assert now != before and now == state_of(owner, twin), step
         before = now
     assert not (found := violations(page)), found
+
+
+def test_a_cors_origin_that_never_matches_is_shown_with_the_form_that_the_command_names(
+    signed_in: tuple[Page, Owner],
+) -> None:
+    page, owner = signed_in
+    bucket = new_bucket(owner)
+    odd = ["https://a.example/", "b.example", "http://c.example:80", "localhost:*", "*.d.example/x"]
+    put(owner, f"{bucket}/cors", {"rules": [{"origins": [*odd, "*.e.example", "null"], "methods": ["GET"]}]})
+    visit(page, f"~buckets/{bucket}", "never matches")
+    shown = re.findall("“([^“]+)” never matches: browsers send it as “([^“]+)”", page.inner_text("body"))
+    assert shown == [(origin, as_browsers_send(origin)) for origin in odd]
+    sites = press(page, "Add a rule: CORS").get_by_label("Sites")
+    sites.fill("f.example")
+    until(page, "Write it as “https://f.example”", "dialog .outcome")
+    sites.fill("https://f.example:443")
+    save(page, "browsers send it as “https://f.example”")
 
 
 def test_compression_is_switched_and_shows_what_it_saves(

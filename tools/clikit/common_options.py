@@ -6,7 +6,7 @@ A decorator adds them to a command. Their values are collected in one `Settings`
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from peer.base.textfile import read_text, text_of
+from peer.base.textfile import line_break_warnings, read_text, text_of
 from peer.errors import Invalid
 from tools.clikit.config_file import ConfigFile
 from tools.clikit.rules import excludes
@@ -43,6 +43,19 @@ class Folder(click.Path):
         return super().convert(value, param, ctx)
 
 
+def warn(warnings: Iterable[str]) -> None:
+    for warning in warnings:
+        click.echo(f"warning: {warning}", err=True)
+
+
+def warn_of_minutes(text: str, param: click.Parameter | None) -> None:
+    """Warn if the option's time may be meant as months. `atoll apply` has no `param`, and warns by itself."""
+    from peer.runtime.option import minutes_warnings  # imported here, as few commands get a time
+
+    if param is not None:
+        warn(minutes_warnings(text, param.opts[0]))
+
+
 class Seconds(click.FloatRange):
     """A time within bounds, in seconds or with a unit, as in 2m. `nan` is refused explicitly, as it passes the comparison
     with the bounds."""
@@ -56,9 +69,11 @@ class Seconds(click.FloatRange):
                 from peer.runtime.option import parse_time  # imported here, as few commands get a time
 
                 try:
-                    value = parse_time(value)
+                    seconds = parse_time(value)
                 except Invalid as problem:
                     self.fail(str(problem), param, ctx)
+                warn_of_minutes(value, param)
+                value = seconds
         number = super().convert(value, param, ctx)
         if number != number:
             self.fail(f"{value!r} is not a number of seconds", param, ctx)
@@ -218,3 +233,9 @@ def read_secret(name: str) -> str:
     if not text.strip():
         raise Invalid(f"{name} is empty; it should hold a secret key")
     return text.strip()
+
+
+def to_be_set(secret: str, what: str = "the password") -> str:
+    """Return a secret that is about to be set, after a warning if it has several lines."""
+    warn(line_break_warnings(secret, what))
+    return secret

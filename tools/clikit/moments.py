@@ -10,6 +10,7 @@ import click
 
 from peer.base.words import seconds_text
 from peer.errors import Invalid
+from tools.clikit.common_options import warn_of_minutes
 
 FORMS = (
     "'2026-12-24 18:00', 2026-12-24T17:00Z, 2026-12-24, 'yesterday 18:00', 'monday 9am', 18:00 or '2h ago'"
@@ -32,9 +33,11 @@ class PastTime(click.ParamType):  # type: ignore[type-arg]  # generic only in ne
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> datetime:
         """Parse the text. Whether it lies in the future is for the peer to say, by its own clock."""
         try:
-            return read_moment(str(value), datetime.now(UTC))
+            moment = read_moment(str(value), datetime.now(UTC))
         except Invalid as problem:
             self.fail(str(problem), param, ctx)
+        warn_of_minutes(str(value), param)
+        return moment
 
 
 def read_moment(text: str, now: datetime) -> datetime:

@@ -14,7 +14,7 @@ from peer.base.textfile import read_text
 from peer.base.words import seconds_text
 from peer.errors import Invalid
 from tools.clikit.candidates import providers
-from tools.clikit.common_options import DAY_S, Seconds, confirms, connects, lists
+from tools.clikit.common_options import DAY_S, Seconds, confirms, connects, lists, to_be_set
 from tools.clikit.output import Column, Prose, clean, emit, emit_one
 from tools.clikit.session import confirm, connect, note, read_secret
 
@@ -133,7 +133,9 @@ def _changes(given: dict[str, Any], secret_file: str | None, ca_file: str | None
     if "scopes" in changes:
         changes["scopes"] = " ".join(changes["scopes"]).replace(",", " ").split()
     if secret_file is not None:
-        changes["secret"] = secret_file and read_secret(os.path.expanduser(secret_file))
+        changes["secret"] = secret_file and to_be_set(
+            read_secret(os.path.expanduser(secret_file)), "the secret"
+        )
     if ca_file is not None:
         try:
             changes["ca"] = ca_file and read_text(Path(os.path.expanduser(ca_file)))

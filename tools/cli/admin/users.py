@@ -13,7 +13,7 @@ from peer.client.model import parse_time
 from tools.cli.admin.policies import at_creation, group_option, policy_option
 from tools.cli.admin.policy_files import names_in
 from tools.clikit.candidates import tenants, users
-from tools.clikit.common_options import confirms, connects, current, lists
+from tools.clikit.common_options import confirms, connects, current, lists, to_be_set
 from tools.clikit.limits import LIMITS, limits, limits_text
 from tools.clikit.output import Column, clean, emit, emit_one, time_text
 from tools.clikit.rules import COMMAND, Case, excludes, needs
@@ -243,9 +243,9 @@ def _password(file: str | None, prompt: str) -> str:
     import os
 
     if file is not None:
-        return read_secret(file)
+        return to_be_set(read_secret(file))
     if (given := os.environ.get("ATOLL_PASSWORD")) is not None:
-        return given
+        return to_be_set(given)
     if current().no_input or not sys.stdin.isatty():
         raise click.UsageError("a password is needed: --password-file FILE, or ATOLL_PASSWORD")
     return str(click.prompt(prompt, hide_input=True, confirmation_prompt=True, err=True))

@@ -128,7 +128,7 @@ class Comparison:
             text = entry.values.get("text" if entry.kind == POLICIES else "policy")
             if changes and entry.kind in (POLICIES, KEYS) and text and (warning := warning_about(text)):
                 changes.append(Change(warning))
-            return changes
+            return [*changes, *map(Change, entry.warnings)]
         except UnknownArgument as error:
             advice = "this peer is of an earlier version; upgrade all peers first"
             raise AtollError(f"{error}; {advice}", code="NotImplemented", status=501) from None

@@ -31,7 +31,8 @@ from peer.objects.versions.locks import Default
 from peer.runtime.option import parse_time
 from tools.cli.apply.tables import Table, as_flag, as_text, converted, error_context, suggestion, type_name
 from tools.cli.data import bucket_settings
-from tools.cli.data.aws_forms import Json, cors_from_aws, lifecycle_from_aws
+from tools.cli.data.aws_forms import Json, cors_from_aws, lifecycle_from_aws, with_cors_key
+from tools.cli.data.cors_origins import origin_warnings
 from tools.cli.data.lifecycle_words import null_warnings
 from tools.clikit.common_options import DAY_S
 from tools.clikit.config_file import option_keys
@@ -157,6 +158,8 @@ def _document(setting: Setting[Any], given: Any, bucket: str) -> Json | None:
             parse_json(given["policy"], "the policy")
     except RepeatedKey as error:
         given, repeat = json.loads(text), str(error)
+    if setting is CORS:
+        given = with_cors_key(given)
     if not isinstance(given, dict):
         raise Invalid(
             f"give a table, a text with a JSON object, or false to remove it, not {type_name(given)}"
@@ -170,6 +173,8 @@ def _document(setting: Setting[Any], given: Any, bucket: str) -> Json | None:
     _check(setting, value, bucket)
     shown: Json = setting.json.show(value) if setting.json else msgspec.to_builtins(value)
     if setting is LIFECYCLE and (warnings := list(null_warnings(given))):
+        shown = WithWarnings(shown, warnings)
+    if setting is CORS and (warnings := list(origin_warnings(shown))):
         shown = WithWarnings(shown, warnings)
     return Ambiguous(shown, repeat) if repeat else shown
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -24,6 +24,7 @@ from peer.accounts.principal import ROOT
 from peer.accounts.schema import TENANT_FIELDS, USER_FIELDS, Limits, checked
 from peer.accounts.signin.passwords import check_password
 from peer.api.arguments import decode
+from peer.base.textfile import line_break_warnings
 from peer.bucketsettings.table import checked_title
 from peer.client.methods.people import Grant
 from peer.errors import Invalid
@@ -53,6 +54,8 @@ class Entry:
     values: Mapping[str, Any] = field(default_factory=dict)
     secret: str | None = field(default=None, repr=False)
     """A key's or provider's secret, or a user's password."""
+    warnings: tuple[str, ...] = ()
+    """About values that are valid, but probably not meant."""
 
     @property
     def heading(self) -> str:
@@ -275,6 +278,10 @@ def _entries(file: Path) -> list[Entry]:
                 with error_context(f"{file}: {heading(kind, name)}"):
                     table = Table(kind, name, given, [*options, *others], file.absolute().parent)
                     entry = read(name, table, _split_names(table.options(options)))
+                    of_secret = line_break_warnings(
+                        entry.secret or "", "the password" if kind == USERS else "the secret"
+                    )
+                    entry = replace(entry, warnings=(*table.time_warnings(options), *of_secret))
                     decode({"bytes": entry.values.get("max_bytes")}, Limits, "quota")
                     first = entries.setdefault((kind, _name_key(kind, entry.name)), entry)
                     if first is not entry:

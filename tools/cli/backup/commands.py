@@ -64,7 +64,7 @@ class Keep(Seconds):
             self.fail(f"give a unit, as in {value.strip()}d for days", param, ctx)
         if weeks := re.fullmatch(r"(?i)\s*(\d{1,9})\s*w(?:eeks?)?\s*", str(value)):
             value = f"{7 * int(weeks[1])}d"
-        return super().convert(value, param, ctx)
+        return super().convert(str(value).lower(), param, ctx)  # `short_keep` warns of both 6m and 6M
 
 
 class Share(click.ParamType):  # type: ignore[type-arg]  # not generic in all versions of click

@@ -34,6 +34,14 @@ def cors_to_aws(cors: Json) -> Json:
     return {"CORSRules": rules}
 
 
+def with_cors_key(given: Any) -> Any:
+    """Put a bare list of CORS rules, as Amazon's console shows it, under the key that fits its field names."""
+    if not isinstance(given, list):
+        return given
+    is_ours = any(isinstance(rule, dict) and "origins" in rule for rule in given)
+    return {"rules" if is_ours else "CORSRules": given}
+
+
 def cors_from_aws(given: Json) -> Json:
     """The CORS rules of `aws s3api put-bucket-cors` as the API takes them. Raises Invalid."""
     rules = _list_field(_check_fields(given, "the document", "CORSRules"), "CORSRules")

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext, suppress
 from dataclasses import replace
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -17,11 +18,12 @@ from peer.client.profile import Profile
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Invalid, NotFound
 from tools.cli.admin.policy_files import policy_in
-from tools.cli.data.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from_aws
+from tools.cli.data.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from_aws, with_cors_key
+from tools.cli.data.cors_origins import origin_warnings
 from tools.cli.data.lifecycle_words import conditions, deletions, null_warnings
 from tools.cli.env_command import s3_access, s3_addresses
 from tools.clikit.candidates import buckets, targets, tenants
-from tools.clikit.common_options import confirms, connects, current, lists
+from tools.clikit.common_options import confirms, connects, current, lists, warn
 from tools.clikit.limits import LIMITS, limits, limits_text
 from tools.clikit.output import (
     Column,
@@ -212,11 +214,10 @@ def cors(name: str, source: str | None, remove: bool) -> None:
     if source is None and not remove:
         write(json.dumps(cors_to_aws(_get_setting(profile, name, "cors")), indent=2))
         return
-    rules = None if source is None else _read_object(source, '{"CORSRules": [...]}')
-    if rules is not None and "rules" not in rules:
-        with located(f"CORS rules of {name}"):
-            rules = cors_from_aws(rules)
+    rules = None if source is None else _read_cors(source, name)
     _set_setting(profile, name, "cors", rules)
+    if rules is not None:
+        warn(origin_warnings(rules))
     emit_done()
     note(f"the CORS rules of {name} were {'removed' if remove else 'set'}")
 
@@ -335,7 +336,9 @@ def setting(name: str, called: str, source: str | None, remove: bool) -> None:
     advice = "check the name (tagging, public-access-block, cors and so on)"
     if called in ("objects", "uploads", "versions"):  # their routes list things
         raise Invalid(f"a bucket has no setting {called!r}; {advice}")
-    value = None if source is None else _read_object(source, '{"tags": {...}}')
+    value = None
+    if source is not None:
+        value = _read_cors(source, name) if called == "cors" else _read_object(source, '{"tags": {...}}')
     try:
         with connect() as client:
             if value is None and not remove:
@@ -344,6 +347,8 @@ def setting(name: str, called: str, source: str | None, remove: bool) -> None:
             client.set_bucket_setting(name, called, value)
             if called == "lifecycle" and value is not None:
                 _note_deletions(client, name, value)
+            elif called == "cors" and value is not None:
+                warn(origin_warnings(value))
         emit_done()
     except Invalid as error:
         if error.code == "NoSuchPath":
@@ -590,9 +595,15 @@ def _open(client: Client, name: str) -> None:
     note(f"{name} is open; for its missing files, policy, quota and other settings, finish the restore")
 
 
-def _read_object(source: str, example: str) -> Json:
+def _read_cors(source: str, bucket: str) -> Json:
+    given = _read_object(source, '{"CORSRules": [...]}', with_cors_key)
+    with located(f"CORS rules of {bucket}"):
+        return given if "rules" in given else cors_from_aws(given)
+
+
+def _read_object(source: str, example: str, wrap: Callable[[Any], Any] = lambda given: given) -> Json:
     try:
-        rules = parse_json(read_json_text(source), name_of(source))
+        rules = wrap(parse_json(read_json_text(source), name_of(source)))
     except Invalid as problem:
         raise click.UsageError(f"--set: {problem}") from None
     if not isinstance(rules, dict):

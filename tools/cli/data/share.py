@@ -16,7 +16,7 @@ from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Denied, NotFound, UnknownArgument
 from tools.cli.data.describing import of_version
 from tools.clikit.candidates import objects
-from tools.clikit.common_options import LIFETIME, connects, current, lists
+from tools.clikit.common_options import LIFETIME, connects, current, lists, to_be_set
 from tools.clikit.habits import unknown_command
 from tools.clikit.limits import Size
 from tools.clikit.output import Column, clean, emit, emit_one, size_text, time_text, write
@@ -125,7 +125,7 @@ def create(
     lasts = None if life is None else timedelta(seconds=life)
     if whom is not None:
         return _share_with(bucket, key, whom, edit=edit, life=lasts, forever=forever)
-    secret = read_secret(password_file) if password_file is not None else None
+    secret = to_be_set(read_secret(password_file)) if password_file is not None else None
     if ask:
         secret = click.prompt("Password of the link", hide_input=True, confirmation_prompt=True, err=True)
     folder: dict[str, Any] = {"prefix": key and key.removesuffix("/") + "/"}

@@ -16,8 +16,8 @@ from peer.base.addresses import redacted
 from peer.base.imports import import_server
 from peer.base.system import exists, is_file
 from peer.runtime import settings
-from peer.runtime.option import Option
-from tools.clikit.common_options import Folder, current, lists, read_secret
+from peer.runtime.option import Option, minutes_warnings
+from tools.clikit.common_options import Folder, current, lists, read_secret, to_be_set, warn
 from tools.clikit.exits import USAGE
 from tools.clikit.output import Column, emit, note
 from tools.clikit.rules import needs
@@ -185,11 +185,15 @@ class Given:
             if value == "":
                 raise click.UsageError(f"{option.flag} is empty; give a value, or leave it out")
             given[field] = option.value(value) if option.unit else value
+            if option.metavar == "TIME":
+                warn(minutes_warnings(value, option.flag))
             self.sources[field] = _source(name)
         for field, variable in reversed(settings.SECRETS.items()):  # the order in which stdin is read
             file = options.get(_parameter(field))
             if secret := read_secret(file) if file else os.environ.get(variable):
-                given[field] = secret
+                given[field] = to_be_set(
+                    secret, f"the secret in {settings.OPTIONS[field].flag if file else variable}"
+                )
                 self.sources[field] = _source(_parameter(field)) if file else f"environment {variable}"
 
 

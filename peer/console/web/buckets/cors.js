@@ -12,12 +12,23 @@ import { linesOf, numberIn, othersStay, replaced, setting } from "./plan.js";
 
 const METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 
+/** The origin with a scheme, and without a path or the scheme's default port, as in cors_origins.py.
+ * @param {string} origin */
+function asBrowsersSend(origin) {
+  const [, given = "", host = ""] = origin.trim().match(/^(?:(.*?):\/\/)?([^/#,\s]*)/) ?? [];
+  const likely = /^(localhost|127\.0\.0\.1)\b|:80$/.test(host) ? "http" : "https";
+  const scheme = given || (/^(null$|[a-z-]*\*)/i.test(host) ? "" : likely); // a leading * covers the scheme
+  return (scheme && `${scheme}://`) + host.replace(scheme.toLowerCase() === "http" ? /:80$/ : /:443$/, "");
+}
+
 /** @param {Rule} rule */
 function words({ origins, methods, headers, exposed, max_age_s }) {
   const sent = !headers ? "" : headers.includes("*") ? " with any header" : ` with the headers ${listed(headers)}`;
   return `Pages of ${origins.includes("*") ? "any site" : listed(origins)} may send ${listed(methods)}${sent}.` +
     (exposed ? ` They may read ${listed(exposed)}.` : "") +
-    (max_age_s ? ` Browsers remember this for ${duration(max_age_s)}.` : "");
+    (max_age_s ? ` Browsers remember this for ${duration(max_age_s)}.` : "") +
+    origins.filter((one) => asBrowsersSend(one) !== one)
+      .map((one) => ` “${one}” never matches: browsers send it as “${asBrowsersSend(one)}”.`).join("");
 }
 
 /** @param {import("./known.js").Known} known @param {Rule | null} old @param {Rule | null} rule @returns {import("./plan.js").Plan} */
@@ -60,7 +71,7 @@ function edit(shown, old) {
       !old?.origins.includes(one) && !/^(\S+:\/\/[^\s/]+|\*[^\s/]*|null)$/.test(one)
     );
     if (odd) {
-      return { wrong: `“${odd}” is not a site. Write it as https://app.example.org, without a path.` };
+      return { wrong: `“${odd}” is not a site. Write it as “${asBrowsersSend(odd)}”.` };
     }
     if (Number.isNaN(rule.max_age_s)) return { wrong: "The seconds are a whole number." };
     return plan(known, old, rule);

@@ -1,0 +1,98 @@
+"""Which times, secrets and CORS origins get a warning, and that all readers of master keys agree."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from peer.bucketsettings.cors import CorsRule
+from peer.errors import AtollError, Invalid
+from peer.recovery.export import Export
+from peer.runtime import mail, masterkeys
+from peer.runtime.option import minutes_warnings
+from peer.runtime.settings import OPTIONS, PeerConfig
+from tests.support.cli.runner import Atoll, started_peers
+from tools.cli.data.cors_origins import as_browsers_send
+from tools.cli.setup import host, system
+
+ORIGINS = {
+    "https://app.example.org/": "https://app.example.org",
+    "https://app.example.org/index.html": "https://app.example.org",
+    "https://app.example.org:443": "https://app.example.org",
+    "http://app.example.org:80/": "http://app.example.org",
+    " https://app.example.org": "https://app.example.org",
+    "app.example.org": "https://app.example.org",
+    "app.example.org:443": "https://app.example.org",
+    "app.example.org:8443": "https://app.example.org:8443",
+    "localhost:3000": "http://localhost:3000",
+    "localhost:*": "http://localhost:*",
+    "*.example.org/": "*.example.org",
+}
+RIGHT = ["*", "null", "http*", "https://*", "http://a.example:443", "http://[::1]:8080", "tauri://localhost"]
+
+
+def test_only_a_capital_m_without_smaller_neighbours_looks_like_months() -> None:
+    assert all(minutes_warnings(text, "--for") for text in ("6M", "6 M", "1.5M", "1M15d", "6M ago"))
+    assert not any(
+        minutes_warnings(text, "--for") for text in ("6m", "6 MIN", "500MS", "1H30M", "1M30s", "6")
+    )
+
+
+def test_a_peer_warns_of_its_times_and_passwords(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    atoll, started = Atoll(tmp_path, monkeypatch), started_peers(monkeypatch)
+    peer = ("peer", "--data", "new", "--found")
+    for option in OPTIONS.values():
+        if option.metavar == "TIME":
+            assert f"warning: {option.flag} 6M: M means minutes" in atoll(*peer, option.flag, "6M").err
+    assert started[-1].session_most_s == 360
+    assert "warning" not in atoll(*peer, "--json-limit", "6M", "--session-life", "6m").err
+    (tmp_path / "two").write_text("first\nsecond\n")
+    said = atoll(*peer, "--first-user", "ann", "--first-user-password-file", "two").err
+    assert "--first-user-password-file has a line break" in said and "second" not in said
+    assert started[-1].first_user_password == "first\nsecond"
+
+
+def test_a_mail_password_of_several_lines_is_reported(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    (file := tmp_path / "password").write_text("first\nhunter2\n")
+    mail.carrier_of(PeerConfig(data=tmp_path, smtp="smtps://ann@localhost", smtp_password_file=file), None)
+    assert "has a line break" in caplog.text and "hunter2" not in caplog.text
+
+
+@pytest.mark.parametrize(("typed", "sent"), ORIGINS.items())
+def test_an_origin_that_never_matches_gets_a_form_that_does(typed: str, sent: str) -> None:
+    assert as_browsers_send(typed) == as_browsers_send(sent) == sent
+    header = sent.replace(":*", ":3000").replace("*", "https://www")
+    fits = [CorsRule(origins=[origin], methods=["GET"]).fits(header, "GET", []) for origin in (typed, sent)]
+    assert fits == [False, True]
+
+
+def test_origins_that_can_match_stay() -> None:
+    assert list(map(as_browsers_send, RIGHT)) == RIGHT
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "cp1252", "utf-16"])
+def test_the_server_export_and_setup_read_a_master_key_file_alike(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encoding: str
+) -> None:
+    monkeypatch.setattr(system, "ETC", tmp_path)
+    (file := tmp_path / "master.key").write_text(f"{'ab' * 32}\r\n# Zoë's\r\n", encoding)
+    machine: Any = SimpleNamespace(options={"encryption-key-file": str(file)}, variables={})
+
+    def export() -> None:
+        with pytest.raises(AtollError) as raised:  # the key is read before the directory
+            Export([tmp_path / "no disk"], file)
+        if "no disk" not in str(raised.value):
+            raise raised.value
+
+    config = PeerConfig(data=tmp_path / "data", encryption_key_file=file)
+    for read in (lambda: masterkeys._read(config), export, lambda: host._read_secret(machine, host.MASTER)):
+        if encoding == "utf-16":
+            with pytest.raises(Invalid, match="save it as UTF-8"):
+                read()
+        else:
+            read()
