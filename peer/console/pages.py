@@ -64,7 +64,7 @@ class Pages(NamedTuple):
 def pages() -> Pages:
     """Return the static files of the web console. They are read at the first call."""
     found = dict(_walk(resources.files("peer.console").joinpath("web"), ""))
-    index = found.pop(INDEX)
+    index = re.sub(rb"\n +", b"\n", found.pop(INDEX))
     sheets = found[SHEET].decode()
     found[SHEET] = _IMPORT.sub(lambda one: found.pop(f"style/{one[1]}").decode(), sheets).encode()
     found[SHEET] = _CSS_SPACE.sub(rb"\1\2\3\4", found[SHEET])
