@@ -18,7 +18,8 @@ VERSION-5  The removal of the current version is first written into the head, wh
 VERSION-6  A row is accepted again, above the unsettled head, before it becomes current. So a peer that removes the row
     at the same time either was first, or finds the row too young and reads the head again.
 VERSION-7  A peer replaces an unsettled head only if the head still has the token that the peer read.
-VERSION-8  Reads, listings and garbage collection ask the head first, then history.
+VERSION-8  Reads, listings and garbage collection ask the head first, then history. So a version that returns to the
+    head keeps its row.
 VERSION-9  Full disks cannot settle a head. A row may then be removed if it is older than the head's token, because it has
     not been accepted again for that head (VERSION-6). For a younger row the head first gets a new token (VERSION-7).
 
@@ -231,14 +232,14 @@ class History:
         so that listings need not skip it, or remove the null version that `written` has replaced."""
         above = NONE
         while written.is_marker or written.is_null:
-            read = await self._read_head(above)
+            read = await self._read_head(above, want_side=True)
             if read.payload != written.encode():
                 return
             if written.is_marker:
                 above = await self.keep(read)
             else:
                 verdict, _ = await self._alter(
-                    Row(NULL_COLUMN), read, partial(_judge_replaced, written), stands=written
+                    Row(NULL_COLUMN), read, partial(_judge_replaced, written, read.side), stands=written
                 )
                 above = verdict if isinstance(verdict, bytes) else NONE
             if not above:
@@ -549,9 +550,14 @@ def _judge_unchanged(
     return write if head.payload == expected and since in (None, head.ballot) else Keep
 
 
-def _judge_replaced(written: Head, row: Current) -> Verdict:
-    """Delete the old null version, but not a copy of `written`: the KEPT flag or a concurrent commit may rely on that."""
-    return UNCHANGED if row.payload is None or row.payload == copy_of(written) else Assign(None)
+def _judge_replaced(written: Head, side: bytes | None, row: Current) -> Verdict:
+    """Delete the old null version. A copy of `written` stays, and is updated if it is out of date: the KEPT flag, a
+    concurrent commit, or a collector that has read an earlier head (VERSION-8) may rely on it."""
+    if row.payload is None or row.payload == copy_of(written):
+        return UNCHANGED
+    if Head.decode(row.payload).holder == written.holder:
+        return Assign(copy_of(written), side)
+    return Assign(None)
 
 
 def _judge_update(change: Callable[[Head], Head], row: Current) -> Verdict:

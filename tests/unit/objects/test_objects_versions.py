@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 from itertools import permutations
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
@@ -15,13 +15,14 @@ from peer.objects.conditions import Conditions
 from peer.objects.heads import ENABLED, KEPT, NEVER, NULL, SUSPENDED, Unsettled
 from peer.objects.references import NAMING
 from peer.objects.store import DeleteMarker
-from peer.objects.versions.history import _judge_replaced, column_of, copy_of, decoded
+from peer.objects.versions.history import History, _judge_replaced, column_of, copy_of, decoded
 from peer.replication.env import durable
 from peer.replication.messages import ACCEPT, PREPARE
 from peer.replication.registers.acceptor import FULL_FOR_S
-from peer.replication.registers.coordinator import Assign
+from peer.replication.registers.coordinator import Assign, Current
 from tests.support.objects.versioned import KEY, Versioned, simulate
 from tests.support.replication.chunks import LARGE, Store, simulate_stores
+from tests.support.replication.collected import Collected
 from tests.support.replication.world import SimPeers, error_of
 from tests.support.waiting import until
 
@@ -356,7 +357,7 @@ def test_a_head_is_told_from_its_own_copy_and_from_a_later_put() -> None:
     async def scenario(world: SimPeers, it: Versioned) -> None:
         await it.put(it.a, LARGE)
         head, garbage = (await it.a.find("bucket", KEY)).head, Mock()
-        assert not isinstance(_judge_replaced(head, Mock(payload=copy_of(head))), Assign)
+        assert not isinstance(_judge_replaced(head, None, Mock(payload=copy_of(head))), Assign)
         commit = Commit(it.a._replica, Mock(), garbage, Mock(), KEY, HeadChange(head, None, None))
         await commit._finish(Mock(), Mock(payload=head.encode(), replaced=head.encode()), head, None)
         assert not garbage.replaced.called
@@ -410,6 +411,65 @@ def test_garbage_collection_finds_the_history_row_that_names_an_attempt() -> Non
         assert named == [False, True, False]
 
     simulate(scenario)
+
+
+def test_a_null_version_that_returns_to_the_head_is_not_found_dead() -> None:
+    """Goal (VERSION-8): the collector has read the head, and is late in reading history. Meanwhile the null version becomes
+    current again, gets other tags, and is tidied by upkeep. The collector must still find it."""
+
+    async def run(world: SimPeers, *stores: Store) -> None:
+        it = Versioned(stores)
+        await it.begin(NEVER)
+        await it.put(it.a, LARGE)
+        attempt = (await it.a.find("bucket", KEY)).head.attempt
+        await it.a.buckets.set_versioning("bucket", ENABLED)
+        newer = await it.put(it.a, b"newer")
+        history = await it.history(it.b)
+        states = Collected(stores[2], walks=False, naming=NAMING).attempts
+        named_elsewhere = states._named_elsewhere
+
+        async def late(pair: tuple[bytes, bytes], gate: int) -> bool:
+            await it.a.delete("bucket", KEY, version=newer)
+            await retag_without_updating_the_row(it, {"a": "b"})
+            await history.tidy((await it.b.find("bucket", KEY)).head)
+            return await named_elsewhere(pair, gate)
+
+        states._named_elsewhere = late  # type: ignore[method-assign]
+        assert await states.are_dead([(history.row, attempt)]) == [False]
+        assert (await it.b.find("bucket", KEY)).head.attempt == attempt
+
+    simulate_stores(run)
+
+
+@pytest.mark.parametrize("content", [b"inline", LARGE], ids=["inline", "chunks"])
+def test_a_null_version_is_kept_although_its_tags_change_while_it_is_replaced(content: bytes) -> None:
+    """Goal (VERSION-2): a put has copied the null version into history, and pauses. The tags change, upkeep tidies the key,
+    and the tags change back. The put then finds the head as it was, and relies on its copy."""
+
+    async def scenario(world: SimPeers, it: Versioned) -> None:
+        await it.put(it.a, content)
+        await retag_without_updating_the_row(it, {"a": "b"})
+        await it.a.buckets.set_versioning("bucket", ENABLED)
+        keep = History.keep
+
+        async def keep_and_pause(history: History, read: Current) -> bytes:
+            above = await keep(history, read)
+            await retag_without_updating_the_row(it, {"a": "other"})
+            await (await it.history(it.a)).tidy((await it.a.find("bucket", KEY)).head)
+            await retag_without_updating_the_row(it, {"a": "b"})
+            return above
+
+        with patch.object(History, "keep", keep_and_pause):
+            await it.put(it.b, b"newer")
+        assert await it.get(it.c, NULL) == content
+
+    simulate(scenario, NEVER)
+
+
+async def retag_without_updating_the_row(it: Versioned, tags: dict[str, str]) -> None:
+    """As if the peer died right after it changed the head."""
+    with patch.object(History, "note_copy", AsyncMock()):
+        await it.a.retag("bucket", KEY, tags)
 
 
 def test_on_full_disks_a_version_can_be_removed() -> None:

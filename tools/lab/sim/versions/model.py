@@ -573,9 +573,12 @@ def _replace(there: Value, by: Value, head: Reading) -> Answer:
 
 
 def _judge_replaced(mine: Version, row: Reading) -> Answer:
-    """Judges the row of null versions while `mine` is in the head: delete any other version. An exact copy of `mine`
-    stays there: the head may be marked as kept, and another coordinator may be about to replace it."""
-    return STANDS if row.value in (None, mine._replace(kept=False)) else Put(None)
+    """Judges the row of null versions while `mine` is in the head: delete any other version. A copy of `mine` stays
+    there, and is updated: the head may be marked as kept, and another coordinator or a collector may rely on the row."""
+    copy = mine._replace(kept=False)
+    if not isinstance(row.value, Version) or row.value == copy:
+        return STANDS
+    return Put(copy if row.value.place == mine.place else None)
 
 
 def _judge_retag(tag: int, row: Reading) -> Answer:
