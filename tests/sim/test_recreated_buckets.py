@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
@@ -11,6 +12,7 @@ import pytest
 from peer.objects.encryption.masters import Masters
 from peer.objects.heads import LIMITS, Bucket
 from peer.objects.writes import Writes, _has_new_limits
+from tests.support.dav.drives import api
 from tests.support.dav.inside import InsideDav
 from tests.support.dav.locks import lockinfo
 from tests.support.replication.repairing import Repairing, simulate
@@ -75,3 +77,22 @@ def test_a_webdav_lock_in_the_new_bucket_is_found(method):
         token = dav.ask("LOCK", "box/a", lockinfo("exclusive")).headers["lock-token"]
         headers = {"if": f"({token})"} if method == "PUT" else {"lock-token": token}
         assert dav.ask(method, "box/a", at=1, **headers).status == 204
+
+
+@pytest.mark.parametrize("allowed", ["s3:*", "s3:PutObject"])
+@pytest.mark.parametrize("locked", ["former", "new"])
+@pytest.mark.parametrize("method", ["PUT", "MKCOL", "LOCK"])
+def test_only_the_webdav_locks_of_the_new_bucket_forbid_a_change(method, locked, allowed):
+    with closing(InsideDav(peers=3)) as dav:
+        statement = {"Effect": "Allow", "Action": allowed, "Resource": "*"}
+        policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+        key = "{access_key}:{secret_key}".format(**api(dav, "POST", "keys", policy=policy))
+        if locked == "former":
+            assert dav.ask("LOCK", "box/", lockinfo()).status == 200
+        assert dav.ask("GET", "box/a", at=1).status == 404
+        dav.run(dav.objects.buckets.delete("box"))
+        dav.bucket("box")
+        if locked == "new":
+            assert dav.ask("LOCK", "box/", lockinfo()).status == 200
+        answer = dav.ask(method, "box/a", lockinfo() if method == "LOCK" else b"", at=1, key=key)
+        assert answer.status == (423 if locked == "new" else 201)

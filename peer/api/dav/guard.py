@@ -89,13 +89,22 @@ class Guard:
     async def need(self, place: Place, *, removes: bool = False, tokenless: bool = False) -> None:
         """Raise Conflict (423) if a lock forbids the change. `removes`: the name goes, with all below it. `tokenless`: the
         sender's own locks forbid nothing."""
+        call = self._call
+        if call.principal.limits and not await visible.may_list(call, place.bucket, place.name):
+            # This sender may have read no object, so no owner has refused the record of a deleted bucket.
+            await bucket_id(call, place.bucket, fresh=True)
         self._needs.append((place, removes, tokenless))
         await self._check(place, removes, tokenless)
 
     async def _check(self, place: Place, removes: bool, tokenless: bool) -> None:
+        gate = self._call.context.gate
+        known = gate.cached(place.bucket)
         if not (locks := _near(await self._read(place.bucket), place)):
             return
         entry = await find(self._call, place)
+        if gate.cached(place.bucket) != known:  # the locks may be those of a deleted bucket
+            self._locks[place.bucket] = await locks_in(self._call, place.bucket)
+            locks = _near(self._locks[place.bucket], place)
         keys = {place.key} if not place.slash else set()
         if entry is None or entry.is_folder:
             keys.add(place.prefix)
