@@ -162,6 +162,14 @@ class Round(Answers, Generic[R]):
             self._settle()
         return self.future
 
+    def repeat_after(self, refusal: Refusal) -> None:
+        """For a round with one member: if this was its last answer, ask it again, with a new `future`."""
+        if self.refusals and not (self.sent or self.oks or self.silent):
+            member, last = self.refusals[-1]
+            if last == refusal:
+                self.future = self.env.future()
+                self.start([member])
+
     @property
     def reply(self) -> R:
         """The first OK reply. There must be one."""

@@ -263,11 +263,11 @@ class _Request:
         """Distribute the answer to the shards, once it has arrived. Further calls do nothing."""
         if self.collected or not self.round.future.done():
             return
-        self.collected = True
         if not self.round.oks:
             for shard in self.batch:
                 shard.has_failure = True
             return
+        self.collected = True
         for shard, answer in zip(self.batch, self.round.reply.items, strict=True):
             if self.second:
                 shard.answers[self.member] = ShardRows.of(answer)
@@ -363,12 +363,7 @@ class Scans:
                 seek.rounds, lambda: seek.has_majorities() or seek.lacks_index()
             ):
                 raise _NoMajority(seek.rounds)
-            # A new owner that is not clean would refuse a scan as well, which costs cold disks far more.
-            patience_s = READING_S if seek.is_only_unclean() else 2 * WALK_S
-            if not (
-                seek.has_majorities()
-                or await self._wait_briefly(seek.rounds, seek.has_majorities, patience_s)
-            ):
+            if not (seek.has_majorities() or await self._wait_briefly(seek.rounds, seek.has_majorities)):
                 return None
         merged = seek.judge()
         if (merged is None or merged.unsure) and not seek.has_all():
@@ -511,10 +506,8 @@ class Scans:
             else self._wait_until(rounds, collect, timeout_s)
         )
 
-    async def _wait_briefly(
-        self, rounds: list[Round[R]], enough: Callable[[], bool], patience_s: float = 2 * WALK_S
-    ) -> bool:
-        """Wait HEDGE_S for `enough()`. Live owners get `patience_s` more, because another owner's disk would be as cold."""
+    async def _wait_briefly(self, rounds: list[Round[R]], enough: Callable[[], bool]) -> bool:
+        """Wait HEDGE_S for `enough()`. Live owners get the time of a walk, because another owner's disk would be as cold."""
         if await self._wait_until(rounds, enough, HEDGE_S):
             return True
         if not (awaited := _awaited(rounds)):
@@ -522,7 +515,7 @@ class Scans:
         alive = self._ping(awaited)
         if await self._wait_until(rounds, enough, HEDGE_S):
             return True
-        return len(alive.oks) == len(awaited) and await self._wait_until(rounds, enough, patience_s)
+        return len(alive.oks) == len(awaited) and await self._wait_until(rounds, enough, 2 * WALK_S)
 
     def _ping(self, members: list[str]) -> Round[EpochOk]:
         """Send the members a message that needs no disk, to learn which are alive."""
@@ -531,12 +524,15 @@ class Scans:
         return alive
 
     async def _wait_while_alive(self, rounds: list[Round[R]], enough: Callable[[], bool]) -> bool:
-        """Wait SCAN_S for `enough()`, and up to READING_S while an owner that has not answered is alive."""
-        until_s = self._env.awake.now() + READING_S  # a message to this peer itself has no deadline
+        """Wait SCAN_S for `enough()`, and up to READING_S while an owner that has not answered is alive. Its disk may
+        hang, so new owners that had yet to clean their shards are asked again meanwhile."""
+        until_s = self._env.awake.now() + READING_S  # a message to this peer itself has a longer deadline
         if await self._wait_until(rounds, enough, SCAN_S / 2):
             return True
         while awaited := _awaited(rounds):
             alive = self._ping(awaited)
+            for round_ in rounds:
+                round_.repeat_after(messages.UNCLEAN)
             if await self._wait_until(rounds, enough, SCAN_S / 2):
                 return True
             while not (alive.oks or alive.future.done()):  # a far owner's answer may be in a queue (LINK-6)

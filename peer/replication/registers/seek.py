@@ -328,12 +328,10 @@ class Seek:
         round_.start([member])
 
     def lacks_index(self) -> bool:
-        """Whether an owner has abstained or has another epoch. It might still answer a scan of its rows."""
-        return any(r.refused_with(ABSTAIN) or r.refused_with(messages.STALE) for r in self.rounds)
-
-    def is_only_unclean(self) -> bool:
-        """Whether all refusals so far are of new owners that have yet to clean their shards."""
-        return all(refusal == messages.UNCLEAN for r in self.rounds for _, refusal in r.refusals)
+        """Whether an owner has abstained or has another epoch, and might still answer a scan of its rows. A new owner
+        that has yet to clean its shards would refuse that as well."""
+        refusals = [refusal for r in self.rounds for _, refusal in r.refusals if refusal != messages.UNCLEAN]
+        return any(refusal.status in (ABSTAIN, messages.STALE) for refusal in refusals)
 
     def has_majorities(self) -> bool:
         """Whether a majority of each shard's owners has answered (SEEK-2)."""

@@ -12,10 +12,12 @@ from hypothesis import strategies as st
 from peer.errors import Unavailable
 from peer.replication import replica
 from peer.replication.agreement.proposals import renumbered
+from peer.replication.healing.transition import Transition
 from peer.replication.keys import OBJECT, Space, gate_key_of
 from peer.replication.messages import ACCEPT, NO_GATE, PREPARE, SCAN, SEEK, TICKET
 from peer.replication.registers.coordinator import Assign
 from peer.replication.registers.gates import OPEN, gate_payload
+from peer.replication.registers.scan import SCAN_S
 from peer.replication.registers.seek import View
 from peer.replication.registers.tickets import LEASE_S
 from peer.replication.value import OP_IDS_KEPT, names_operation, reaches_back_to, wrap
@@ -188,6 +190,22 @@ def test_a_request_waits_until_a_new_owner_has_cleaned_its_partition(request_of,
     simulate(scenario, 4)
 
 
+async def listable_while_draining(peers):
+    """Store some keys, and begin to remove the last peer. No new owner cleans. Return the key space and the keys."""
+    gateway, space = peers[0], Space(OBJECT, b"unfilled", 64, 8)
+    change = gateway.replica.registers.change
+    for shard in range(space.shards):
+        await change(gate_key_of(space.prefix(shard)), lambda _: Assign(gate_payload(OPEN, 1)))
+    keys = [b"%02d" % number for number in range(40)]
+    for key in keys:
+        await change(space.row_key(key), lambda _: Assign(b"v"), gate=1)
+    joint = joint_of(gateway.replica.epoch, removed(gateway.replica.epoch, peers[-1].id))
+    for peer in peers:
+        peer.replica.acceptor.index.ready = True
+        await peer.replica.epochs.install(joint)
+    return space, keys
+
+
 @pytest.mark.parametrize("view", [None, View()], ids=["rows", "index"])
 @pytest.mark.parametrize("fetch_s", [0.0, 4.0])
 def test_a_listing_needs_no_new_owner_while_the_old_ones_answer(view, fetch_s, monkeypatch):
@@ -197,17 +215,8 @@ def test_a_listing_needs_no_new_owner_while_the_old_ones_answer(view, fetch_s, m
         return lambda *args, **more: world.loop.call_later(fetch_s, partial(answer, *args, **more))
 
     async def scenario(world, *peers):
-        gateway, space = peers[0], Space(OBJECT, b"unfilled", 64, 8)
-        change = gateway.replica.registers.change
-        for shard in range(space.shards):
-            await change(gate_key_of(space.prefix(shard)), lambda _: Assign(gate_payload(OPEN, 1)))
-        keys = [b"%02d" % number for number in range(40)]
-        for key in keys:
-            await change(space.row_key(key), lambda _: Assign(b"v"), gate=1)
-        joint = joint_of(gateway.replica.epoch, removed(gateway.replica.epoch, peers[-1].id))
-        for peer in peers:
-            peer.replica.acceptor.index.ready = True
-            await peer.replica.epochs.install(joint)
+        gateway = peers[0]
+        space, keys = await listable_while_draining(peers)
         for name in ("answer_scan", "answer_seek"):
             monkeypatch.setattr(replica, name, delayed(world, getattr(replica, name)))
         began = world.now
@@ -216,6 +225,33 @@ def test_a_listing_needs_no_new_owner_while_the_old_ones_answer(view, fetch_s, m
             key for key, _ in page.entries
         ] == keys and world.now - began < 2 * fetch_s + replica.POSTPONE_S
         assert gateway.replica.scans.counts["by_index"] == (view is not None)
+
+    simulate(scenario, 4)
+
+
+@pytest.mark.parametrize("view", [None, View()], ids=["rows", "index"])
+@pytest.mark.parametrize("clean_s", [1.5, 4.0])
+@pytest.mark.parametrize("hanging", [0, 1], ids=["own disk", "another disk"])
+def test_a_listing_asks_new_owners_again_while_a_disk_hangs(view, clean_s, hanging, monkeypatch):
+    async def scenario(world, *peers):
+        space, keys = await listable_while_draining(peers)
+        hung = peers[hanging].replica.rows
+
+        def unless_hung(answer):
+            return lambda *args, **more: None if hung in args[:2] else answer(*args, **more)
+
+        async def clean():
+            await asyncio.sleep(clean_s)
+            for peer in peers:
+                await Transition(peer.replica, peer.rows, lambda gone: 0).step_while_paused()
+
+        for name in ("answer_scan", "answer_seek"):
+            monkeypatch.setattr(replica, name, unless_hung(getattr(replica, name)))
+        began, cleaning = world.now, asyncio.ensure_future(clean())
+        page = await peers[0].replica.scans.page(space, b"", b"", 1000, 1, view=view)
+        assert [key for key, _ in page.entries] == keys
+        assert world.now - began < clean_s + 2 * SCAN_S
+        await cleaning
 
     simulate(scenario, 4)
 
