@@ -14,6 +14,7 @@ from peer.errors import Unavailable
 from peer.objects.events import WRITE_S, Announcement, place_in_row
 from peer.objects.notifications import RULES, stored
 from peer.replication.ballot import counter_of
+from peer.replication.registers.turns import MAX_WAIT_S
 from tests.support.replication.coder_world import BUCKET
 from tests.support.replication.repairing import Repairing, simulate
 from tools.lab.sim.objects.notified import RULE
@@ -113,5 +114,16 @@ def test_without_a_majority_a_request_still_fails_soon_after_the_pause(work):
         peer.resume()
         await asyncio.sleep(8.0)
         assert isinstance(request.exception(), Unavailable)
+
+    simulate(scenario, 3, None)
+
+
+def test_requests_that_wait_for_a_busy_key_outlast_a_long_pause():
+    async def scenario(cluster: Repairing) -> None:
+        async def puts(store: Store) -> None:
+            await asyncio.gather(*(put(cluster, store) for _ in range(3)))
+
+        cluster.cluster.network.rule = lambda *_: DELAY_S
+        await pause_at_each_step(cluster, puts, MAX_WAIT_S + 5)
 
     simulate(scenario, 3, None)

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 
 from peer.errors import Unavailable
-from peer.replication.env import Env
+from peer.replication.env import Cancellable, Env
 from peer.replication.registers.tickets import Ticket
 
 MAX_WAITING = 256
@@ -49,7 +49,7 @@ class Turn:
         task, arrived_s = asyncio.current_task(), self._env.awake.now()
         if task is not self._task:
             if self._key in self._turns:
-                await self._wait()
+                await self._wait(arrived_s + MAX_WAIT_S)
                 self.lost_s = self._env.awake.now() - max(self._progress_s, arrived_s)
                 if self.lost_s > MAX_LOST_S:
                     self._release()
@@ -70,14 +70,21 @@ class Turn:
         if not self._depth:
             self._release()
 
-    async def _wait(self) -> None:
+    async def _wait(self, until_s: float) -> None:
         if len(self._waiting) >= MAX_WAITING:
             raise busy_key()
         granted = self._env.future()
         self._waiting.append(granted)
-        timer = self._env.call_later(
-            MAX_WAIT_S, lambda: None if granted.done() else granted.set_result(False)
-        )
+        timer: Cancellable
+
+        def expire() -> None:
+            nonlocal timer
+            if (left_s := until_s - self._env.awake.now()) > 0.001:  # this process was paused
+                timer = self._env.call_later(left_s, expire)
+            elif not granted.done():
+                granted.set_result(False)
+
+        timer = self._env.call_later(MAX_WAIT_S, expire)
         try:
             if not await granted:
                 raise busy_key()

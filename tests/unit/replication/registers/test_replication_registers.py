@@ -363,10 +363,11 @@ def test_a_waiter_that_times_out_just_as_the_key_is_released_gets_slow_down() ->
             async with a.replica.registers.turn(KEY):
                 await a.env.sleep(seconds)
 
-        holder = asyncio.ensure_future(hold(turns.MAX_WAIT_S - 1))
+        holder = asyncio.ensure_future(hold(turns.MAX_WAIT_S - 0.1))
         await asyncio.sleep(0)
-        a.env.pause()  # so that both timers run at once
-        world.loop.call_later(turns.MAX_WAIT_S + 1, a.env.resume)
+        # Both timers run at once, after a stall that is too short to count as a pause.
+        world.loop.call_later(turns.MAX_WAIT_S - 0.2, a.env.pause)
+        world.loop.call_later(turns.MAX_WAIT_S + 0.1, a.env.resume)
         assert (await error_of(hold(0))).code == "SlowDown"
         await holder
         assert not a.replica.registers._turns
