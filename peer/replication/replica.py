@@ -34,7 +34,17 @@ from peer.replication.agreement.proposals import Proposals, RingRefused
 from peer.replication.agreement.sizes import copy_size
 from peer.replication.copying.reconcile import Copies
 from peer.replication.copying.registersync import RegisterDataset
-from peer.replication.env import Done, Env, Network, Reply, RowStore, answer_later, durable, once, warm_rows
+from peer.replication.env import (
+    Cancellable,
+    Done,
+    Env,
+    Network,
+    Reply,
+    RowStore,
+    answer_later,
+    durable,
+    warm_rows,
+)
 from peer.replication.garbage.attempts import Attempts
 from peer.replication.keys import partition_in
 from peer.replication.messages import REGISTERS, Answer, Handler, Kind, M, Message, R, Stale, own
@@ -59,6 +69,8 @@ _MERGED = b"merged"
 _UNCLEAN, _ANSWERS = 1, 2
 """States of a partition on this peer: a new owner for which PROGRESS-1 does not hold yet, and an owner that answers. 0:
 this peer is no owner."""
+MIN_OWN_DEADLINE_S = 20.0
+"""How long this peer waits at least for an answer from itself. Its disk may be slow, and be the only one."""
 POSTPONE_S = 1.0
 """The longest that a message about rows waits while this peer stores an epoch, or cleans a new partition."""
 DIVERGED_S = 900.0  # how long status names a peer that has refused to rejoin
@@ -412,13 +424,29 @@ class Replica:
         """Send a message to a member. `done` gets the reply or the error. A failure is not raised, because the caller
         may have sent the same message to other members already.
 
-        A message to this peer itself does not use the network and has no deadline. Its `done` may run before this
-        returns. If such a message is malformed, ProtocolError may be raised.
+        A message to this peer itself does not use the network, and gets at least MIN_OWN_DEADLINE_S. Its `done` may run
+        before this returns. If such a message is malformed, ProtocolError may be raised.
         """
         if member == self.me:
-            self.handle(self.me, own(message), once(done))
+            self._ask_itself(own(message), max(deadline_s, MIN_OWN_DEADLINE_S), done)
         else:
             self._net.call(member, message, deadline_s, done)
+
+    def _ask_itself(self, message: Message, deadline_s: float, done: Done) -> None:
+        is_answered = False
+        timer: Cancellable | None = None
+
+        def reply(answer: Any) -> None:
+            nonlocal is_answered
+            if timer is not None:
+                timer.cancel()
+            if not is_answered:
+                is_answered = True
+                done(answer)
+
+        self.handle(self.me, message, reply)
+        if not is_answered:  # most reads are answered at once, and need no timer
+            timer = self.env.call_later(deadline_s, lambda: reply(Unavailable("no answer in time")))
 
     def handle(self, sender: str, message: Message, reply: Reply[Any], fetches: int = 0) -> None:
         """Answer one message from the member `sender` ("" for a peer that has yet to join). `reply` is called at once

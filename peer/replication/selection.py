@@ -191,7 +191,8 @@ class Lateness:
 
 
 class LastHeard:
-    """When each owner last completed a transfer, or bytes of a transfer with it moved."""
+    """When each owner last completed a transfer, or bytes of a transfer with it moved. Times are those of `Env.awake`,
+    because a paused process can hear nobody."""
 
     def __init__(self, env: Env) -> None:
         self.env = env
@@ -199,13 +200,11 @@ class LastHeard:
 
     def note(self, owner: str) -> None:
         """The owner has just made progress."""
-        self._last_s[owner] = self.env.now()
+        self._last_s[owner] = self.env.awake.now()
 
     def silent_s(self, owner: str, since_s: float) -> float:
-        """Seconds since the owner last made progress, or since `since_s`, the start of the operation, if that is later.
-        The count begins anew after a pause of this process, which could hear nobody."""
-        since_s = max(since_s, self.env.awake.resumed_s())
-        return self.env.now() - max(since_s, self._last_s.get(owner, since_s))
+        """Seconds since the owner last made progress, or since `since_s`, the start of the operation, if that is later."""
+        return self.env.awake.now() - max(since_s, self._last_s.get(owner, since_s))
 
 
 class Watchdog:
@@ -230,8 +229,7 @@ class Watchdog:
         self._pending = pending
         self._needed = needed
         self._give_up = give_up
-        self._since_s = heard.env.now()
-        heard.env.awake.now()  # the clock notices pauses only while it is in use
+        self._since_s = heard.env.awake.now()
         self._timer: Cancellable | None = heard.env.call_later(SILENT_S, self._look)
 
     def _look(self) -> None:

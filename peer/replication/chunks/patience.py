@@ -60,7 +60,7 @@ class Load:
 
     def is_busy(self, member: str, since_s: float) -> bool:
         """Whether a member that has not answered since `since_s` is merely busy, and so worth waiting for (BUSY-1)."""
-        waited_s = self.env.now() - since_s
+        waited_s = self.env.awake.now() - since_s
         if (
             waited_s >= MAX_WAIT_S
             or not self._is_healthy(member)
@@ -101,7 +101,7 @@ class Patience:
         self, load: Load, min_s: float, pending: Callable[[], Iterable[str]], on_expiry: Callable[[], object]
     ) -> None:
         self._load, self._pending, self._on_expiry = load, pending, on_expiry
-        self._since_s, self._silence_s = load.env.now(), min_s - EARLY_S
+        self._since_s, self._silence_s = load.env.awake.now(), min_s - EARLY_S
         self._timer = load.env.call_later(min_s, self._check)
 
     def _check(self) -> None:

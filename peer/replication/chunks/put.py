@@ -72,7 +72,7 @@ class Put:
         self._future = shared.env.future()
         self._held_back = False  # this peer stores its own copy only if it is needed for the quorum
         self._cancelled = False
-        self._began_s = shared.env.now()
+        self._began_s = shared.env.awake.now()
         self._receipts = receipts
         self._receipt: Receipt | None = None
         if receipts is not None:
@@ -270,7 +270,7 @@ class Put:
         self._shared.stragglers.prompt(member)
         self._shared.load.stored(member, self._length)
         if not self._stored_on and member == slot:
-            self._shared.load.note_fastest_time(self._shared.env.now() - self._began_s)
+            self._shared.load.note_fastest_time(self._shared.env.awake.now() - self._began_s)
         self._stored_on[member] = slot
         if not self._future.done() and self._quorum.is_met(self._stored_on):
             self._has_quorum = True

@@ -62,7 +62,7 @@ class Confirmation:
         """The members that did not answer within SILENT_S."""
         self.saw_full_disk = False
         self._changed = Signal(shared.env)
-        self._active_s = shared.env.now()
+        self._active_s = shared.env.awake.now()
         self._is_gathering = any(receipt.pending for receipt in receipts)
         if self._is_gathering:
             shared.env.call_later(GATHER_S, self._ask_all)
@@ -75,7 +75,7 @@ class Confirmation:
         env = self._shared.env
         while True:
             lacking = [receipt for receipt in self._receipts if not receipt.enough(receipt.durable)]
-            remaining_s = max(self._active_s, env.awake.resumed_s()) + LATE_S - env.now()
+            remaining_s = self._active_s + LATE_S - env.awake.now()
             if not any(_is_worth_waiting(receipt, is_late=remaining_s <= 0) for receipt in lacking):
                 return list(dict.fromkeys(receipt.name for receipt in lacking))
             timer = env.call_later(max(remaining_s, GATHER_S), self._changed.set)
@@ -97,7 +97,7 @@ class Confirmation:
                 receipt.deferred.remove(member)
                 to_confirm.setdefault(member, []).append(receipt)
         for member, receipts in to_confirm.items():
-            self._active_s = self._shared.env.now()
+            self._active_s = self._shared.env.awake.now()
             self._shared.env.spawn(self._confirm(member, receipts), "confirmation")
         self._changed.set()
 
@@ -111,7 +111,7 @@ class Confirmation:
             shared.counts["confirmed"] += len(confirmed)
             self.saw_full_disk |= any(isinstance(error, Full) for error in failures.values())
             if not isinstance(failures.get(writes[0]), Unavailable):
-                self._active_s = shared.env.now()
+                self._active_s = shared.env.awake.now()
             elif shared.env.now() - began_s >= SILENT_S - 0.01:
                 self.silent.add(member)
                 shared.stragglers.late(member)

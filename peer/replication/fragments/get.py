@@ -118,7 +118,7 @@ class Gather:
         self._parity: Lease | None = None
         self._timer: Cancellable | None = None
         self._changed = Signal(shared.env)
-        self._began_s = shared.env.now()
+        self._began_s = shared.env.awake.now()
 
     async def run(self, chunk: Lease) -> bool:
         """Return whether it succeeded. Then the lease's data is the verified chunk, or the wanted range of it."""

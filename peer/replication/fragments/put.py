@@ -163,7 +163,7 @@ class FragmentPut:
         self._outcome: bool | None = None
         self._changed = Signal(shared.env)
         self._behind: Cancellable | None = None
-        self._began_s = self._sent_s = shared.env.now()
+        self._began_s, self._sent_s = shared.env.awake.now(), shared.env.now()
 
     async def run(self, lease: Lease) -> bool:
         """Return whether enough fragments are durable. The lease stays the caller's; transfers share it."""

@@ -393,3 +393,12 @@ async def error_of(work: Awaitable[Any]) -> AtollError:
     except AtollError as error:
         return error
     raise AssertionError(f"no error, but {result!r}")
+
+
+async def stall_repeatedly(env: SimEnv, times: int) -> None:
+    """Let a peer run for one second, and pause it for five."""
+    for _ in range(times):
+        await asyncio.sleep(1.0)
+        env.pause()
+        await asyncio.sleep(5.0)
+        env.resume()

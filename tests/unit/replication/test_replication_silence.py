@@ -7,11 +7,12 @@ from collections.abc import Awaitable
 
 import pytest
 
-from peer.errors import Unavailable
+from peer.errors import Unavailable, UnknownOutcome
+from peer.replication.replica import MIN_OWN_DEADLINE_S
 from peer.replication.selection import SILENT_S, LastHeard, Watchdog
 from peer.rpc.bulksocket import LONGEST_S
 from tests.support.replication.chunks import CHUNK_BYTES, Store, name_of, simulate_stores
-from tests.support.replication.world import SimPeers, error_of, simulate
+from tests.support.replication.world import SimPeers, error_of, simulate, stall_repeatedly
 from tests.support.waiting import until
 
 SIZES = pytest.mark.parametrize("size", [1000, CHUNK_BYTES])
@@ -125,3 +126,33 @@ def test_the_watchdog_gives_up_only_when_too_few_needed_owners_were_heard(surplu
         watch.end()
 
     simulate(scenario)
+
+
+def test_repeated_pauses_do_not_keep_the_watchdog_from_giving_up() -> None:
+    async def scenario(world: SimPeers, *_: object) -> None:
+        env, given_up = world.peers[0].env, []
+        Watchdog(LastHeard(env), lambda: ["silent"], lambda: 1, lambda: given_up.append(True))
+        await stall_repeatedly(env, 1)
+        assert not given_up
+        await stall_repeatedly(env, 4)
+        assert given_up
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("request_kind", ["change", "reference"])
+def test_a_request_fails_when_it_needs_its_own_disk_and_that_hangs(request_kind: str) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
+        await a.put(b"chunk")
+        await a.peer.put(b"1")
+        for store in (a, b):
+            store.peer.rows.traits.motor.spin_down(3600, cached=True)
+        began_s = world.now
+        if request_kind == "change":
+            assert isinstance(await error_of(a.peer.put(b"2")), UnknownOutcome)
+        else:
+            refer = a.chunks.refer_all([name_of(b"chunk")], b"attempt2", b"back")
+            assert isinstance(await error_of(refer), Unavailable)
+        assert world.now - began_s < MIN_OWN_DEADLINE_S + 2 * SILENT_S + 1
+
+    simulate_stores(scenario)

@@ -23,7 +23,7 @@ from peer.replication.messages import CONFIRM, STALE, ConfirmOk
 from peer.rpc.bulksocket import FRAGMENT_KINDS
 from tests.support.replication.chunks import Store, name_of, owners_first, simulate_stores
 from tests.support.replication.fragments import DATA, believe_dead, set_code, simulate_coded
-from tests.support.replication.world import SimPeers, next_of
+from tests.support.replication.world import SimPeers, next_of, stall_repeatedly
 
 ATTEMPT = b"attempt1"
 FORMS = {"messages": (3, None, 2000), "transfers": (3, None, SMALL_BYTES + 1), "fragments": (4, "2+2", 2000)}
@@ -198,6 +198,16 @@ async def test_chunks_are_put_again_if_the_own_disk_hangs(request: Request) -> N
     await write_on_just_enough(request)
     slow_down(request.stores[0], 60)
     assert await request.confirm() < 10
+
+
+@in_each_form
+async def test_repeated_pauses_do_not_prolong_the_wait_for_a_disk_that_hangs(request: Request) -> None:
+    await write_on_just_enough(request)
+    slow_down(request.stores[0], 60)
+    confirming = asyncio.ensure_future(request.window.confirm())
+    await stall_repeatedly(request.stores[0].peer.env, 5)
+    assert request.stored_again
+    await confirming
 
 
 @in_each_form
