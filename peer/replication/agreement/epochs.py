@@ -142,7 +142,7 @@ class Epochs:
         self.level = levels.level_of(rows.format)
         """The highest format level for which the database is ready: that of the ring, or of a ring for which this peer
         voted."""
-        self._installing = 0
+        self._installing: list[Epoch] = []  # whose commits are pending, the newest last
         self._catching_up: list[Any] = []
         stored = meta.load(rows, _CURRENT)
         self.current: Epoch | None = Epoch.decode(stored) if stored else None
@@ -166,11 +166,11 @@ class Epochs:
     def fenced(self) -> bool:
         """Whether this peer refuses requests about rows of the current epoch: a proposer has fenced it (EPOCH-1), or
         the commit of a newer epoch is pending (EPOCH-3)."""
-        return self._fenced or self._installing > self.tag
+        return self._fenced or self.is_installing
 
     @property
     def is_installing(self) -> bool:
-        return self._installing > self.tag
+        return bool(self._installing) and tag_of(self._installing[-1]) > self.tag
 
     @property
     def may_have_changed(self) -> bool:
@@ -260,21 +260,24 @@ class Epochs:
 
     def begin_install(self, epoch: Epoch, then: Callable[[AtollError | None], None]) -> None:
         """Persist a decided epoch and use it, unless the current one is as new or newer. While the commit is pending,
-        this peer is `fenced` (EPOCH-3).
+        this peer is `fenced` (EPOCH-3). If the commit of a newer epoch is pending, that epoch is stored instead.
 
         `then` is called in either case: with None, with the error if the disk cannot store the epoch, or with Refused
         if the epoch cannot follow the current one (EPOCH-5).
         """
-        tag = tag_of(epoch)
-        if tag <= self.tag:
+        if tag_of(epoch) <= self.tag:
             return then(None)
         if error := incompatibility(self.current, epoch):
             return then(error)
-        self._installing = max(self._installing, tag)
+        # The last commit stays on the disk. With an older epoch there, a restart would go back to it and lose the vote.
+        epoch = max([epoch, *self._installing], key=tag_of)
+        tag = tag_of(epoch)
+        self._installing.append(epoch)
         writes, stored = self.earlier.replaced(self.current, epoch)
 
         def done(error: AtollError | None) -> None:
             """Put the stored epoch in force, unless the commit failed or one as new is in force. Then call `then`."""
+            self._installing.remove(epoch)
             if error is None and tag > self.tag:
                 stored()
                 self.current = epoch
@@ -283,8 +286,6 @@ class Epochs:
                 self._promised, self._accepted, self._value, self._fenced = NONE, NONE, b"", False
                 self._raise_level(epoch.format_level)
                 self._on_installed(epoch)
-            elif error is not None:
-                self._installing = self.tag
             then(error)
 
         return store(self._rows, epoch, writes, done)

@@ -22,6 +22,7 @@ from peer.replication.messages import (
     CONFLICT,
     EPOCH_ACCEPT,
     EPOCH_DECIDED,
+    EPOCH_GET,
     EPOCH_PREPARE,
     EPOCH_RELEASE,
     FENCED,
@@ -175,6 +176,30 @@ def test_promise_accepted_epoch_and_fence_of_a_voter_survive_a_restart() -> None
         assert await a.ask(EPOCH_ACCEPT, world.ballot(-10_000_000), value) == (CONFLICT, ballot)
         higher = world.ballot(10_000_000)
         assert await a.ask(EPOCH_PREPARE, higher, True) == (OK, ballot, value, False)
+
+    simulate(scenario)
+
+
+def test_a_late_epoch_is_not_stored_over_a_newer_one_whose_commit_is_pending() -> None:
+    """Goal (Paxos): a member that lags behind gets two epochs at once, the newer one first. After a restart it still has
+    the newer one, and its vote on the next. Without that vote, a second ring could be decided for the same number."""
+
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        with world.lost(EPOCH_DECIDED, to=c), world.lost(EPOCH_GET, sender=c):
+            await change_ring(a)
+            second = a.replica.epoch
+            await change_ring(a)
+        assert tags_of(a, b, c) == [3, 3, 1]
+        told = [c.ask(EPOCH_DECIDED, epoch.encode(), tag=0) for epoch in (a.replica.epoch, second)]
+        assert await asyncio.gather(*told) == [(OK,), (OK,)]
+
+        ballot = await fence(world, a, b, c)
+        decided = grown(a.replica.epoch, member(9))
+        for voter in (a, c):
+            assert await voter.ask(EPOCH_ACCEPT, ballot, decided.encode()) == (OK,)
+        await c.restart()
+        with world.late(0.5, EPOCH_PREPARE, to=a):
+            assert await b.replica.proposals.propose(next_of(3)) == decided
 
     simulate(scenario)
 
