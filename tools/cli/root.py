@@ -9,7 +9,7 @@ import io
 import os
 import signal
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import redirect_stdout
 from functools import wraps
 from importlib import import_module
@@ -22,9 +22,10 @@ from click.core import ParameterSource
 
 from peer.errors import AtollError
 from tools.clikit import common_options as shared
-from tools.clikit.config_file import check_tables, defaults_for, has_strangers, option_keys, read_config
+from tools.clikit.config_file import defaults_for, mistakes_in, read_config
 from tools.clikit.exits import INTERRUPTED, OTHER, USAGE, code_of, need_linux, remedy, sentence
 from tools.clikit.output import JSON_FORMS, clean_lines, emit_done
+from tools.clikit.user_files import with_home
 
 # name -> module:attribute. The docstring of `cli` describes them.
 COMMANDS: dict[str, str] = {
@@ -101,6 +102,8 @@ LINUX_ONLY = (
     "chaos",
 )
 """They import the code of a peer, which does not load elsewhere."""
+_SERVERS = ("serve", "peer", "init")
+"""They decide by their disks whether a mistake in the config file is an error (`tools.cli.machine.mistakes`)."""
 _OWN_JSON = ("bucket policy", "bucket cors", "bucket setting")
 """They show JSON with or without `-o`."""
 _NO_JSON = ("cat", "setup", "completion", "serve", "top", "demo", "dev", "sim", "init")
@@ -231,14 +234,17 @@ def load(name: str, target: str) -> click.Command:
 
 
 def adopt(command: click.Command) -> click.Command:
-    """Add --config to a command, an ATOLL_<OPTION> variable to each long option that has no variable, and let choices
-    ignore the case of letters. Does the same for the commands of a group, except lazy ones. The group's help then lists
-    each with its whole first sentence, which click would cut off. Idempotent."""
+    """Add --config to a command, an ATOLL_<OPTION> variable to each long option that has no variable, let choices
+    ignore the case of letters, and expand `~` in paths. Does the same for the commands of a group, except lazy ones. The
+    group's help then lists each with its whole first sentence, which click would cut off. Idempotent."""
     if not any(param.name == "config" for param in command.params):
         command.params.append(config_option())
     for option in command.params:
         if isinstance(option.type, click.Choice):
             option.type.case_sensitive = False
+        is_path = isinstance(option.type, click.Path) or option.metavar == "FILE"
+        if isinstance(option, click.Option) and is_path and not (option.multiple or option.callback):
+            option.callback = _expand_home
         if isinstance(option, click.Option) and option.envvar is None:
             names = [name for name in option.opts if name.startswith("--")]
             option.envvar = "ATOLL_" + names[0][2:].upper().replace("-", "_") if names else None
@@ -247,6 +253,11 @@ def adopt(command: click.Command) -> click.Command:
             child.short_help = child.get_short_help_str(limit=sys.maxsize)
             adopt(child)
     return command
+
+
+def _expand_home(context: click.Context, param: click.Parameter, value: Any) -> Any:
+    """Click callback: no shell has expanded the `~` of a path from a variable or a config file."""
+    return type(value)(with_home(Path(value))) if str(value).startswith("~") else value
 
 
 def _refuse_strangers(context: click.Context) -> None:
@@ -284,7 +295,7 @@ def config_option() -> click.Option:
 
 def _use_config(context: click.Context, param: click.Parameter, value: Path | None) -> None:
     """Click callback: use the config file's values for options that are not given in another way. Raises UsageError if
-    the file cannot be read, or has unknown keys or tables.
+    the file cannot be read, or has mistakes.
 
     Every command has this option, and click handles it first. So flags that do not belong to the command are refused here,
     too.
@@ -293,8 +304,7 @@ def _use_config(context: click.Context, param: click.Parameter, value: Path | No
     state = shared.of(context)
     flagged = context.get_parameter_source("config") is ParameterSource.COMMANDLINE
     if value is not None and (flagged or state.config is None):
-        state.config = read_config(value)
-        check_tables(state.config, context.find_root().command)
+        state.config = read_config(with_home(value))
     if state.config is None:
         return
     path: list[str] = []
@@ -302,25 +312,13 @@ def _use_config(context: click.Context, param: click.Parameter, value: Path | No
     while step is not None and step.parent is not None:
         path.insert(0, str(step.info_name))
         step = step.parent
-    everyone = set(_all_keys(context)) if has_strangers(state.config, context.command) else None
-    context.default_map = defaults_for(state.config, path, context.command, everyone)
-
-
-def _all_keys(context: click.Context) -> Iterator[str]:
-    """The options of all commands. Slow, as it imports all of them, so it is called only for a config key that the
-    current command lacks."""
-    todo: list[click.Command] = [context.find_root().command]
-    while todo:
-        command = todo.pop()
-        yield from option_keys(command)
-        if isinstance(command, click.Group):
-            for name in command.list_commands(context):
-                try:
-                    child = command.get_command(context, name)
-                except (ImportError, click.ClickException):
-                    continue  # this installation lacks the command
-                if child is not None:
-                    todo.append(child)
+    command = context.command
+    context.default_map = defaults_for(state.config, path, command)
+    if isinstance(command, click.Group) and not (path and command.invoke_without_command):
+        return  # the command of the group checks the file
+    state.mistakes = mistakes_in(state.config, path, command, context.find_root().command)
+    if state.mistakes and context.info_name not in _SERVERS:
+        raise click.UsageError("\n".join(state.mistakes))
 
 
 @click.group(cls=Root, lazy=COMMANDS, context_settings={"help_option_names": ["-h", "--help"]})

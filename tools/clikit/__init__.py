@@ -5,5 +5,5 @@ prints records as `-o` asks for, and `exits` turns an error into an exit code. W
 options need or exclude others. `parallel` and `progress` run and show many transfers. `habits` has the advice for
 commands and options of other programs. `audience` says who will see the files that a command stores. `localtree`
 reads and writes local folders, with `folders` for what differs between systems and disks. `fallback` remembers the
-machines that a profile lacks. `user_files` reads the JSON files that a command is given.
+machines that a profile lacks. `user_files` reads the JSON files that a command is given, and expands `~` in paths.
 """

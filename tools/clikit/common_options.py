@@ -18,6 +18,7 @@ from peer.base.textfile import line_break_warnings, read_text, text_of
 from peer.errors import Invalid
 from tools.clikit.config_file import ConfigFile
 from tools.clikit.rules import excludes
+from tools.clikit.user_files import with_home
 
 if TYPE_CHECKING:
     from peer.client.profile import Profile
@@ -90,6 +91,8 @@ class Settings:
     """The values of the options that all commands share."""
 
     config: ConfigFile | None = None
+    mistakes: list[str] = field(default_factory=list)
+    """Those of `config`. Only the commands that run a server begin with any."""
     endpoint: str | None = None
     profile: str | None = None
     access_key: str | None = None
@@ -227,7 +230,9 @@ def read_secret(name: str) -> str:
     """Read the secret from the file `name`, or one line from stdin for `-`. White space around it is removed. Raises
     Invalid if it is empty or cannot be read."""
     try:
-        text = text_of(sys.stdin.buffer.readline(), "stdin") if name == "-" else read_text(Path(name))
+        text = (
+            text_of(sys.stdin.buffer.readline(), "stdin") if name == "-" else read_text(with_home(Path(name)))
+        )
     except OSError as problem:
         raise Invalid(f"{name} cannot be read: {problem.strerror}") from None
     if not text.strip():

@@ -6,6 +6,7 @@ import json
 import os
 import sys
 from contextlib import suppress
+from pathlib import Path
 
 from peer.base.textfile import MAX_BYTES, text_of
 from peer.errors import Invalid
@@ -33,3 +34,10 @@ def read_json_text(source: str, max_bytes: int = MAX_BYTES) -> str:
     with suppress(UnicodeError):  # PowerShell's `>` writes UTF-16
         content = content.decode(json.detect_encoding(content)).encode()
     return text_of(content, name)
+
+
+def with_home(path: Path) -> Path:
+    """The path with its leading `~` expanded, unless it exists as it is written."""
+    if not str(path).startswith("~") or os.path.lexists(path):
+        return path
+    return Path(os.path.expanduser(path))

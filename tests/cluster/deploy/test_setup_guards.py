@@ -317,3 +317,17 @@ def test_the_plan_names_the_firewalls_command_and_the_limit_of_a_mirror(machine,
     said = attempt(machine, tmp_path / "second", "--dry-run").said
     assert f"sudo ufw allow {machine.port + 1}/tcp" in said and "/udp" not in said
     assert "1 disk; if the machine starts without it" in said
+
+
+@pytest.mark.parametrize(
+    ("more", "words", "said"),
+    [
+        ('[encryption]\nkey-file = "/k"\n', (), "encryption-key-file in [serve]"),
+        ("", ("/a,/b",), "like a list"),
+    ],
+)
+def test_settings_that_the_service_would_refuse_change_nothing(machine, more, words, said):
+    toml = machine.etc / "atoll.toml"
+    toml.write_text(toml.read_text() + more)
+    before = machine.files()
+    assert said in attempt(machine, *words, "--yes").said and machine.files() == before

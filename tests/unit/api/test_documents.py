@@ -93,7 +93,7 @@ def test_policies_and_credentials_name_their_repeated_key(tmp_path: Path) -> Non
 def test_an_option_in_two_spellings_is_refused() -> None:
     command = click.Command("it", params=[click.Option(["--ca-file"])])
     with pytest.raises(click.UsageError, match="ca-file is given twice"):
-        defaults_for(ConfigFile(Path("c"), {"ca-file": "a", "ca_file": "b"}), [], command, None)
+        defaults_for(ConfigFile(Path("c"), {"ca-file": "a", "ca_file": "b"}), [], command)
 
 
 def test_rules_are_counted_before_the_first_is_read() -> None:

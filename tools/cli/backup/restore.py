@@ -18,6 +18,7 @@ from peer.errors import AtollError, Invalid, NotFound, Unavailable
 from tools.cli.setup import kit as kits
 from tools.cli.setup.kit import Kit, KitTarget
 from tools.clikit.common_options import confirms, connects, lists
+from tools.clikit.config_file import ONLY_AS_FLAG
 from tools.clikit.moments import PastTime
 from tools.clikit.output import clean
 from tools.clikit.parallel import terminable
@@ -230,14 +231,14 @@ def _only_if_typed(context: click.Context, option: click.Parameter, value: objec
     "--delete",
     is_flag=True,
     callback=_only_if_typed,
-    help="With --at: then delete the later objects that the backup has. Only as a flag.",
+    help=f"With --at: then delete the later objects that the backup has. {ONLY_AS_FLAG}",
 )
 @click.option("--into", metavar="BUCKET[/FOLDER]", help="Restore to another place.")
 @click.option(
     "--tenant",
     metavar="NAME",
     callback=_only_if_typed,
-    help="Give the objects to this tenant, not to the one that had them. Only as a flag.",
+    help=f"Give the objects to this tenant, not to the one that had them. {ONLY_AS_FLAG}",
 )
 @click.option("--damaged", is_flag=True, help="Restore only the objects that `atoll repair damaged` lists.")
 @click.option("-n", "--dry-run", is_flag=True, help="List all that would be restored, and change nothing.")

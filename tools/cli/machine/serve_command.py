@@ -19,11 +19,19 @@ from peer.machine.settings import MachineConfig, parse_code
 from peer.runtime import settings
 from tools.cli.apply.command import apply_at_start, startup_spec
 from tools.cli.machine import braces
+from tools.cli.machine.mistakes import (
+    directory_mistake,
+    refuse_or_warn,
+    refuse_wrong_directories,
+    warn_of_unread_settings,
+)
 from tools.cli.machine.peer_command import Given, Sectioned, peer_options
+from tools.cli.root import cli
 from tools.clikit.common_options import Folder, confirms, current
-from tools.clikit.config_file import defaults_for, read_config
+from tools.clikit.config_file import defaults_for, mistakes_in, read_config
 from tools.clikit.local_peer import local_client
 from tools.clikit.rules import excludes
+from tools.clikit.user_files import with_home
 
 _HELP = {
     "name": "The peers are NAME-disk1 and so on.  [the zone]",
@@ -97,16 +105,17 @@ def serve(
     paths = _absolute(
         *directories, *(data if source is ParameterSource.COMMANDLINE or not directories else ())
     )
-    if not paths:
-        raise click.UsageError("give a directory on each disk, as in: atoll serve /mnt/disk1 /mnt/disk2")
     if rows is not None and braces.paths(rows) != [rows]:
         raise click.UsageError(f"--rows {rows}: give one directory, which all disks share")
+    state = os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
+    paths = _checked(paths, rows, Path(state) if state else None)
+    if not paths:
+        raise click.UsageError("give a directory on each disk, as in: atoll serve /mnt/disk1 /mnt/disk2")
     found = options.pop("found")  # empty directories found by themselves
     given = Given(options).values
     if os.environ.get("ATOLL_IN_CONTAINER") and not (found or join):
         given = _in_container(paths, given)
     file = current().config
-    state = os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
     machine = MachineConfig(
         paths=paths,
         given=given,
@@ -151,7 +160,20 @@ for _option in serve.params:
 
 
 def _absolute(*paths: Path) -> tuple[Path, ...]:
-    return tuple(one.absolute() for path in paths for one in braces.paths(path))
+    return tuple(with_home(one).absolute() for path in paths for one in braces.paths(path))
+
+
+def _checked(paths: tuple[Path, ...], rows: Path | None, state: Path | None) -> tuple[Path, ...]:
+    """Refuse the mistakes in the settings, or warn of them. Returns the directories that are not mistakes themselves."""
+    wrong = {path: mistake for path in (*paths, rows) if path and (mistake := directory_mistake(path))}
+    usable = tuple(path for path in paths if path not in wrong)
+    if mistakes := [*current().mistakes, *wrong.values()]:
+        # The state knows of members whose disks are not mounted yet.
+        has_state = state is not None and os.path.exists(state / "disks.json")
+        has_served = has_state or any(map(_may_hold_a_peer, usable))
+        refuse_or_warn(mistakes, has_data=bool(usable) and has_served)
+    warn_of_unread_settings()
+    return usable
 
 
 def _in_container(paths: tuple[Path, ...], given: dict[str, Any]) -> dict[str, Any]:
@@ -185,10 +207,14 @@ def machines_in(join: tuple[str, ...], port: int) -> tuple[tuple[str, int], ...]
 def _listed_in(file: Path) -> tuple[Path, ...]:
     """The directories that a config file names now."""
     try:
-        listed = defaults_for(read_config(file), ["serve"], serve, None).get("data", ())
+        config = read_config(file)
+        refuse_or_warn(mistakes_in(config, ["serve"], serve, cli), has_data=True)
+        listed = defaults_for(config, ["serve"], serve).get("data", ())
         if not listed or "" in listed:
             raise click.UsageError(f"--config {file}: `data` lacks a directory")
-        return _absolute(*map(Path, listed))
+        paths = _absolute(*map(Path, listed))
+        refuse_wrong_directories(paths)
+        return paths
     except click.UsageError as problem:
         raise Invalid(problem.message) from None
 

@@ -178,7 +178,7 @@ class Preflight:
             paths=tuple(host.disks),
             given=peer_fields,
             join=machines_in(join, peer_fields.get("peer_port", network_identity.FIRST_PEER_PORT)),
-            trial=bool(configured.get("trial")),
+            trial=options.is_on(configured.get("trial")),
             code=parse_code(configured.get("code")),
             state=system.STATE,
             forces_zone=plan.has_chosen_zone,

@@ -18,13 +18,14 @@ import click
 from peer.backup.target.ciphers import for_identities
 from peer.base.addresses import is_loopback
 from peer.errors import AtollError, Conflict, Denied, Invalid
+from tools.cli.machine.mistakes import refuse_or_warn, refuse_wrong_directories
 from tools.cli.setup import checks, firewall, system
 from tools.cli.setup import kit as kits
 from tools.cli.setup.facts import observe
-from tools.cli.setup.host import machine_addresses, observe_host
+from tools.cli.setup.host import Host, machine_addresses, observe_host
 from tools.cli.setup.kit import INVITATION, MASTER, ROOT, Kit, read_input
 from tools.cli.setup.messages import INVITE_COMMAND, RESTORE_REFUSED
-from tools.cli.setup.options import KEY_COMMAND, SHARED, SMTP_PASSWORD
+from tools.cli.setup.options import KEY_COMMAND, SHARED, SMTP_PASSWORD, mistakes_in_file
 from tools.cli.setup.plan import Answers, SetupPlan
 from tools.cli.setup.plan_answers import apply_answers
 from tools.cli.setup.questions import RETRY_HINT, Questions, receivers
@@ -139,6 +140,15 @@ def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers,
             return 0 if dry_run else _apply(run)
 
 
+def _checked_host(directories: tuple[Path, ...]) -> Host:
+    """Read the machine, and refuse the settings that the service would refuse at its start."""
+    mistakes = mistakes_in_file(system.ETC / "atoll.toml")
+    host = observe_host(directories)
+    refuse_or_warn(mistakes, has_data=host.is_installed)
+    refuse_wrong_directories(host.disks)
+    return host
+
+
 def _interview(
     start_plan: Callable[[Answers], SetupPlan], flags: Answers, user: str, dry_run: bool
 ) -> SetupRun:
@@ -194,7 +204,7 @@ def _start_plan(
     """Observe the machine, choose the task, and run the checks that come before any question."""
     state = SetupState.read()
     plan = SetupPlan(
-        observe(observe_host(directories), state, given_kit, answers.kit, answers.advertise), state
+        observe(_checked_host(directories), state, given_kit, answers.kit, answers.advertise), state
     )
     if source and os.path.isfile(source):
         _remember_kit(plan, Path(source).resolve())

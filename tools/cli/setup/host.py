@@ -36,6 +36,7 @@ from tools.cli.setup.options import KEY_COMMAND, SECRET_FILES, SMTP_PASSWORD, Op
 from tools.cli.setup.state import SetupState
 from tools.clikit.local_peer import local_client
 from tools.clikit.session import keys_in
+from tools.clikit.user_files import with_home
 
 PATIENCE_S = 60.0
 
@@ -238,4 +239,4 @@ def fetch_ring(addresses: Iterable[str], keys: Iterable[str]) -> Epoch | None:
 
 
 def _expand_paths(paths: Iterable[Path]) -> list[Path]:
-    return [path.absolute() for pattern in paths for path in braces.paths(pattern)]
+    return [with_home(path).absolute() for pattern in paths for path in braces.paths(pattern)]

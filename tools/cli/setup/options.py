@@ -19,8 +19,9 @@ from typing import Any
 from peer.errors import Invalid
 from peer.runtime.settings import OPTIONS, PeerConfig
 from tools.cli.machine.serve_command import serve
+from tools.cli.root import cli
 from tools.cli.setup.kit import CLUSTER, MASTER, toml_assignment
-from tools.clikit.config_file import defaults_for, read_config
+from tools.clikit.config_file import defaults_for, mistakes_in, option_keys, read_config
 
 Options = dict[str, Any]
 SMTP_PASSWORD, KEY_COMMAND = "smtp-password", "encryption-key-command"
@@ -60,8 +61,12 @@ NEW_FILE = (
 
 
 def from_file(path: Path) -> Options:
-    values = defaults_for(read_config(path), ["serve"], serve, None) if path.exists() else {}
+    values = defaults_for(read_config(path), ["serve"], serve) if path.exists() else {}
     return {name.replace("_", "-"): value for name, value in values.items()}
+
+
+def mistakes_in_file(path: Path) -> list[str]:
+    return mistakes_in(read_config(path), ["serve"], serve, cli) if path.exists() else []
 
 
 def from_environment(text: str) -> Options:
@@ -111,12 +116,16 @@ def peer_config_fields(options: Options) -> dict[str, Any]:
             if name == "port":
                 config_fields[field] = int(value) + _PORT_OFFSETS[field]
             elif option.kind is bool:
-                config_fields[field] = str(value).lower() in ("true", "yes", "on", "1")
+                config_fields[field] = is_on(value)
             else:
                 config_fields[field] = option.value(value) if option.unit else option.kind(as_text(value))
         except ValueError:
             raise Invalid(f"the option {name} must be a number; correct it in atoll.toml") from None
     return config_fields
+
+
+def is_on(value: object) -> bool:
+    return str(value).lower() in ("true", "t", "yes", "y", "on", "1")
 
 
 def as_text(value: str | list[str]) -> str:
@@ -133,8 +142,12 @@ def edit_toml(text: str, changes: Options) -> str:
     table = "peer" if "peer" in expected and "serve" not in expected else "serve"
     if changes and table not in expected:
         text, expected[table] = f"{text}\n[{table}]\n", {}
+    known = option_keys(serve)
     for name, value in reversed(changes.items()):
-        for spelling in {name, name.replace("-", "_")} & expected[table].keys():
+        option = known.get(name.replace("-", "_"))
+        # `secure` sets the same option as `insecure`.
+        keys = {name.replace("-", "_"), *(key for key in known if known[key] is option)}
+        for spelling in [key for key in expected[table] if key.replace("-", "_") in keys]:
             del expected[table][spelling]
             # Remove the line `name = ...`. If the value is an array, it may continue on further lines.
             text = re.sub(rf'(?m)^[ \t]*{spelling}\s*=\s*(\[("[^"]*"|[^\]"])*\])?.*\n?', "", text)
