@@ -155,7 +155,7 @@ class Commit:
         head = await self._prepare_head(known, attempts)
         if head is not None and self._referred is not None and self._referred.id != known.id:
             head = await self._renew(head, known, NONE, attempts)  # the bucket was deleted and created again
-        kept: bytes | None = None
+        kept: Current | None = None
         above = NONE
         steps = 0
         while True:
@@ -179,7 +179,7 @@ class Commit:
                 head = await self._renew(head, known, max(read.ballot, read.floor), attempts)
             else:
                 above = await versions.keep(read)
-                kept = None if above else read.payload
+                kept = None if above else read
 
     def abandon(self, accepted: Head | None) -> None:
         """After the commit, report the references that it added as possible garbage, except the accepted head's."""
@@ -191,7 +191,7 @@ class Commit:
                     self._garbage.failed(attempt, back, names, kind)
 
     async def _change(
-        self, versions: History, known: Bucket, head: Head | None, kept: bytes | None, above: bytes
+        self, versions: History, known: Bucket, head: Head | None, kept: Current | None, above: bytes
     ) -> Current:
         """Propose the head once. Unless the result is `done`, `_next_step` says what to do before the next proposal."""
         change, announcement = self._head_change, self._announcement
@@ -215,8 +215,8 @@ class Commit:
             operation=change.operation if announcement is None else announcement.operation,
         )  # fmt: skip
 
-    def _judge(self, known: Bucket, head: Head | None, kept: bytes | None, current: Current) -> Any:
-        """`kept`: the payload that this commit has already copied into history."""
+    def _judge(self, known: Bucket, head: Head | None, kept: Current | None, current: Current) -> Any:
+        """`kept`: the head that this commit has already copied into history."""
         wanted = Assign(None if head is None else head.encode(), self._head_change.inline)
         conditions, versioned = self._head_change.conditions, known.versioning != NEVER
         if self._head_change.unless and current.names(self._head_change.unless):
@@ -239,7 +239,8 @@ class Commit:
         if not _is_newer(head, current):
             self._next_step = RENEW, current
             return Keep
-        if old is not None and current.payload != kept and _needs_keeping(old, head):
+        is_copied = kept is not None and kept.value == current.value  # its operations, too (VERSION-2)
+        if old is not None and not is_copied and _needs_keeping(old, head):
             self._next_step = KEEP, current
             return Keep
         return wanted
@@ -279,7 +280,7 @@ class Commit:
         return head._replace(attempt=attempt)
 
     async def _finish(
-        self, versions: History, result: Current, head: Head | None, kept: bytes | None
+        self, versions: History, result: Current, head: Head | None, kept: Current | None
     ) -> CommitResult:
         if self._announcement is not None and self._proposed:
             self._announcement.made(result.value)
@@ -301,13 +302,14 @@ class Commit:
             head = next((old for old in recent if self._has_same_bytes(old, head)), head)
         return CommitResult(head, None, accepted=False)
 
-    def _accepted(self, result: Current, head: Head | None, kept: bytes | None) -> CommitResult:
+    def _accepted(self, result: Current, head: Head | None, kept: Current | None) -> CommitResult:
         """The replaced version becomes garbage, unless history or the new head still needs its chunks."""
         old = None if result.replaced is None else decode_head(result.replaced)
         if not isinstance(old, Head):
             return CommitResult(head, None)
         same_chunks = head is not None and head.holder == old.holder
-        if not old.flags & KEPT and result.replaced != kept and not same_chunks:
+        is_copied = kept is not None and kept.payload == result.replaced
+        if not old.flags & KEPT and not is_copied and not same_chunks:
             report_replaced(self._garbage, old)
         return CommitResult(head, None if old.is_marker else old)
 

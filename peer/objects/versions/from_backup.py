@@ -526,7 +526,8 @@ class _RestoreHistory(History):
         if above := await self._keep_head(state):
             return above
         token = self._registers.clock.next(state.top.place if state.top else NONE)
-        if await self._replace(state.reading.payload, Assign(Unsettled(token, token, False).encode())):
+        mark = Assign(Unsettled(token, token, False).encode())
+        if await self._replace(state.reading.payload, mark, since=state.reading.ballot):
             await self.settle()
         return NONE
 

@@ -8,7 +8,7 @@ VERSION-1  A version is identified by its **place**, a ballot that its coordinat
     the value that the version replaces in the head, even of a tombstone, and above the purge floor. So places have the
     order in which versions became current, whatever clocks say (`commit`).
 VERSION-2  A version leaves the head only when history holds the same bytes. Only a null version that is replaced by another
-    null version is dropped.
+    null version is dropped. A copy counts only until the head changes, even if it then changes back.
 VERSION-3  A version is copied into history only after it was chosen in the head.
 VERSION-4  A row of history is changed only after a reading of the head, under a ballot above that of the reading, and only
     while the row's value is older than the reading. Otherwise the head is read again, above the row's ballot.
@@ -222,7 +222,9 @@ class History:
         copy = copy_of(head)
 
         def judge(row: Current) -> Verdict:
-            return UNCHANGED if row.payload == copy else Assign(copy, read.side)
+            # An equal row from before this head would let in the late copy of a head in between (VERSION-4).
+            is_there = row.payload == copy and row.ballot >= read.ballot
+            return UNCHANGED if is_there else Assign(copy, read.side)
 
         verdict, _ = await self._alter(Row.of(head), read, judge)
         return verdict if isinstance(verdict, bytes) else NONE
@@ -256,7 +258,7 @@ class History:
         row = await self._registers.read(self.row_of(Row.of(written)), gate=self._known.generation)
         if row.payload is not None and not await self.keep(read):
             kept = written._replace(flags=written.flags | KEPT)
-            await self._replace(read.payload, Assign(kept.encode(), read.side))
+            await self._replace(read.payload, Assign(kept.encode(), read.side), since=read.ballot)
 
     async def _restore_kept_flag(self, before: Head, changed: Head) -> None:
         if before.flags & ~changed.flags & KEPT:

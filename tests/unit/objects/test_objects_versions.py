@@ -444,19 +444,20 @@ def test_a_null_version_that_returns_to_the_head_is_not_found_dead() -> None:
 @pytest.mark.parametrize("content", [b"inline", LARGE], ids=["inline", "chunks"])
 def test_a_null_version_is_kept_although_its_tags_change_while_it_is_replaced(content: bytes) -> None:
     """Goal (VERSION-2): a put has copied the null version into history, and pauses. The tags change, upkeep tidies the key,
-    and the tags change back. The put then finds the head as it was, and relies on its copy."""
+    and the tags change back. The put then finds the head as it was."""
 
     async def scenario(world: SimPeers, it: Versioned) -> None:
         await it.put(it.a, content)
         await retag_without_updating_the_row(it, {"a": "b"})
         await it.a.buckets.set_versioning("bucket", ENABLED)
-        keep = History.keep
+        pauses = [True]
 
         async def keep_and_pause(history: History, read: Current) -> bytes:
-            above = await keep(history, read)
-            await retag_without_updating_the_row(it, {"a": "other"})
-            await (await it.history(it.a)).tidy((await it.a.find("bucket", KEY)).head)
-            await retag_without_updating_the_row(it, {"a": "b"})
+            above = await KEEP(history, read)
+            if pauses and pauses.pop():
+                await retag_without_updating_the_row(it, {"a": "other"})
+                await (await it.history(it.a)).tidy((await it.a.find("bucket", KEY)).head)
+                await retag_without_updating_the_row(it, {"a": "b"})
             return above
 
         with patch.object(History, "keep", keep_and_pause):
@@ -464,6 +465,61 @@ def test_a_null_version_is_kept_although_its_tags_change_while_it_is_replaced(co
         assert await it.get(it.c, NULL) == content
 
     simulate(scenario, NEVER)
+
+
+HELD, RELEASED = {"held": "yes"}, {"held": "no"}
+KEEP = History.keep
+
+
+async def copy_into_history(it: Versioned, read: Current | None = None) -> None:
+    """As a put does that then fails."""
+    history = await it.history(it.c)
+    await KEEP(history, read or await history._read_head(want_side=True))
+
+
+@pytest.mark.parametrize("pausing", ["put", "note_copy"])
+def test_a_copy_in_history_is_not_relied_on_after_the_head_has_changed_and_changed_back(pausing: str) -> None:
+    """Goal (VERSION-2): a peer has copied the head into history, and pauses. The tags change, another peer copies them, and
+    they change back. The version must keep its last tags. A legal hold is changed in the same way."""
+
+    async def scenario(world: SimPeers, it: Versioned) -> None:
+        version = await it.put(it.a, b"old")
+        head = await it.a.retag("bucket", KEY, HELD)
+        await copy_into_history(it)
+        pauses = [True]
+
+        async def keep_and_pause(history: History, read: Current) -> bytes:
+            above = await KEEP(history, read)
+            if pauses and pauses.pop():
+                await retag_without_updating_the_row(it, RELEASED)
+                await copy_into_history(it)
+                await retag_without_updating_the_row(it, HELD)
+            return above
+
+        with patch.object(History, "keep", keep_and_pause):
+            if pausing == "note_copy":
+                await (await it.history(it.b)).note_copy(head)
+            await it.put(it.b, b"new")
+        assert (await it.c.find("bucket", KEY, version=version)).head.tags == HELD
+
+    simulate(scenario)
+
+
+def test_a_late_copy_of_other_tags_does_not_replace_a_row_that_was_already_right() -> None:
+    """Goal (VERSION-4): the put finds the row equal to the head, and must still keep out the copy of an earlier reading."""
+
+    async def scenario(world: SimPeers, it: Versioned) -> None:
+        version = await it.put(it.a, b"old")
+        await it.a.retag("bucket", KEY, HELD)
+        await copy_into_history(it)
+        await retag_without_updating_the_row(it, RELEASED)
+        earlier = await (await it.history(it.c))._read_head(want_side=True)
+        await retag_without_updating_the_row(it, HELD)
+        await it.put(it.b, b"new")
+        await copy_into_history(it, earlier)
+        assert (await it.c.find("bucket", KEY, version=version)).head.tags == HELD
+
+    simulate(scenario)
 
 
 async def retag_without_updating_the_row(it: Versioned, tags: dict[str, str]) -> None:
