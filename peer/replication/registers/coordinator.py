@@ -430,14 +430,17 @@ class _Change:
                 self.in_doubt, self.bases = NONE, ()
             else:
                 chosen = False  # a minority may hold this change until a higher accept replaces it (REG-3)
-        elif self.repeatable:
+        if self.repeatable:  # also while in doubt: `best` may be an older accept of another coordinator
             done = names_operation(best.value, self.op_id, self.follows or b"")
             if done:  # an earlier coordinator made this change (REG-4)
                 return _as_done(await self._identity(ballot, member, best, chosen))
             if done is None and self.follows is not None:
-                raise Forgotten(
+                forgotten = Forgotten(
                     "another peer may have made this change already, before many others; read the key"
                 )
+                if not self.in_doubt:
+                    raise forgotten
+                self.judge = lambda _: forgotten  # a refusal first supersedes the accept in doubt (REG-3)
         return await self._decide(ballot, member, best, chosen)
 
     async def _decide(self, ballot: bytes, member: str, best: PrepareOk, chosen: bool) -> Current | None:

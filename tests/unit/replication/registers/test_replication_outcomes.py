@@ -10,7 +10,7 @@ import pytest
 from peer.errors import Conflict, Full, NotFound, Unavailable, UnknownOutcome
 from peer.replication.ballot import NONE, after
 from peer.replication.keys import OBJECT, Space, gate_key_of
-from peer.replication.messages import ACCEPT, IS_FULL, OK, PREPARE, Accept
+from peer.replication.messages import ACCEPT, IS_FULL, NO_GATE, OK, PREPARE, Accept
 from peer.replication.registers.acceptor import FULL_FOR_S
 from peer.replication.registers.coordinator import Assign, Current, Forgotten, Keep
 from peer.replication.registers.gates import OPEN, gate_payload
@@ -534,6 +534,51 @@ def test_an_operation_that_the_history_dropped_is_not_applied_again() -> None:
         assert done.payload == b"x" and await c.get() == b"16y"
 
     simulate(scenario)
+
+
+async def _retry_meets(world: SimPeers, older: bytes, follows: bytes | None) -> asyncio.Task[Current]:
+    """Leave the value `older` at the first owner alone. Start the operation b"repeated" through a peer that owns nothing.
+    Its first attempt misses that owner and loses its accepts. Its second attempt finds `older`."""
+    first, second, third = world.owners(KEY)
+    outsider = next(peer for peer in world.peers if peer not in (first, second, third))
+    assert await first.ask(ACCEPT, KEY, world.ballot(), older, None, NO_GATE) == (OK,)
+    await asyncio.sleep(0.01)
+    with world.lost(PREPARE, to=first), world.lost(ACCEPT, sender=outsider) as accepts:
+        change = outsider.replica.registers.change(
+            KEY, appended(b"x"), operation=b"repeated", follows=follows
+        )
+        task = asyncio.ensure_future(change)
+        await until(lambda: accepts.hits == 3)
+    world.isolate(third)
+    return task
+
+
+def test_a_retry_that_meets_an_older_accept_of_its_operation_does_not_apply_it_again() -> None:
+    """Goal (REG-4): the first coordinator's accept reached one owner. The second coordinator sees it only when its own
+    accept, under a higher ballot, is in doubt. The operation counts once."""
+
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
+        task = await _retry_meets(world, wrap(b"x", b"", b"repeated"), None)
+        assert (await task).done
+        assert await world.owners(KEY)[0].get() == b"x"
+
+    simulate(scenario, peers=5)
+
+
+def test_a_retry_that_meets_a_history_without_follows_changes_nothing() -> None:
+    """Goal (REG-3, REG-4): as above, but other changes have pushed the operation out of that value's history. Forgotten
+    means that this request changed nothing, so a higher ballot replaces the accept in doubt first."""
+
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
+        first, second, _ = world.owners(KEY)
+        older = wrap(b"x", b"", b"repeated")
+        for number in range(16):
+            older = wrap(b"theirs", older, b"%8d" % number)
+        task = await _retry_meets(world, older, b"")
+        assert type(await error_of(task)) is Forgotten
+        assert first.holds() == second.holds() == b"theirs"
+
+    simulate(scenario, peers=5)
 
 
 async def judged(peer: Peer) -> Current:
