@@ -27,7 +27,7 @@ from tools.importing.descriptions import (
     Retention,
     canned,
 )
-from tools.importing.histories import Version
+from tools.importing.histories import NULL, Version
 from tools.importing.places import UNSUPPORTED, Json
 from tools.importing.report import Report
 
@@ -75,17 +75,15 @@ class Copier:
             return ""
         condition = {"IfMatch": replaces} if replaces else {"IfNoneMatch": "*"}
         sizes = self._part_sizes(version)
-        read_params = _if_match(version) | {"ChecksumMode": "ENABLED"}
+        checksum = {"ChecksumMode": "ENABLED"}
         if sizes:
-            response = self.source.ask("head_object", version, **read_params)
+            response = self._read("head_object", version, **checksum)
             description, wanted = self._inspect(version, response)
             params = self._put_arguments(version, description, wanted) | self._checksum_type(response)
             stored = self._copy_parts(version, sizes, response, params, condition, progress)
         else:
             # boto3 would verify a checksum of checksums as one of the bytes.
-            response = self.source.ask(
-                "get_object", version, **(_if_match(version) if "-" in version.etag else read_params)
-            )
+            response = self._read("get_object", version, **({} if "-" in version.etag else checksum))
             with self._read_body(response, version.size, progress) as body:
                 _verify(version, response, body.md5)
                 description, wanted = self._inspect(version, response)
@@ -209,6 +207,21 @@ class Copier:
 
     # --- bytes
 
+    def _read(self, operation: str, version: Version, **params: object) -> Json:
+        """GET or HEAD a version at the source. Raises PreconditionFailed if it was replaced since it was listed.
+
+        SeaweedFS compares If-Match with the current version, whichever one is read. A version with an id never changes
+        and needs no condition. For an old null version, the ETag of the response is checked instead.
+        """
+        if version.id is None or (version.id == NULL and version.latest):
+            params["IfMatch"] = f'"{version.etag}"'
+        response = self.source.ask(operation, version, **params)
+        if version.id == NULL and not version.latest and response["ETag"].strip('"') != version.etag:
+            if "Body" in response:
+                response["Body"].close()
+            raise Invalid("the source has replaced this version", code="PreconditionFailed")
+        return response
+
     def _part_sizes(self, version: Version) -> list[int]:
         """The part sizes for the copy, or [] for a single put. The source's sizes are preferred: they give the same ETag."""
         sizes = self._parts_at_source(version) if "-" in version.etag else []
@@ -226,9 +239,7 @@ class Copier:
         count, left = 1, version.size
         while len(sizes) < count:
             try:
-                part = self.source.ask(
-                    "head_object", version, PartNumber=len(sizes) + 1, **_if_match(version)
-                )
+                part = self._read("head_object", version, PartNumber=len(sizes) + 1)
                 count, size = min(part.get("PartsCount", 0), MAX_PARTS), part["ContentLength"]
             except Invalid as error:
                 if error.code in ("412", "PreconditionFailed"):
@@ -288,7 +299,7 @@ class Copier:
                 yield body
             return
         span = f"bytes={start}-{start + size - 1}"
-        response = self.source.ask("get_object", version, Range=span, **_if_match(version))
+        response = self._read("get_object", version, Range=span)
         with self._read_body(response, size, progress) as body:
             yield body
 
@@ -309,10 +320,6 @@ class Copier:
             if body.size != size:
                 raise Corrupt(f"{body.size:,} bytes arrived instead of {size:,}; run the command again")
             yield body
-
-
-def _if_match(version: Version) -> Json:
-    return {"IfMatch": f'"{version.etag}"'}
 
 
 def _verify(version: Version, response: Json, digest: str) -> bool:

@@ -9,14 +9,13 @@ from typing import NamedTuple
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound, Unavailable
 from tools.importing.copying import Copier, Progress
 from tools.importing.descriptions import ETAG, META, Reader
-from tools.importing.histories import Version, history
+from tools.importing.histories import NULL, Version, history
 from tools.importing.matching import Matcher
 from tools.importing.report import Report
 
 MAX_ATTEMPTS = 4
 CHANGED = frozenset(("PreconditionFailed", "412", "NoSuchKey", "NoSuchVersion", "404"))
 """Error codes for an object that was changed or deleted since it was listed."""
-NULL = "null"
 ONLY_AT_TARGET = "differs: the source does not have this key; it is kept"
 GAP = "not copied: an old version"
 

@@ -11,7 +11,7 @@ from tools.importing.copying import Copier, CopyOptions
 from tools.importing.descriptions import Reader
 from tools.importing.keys import PassContext
 from tools.importing.places import Place
-from tools.importing.plan import is_minio
+from tools.importing.plan import is_minio, is_seaweedfs
 from tools.importing.report import Report
 from tools.importing.setup import Setup
 
@@ -51,6 +51,7 @@ class Passes:
         self._sync.close()
 
     def _prepare(self) -> PassContext:
+        self._source.lists_by_folder |= is_seaweedfs(self._source, self._name)
         ready = self._setup.before(self._versions)
         minio = is_minio(self._source, self._name)  # MinIO has no ACLs, and always sends tag counts
         source = Reader(

@@ -49,6 +49,8 @@ class Place:
         self.urls = tuple(urls)
         self.when_denied: Callable[[], bool] = lambda: False
         """Called when a request is denied. If it returns True, the request is sent once more."""
+        self.lists_by_folder = False
+        """Whether the store lists `a/b` before `a-b`, unlike S3. The caller sets it."""
         self._session = boto3.Session(access_key, secret_key)
         self._ca_file = ca_file
         self._name = name

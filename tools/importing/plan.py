@@ -71,6 +71,17 @@ def is_minio(source: Place, bucket: str) -> bool:
     )
 
 
+def is_seaweedfs(source: Place, bucket: str) -> bool:
+    """Also detects SeaweedFS behind a proxy that replaces the Server header: it answers a request for the bucket's
+    replication with a listing, which boto3 reads as an empty configuration."""
+    try:
+        answer = source.ask("get_bucket_replication", Bucket=bucket)
+    except (Denied, Invalid, NotFound):
+        answer = source.find("get_bucket_versioning", bucket)
+    server = answer.get("ResponseMetadata", {}).get("HTTPHeaders", {}).get("server", "")
+    return server.startswith("SeaweedFS") or answer.get("ReplicationConfiguration") == {}
+
+
 def plan(source: Place, target: Place, buckets: Sequence[tuple[str, str, str]], jobs: int) -> list[Plan]:
     """Plan the import of each bucket, given as (name, into, prefix). Changes nothing."""
     with ThreadPoolExecutor(jobs, thread_name_prefix="plan") as pool:

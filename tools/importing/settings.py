@@ -196,7 +196,10 @@ BLOCK = Setting(
 OWNERSHIP = Setting(
     "ownership",
     "bucket_ownership_controls",
-    lambda answer: answer.get("OwnershipControls", {}).get("Rules", []),
+    # SeaweedFS answers with an empty rule if there is none.
+    lambda answer: [
+        rule for rule in answer.get("OwnershipControls", {}).get("Rules", ()) if any(rule.values())
+    ],
     lambda parts: {"OwnershipControls": {"Rules": parts}},
     "delete_bucket_ownership_controls",
 )
@@ -290,5 +293,7 @@ def is_set(answer: Json) -> bool:
     """Whether the response to one of OTHERS sets anything."""
     if "ServerSideEncryptionConfiguration" in answer:  # it may only block SSE-C
         return bool(_encryption_field(answer, "ApplyServerSideEncryptionByDefault"))
+    if "ReplicationConfiguration" in answer:  # boto3 makes one of any answer with status 200
+        return bool(answer["ReplicationConfiguration"].get("Rules"))
     fields = _without(answer, "ResponseMetadata", "IsTruncated", "RequestCharged")
     return any(value not in ([], "", None, "BucketOwner", "Suspended") for value in fields.values())

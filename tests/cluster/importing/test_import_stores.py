@@ -1,4 +1,4 @@
-"""`atoll import` from real MinIO and Garage into a real cluster, judged by `tests.support.s3.comparison`."""
+"""`atoll import` from real MinIO, Garage and SeaweedFS into a real cluster, judged by `tests.support.s3.comparison`."""
 
 from __future__ import annotations
 
@@ -21,6 +21,9 @@ from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
 from tools.cli.data import import_command
 from tools.importing import copying
+from tools.importing.histories import histories
+from tools.importing.places import Place
+from tools.importing.plan import is_seaweedfs
 
 pytestmark = pytest.mark.outside
 MIB = 1 << 20
@@ -37,6 +40,12 @@ def minio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Account]:
 @pytest.fixture(scope="module")
 def garage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Account]:
     with other_stores.garage(tmp_path_factory.mktemp("garage"), "sqlite") as key:
+        yield key
+
+
+@pytest.fixture(scope="module")
+def seaweedfs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Account]:
+    with other_stores.seaweedfs(tmp_path_factory.mktemp("seaweedfs")) as key:
         yield key
 
 
@@ -195,6 +204,98 @@ def test_all_that_garage_can_hold_arrives(garage: Account, target: Target) -> No
         assert ran.code == 0, ran.err
     assert b"<Suffix>a</Suffix>" in target.account.do("GET", "parked", {"website": ""}).body
     assert target.account.do("GET", "parked/moved").headers["x-amz-website-redirect-location"] == b"/a"
+
+
+def bodies(store: Account, bucket: str) -> dict[str, list[bytes | None]]:
+    """Key -> the bytes of each version, newest first; None for a delete marker."""
+    return {
+        key: [
+            None if marker else store.do("GET", f"{bucket}/{key}", {"versionId": id} if id else {}).body
+            for id, marker in versions
+        ]
+        for key, versions in store.listed(bucket).items()
+    }
+
+
+@pytest.mark.parametrize("status", ["", "Enabled", "Suspended"])
+def test_all_that_seaweedfs_can_hold_arrives(seaweedfs: Account, target: Target, status: str) -> None:
+    """Goal: keys that are listed folder by folder arrive with exit code 0, also their old versions, among them null
+    versions and those in parts. A repeated import copies only what is missing."""
+    bucket = f"weed{status.lower()}"
+    seaweedfs.do("PUT", bucket)
+    for key in ("2024/a.jpg", "2024-old/b.jpg", "2024.txt", "a b+ü%41.txt"):
+        seaweedfs.do("PUT", f"{bucket}/{key}", body=b"first", headers={"x-amz-tagging": "a=b"})
+    seaweedfs.do("PUT", f"{bucket}/empty/")
+    seaweedfs.do("PUT", f"{bucket}/nothing")
+    seaweedfs.put_in_parts(f"{bucket}/one-part", {1: b"one"})
+    assert target.take(seaweedfs, f"{bucket}/2024/", f"{bucket}-part").code == 0
+    if status:
+        versioning(seaweedfs, bucket, "Enabled")
+    seaweedfs.put_in_parts(f"{bucket}/2024/parts", {1: os.urandom(5 * MIB), 2: b"end"})
+    for body in (b"second", b"third"):
+        for key in ("2024/a.jpg", "2024/parts", "gone"):
+            seaweedfs.do("PUT", f"{bucket}/{key}", body=body)
+    seaweedfs.do("DELETE", f"{bucket}/gone")
+    if status == "Suspended":
+        versioning(seaweedfs, bucket, status)
+        seaweedfs.do("PUT", f"{bucket}/2024/parts", body=b"null")
+    planned = target.take(seaweedfs, bucket, "--dry-run")
+    assert (planned.code, planned.err) == (0, "")
+    for news in ("imported ", "imported 1 object"):
+        ran = target.take(seaweedfs, bucket)
+        assert ran.code == 0 and news in ran.err, ran.err
+        copies, originals = bodies(target.account, bucket), bodies(seaweedfs, bucket)
+        if status == "Suspended":  # SeaweedFS lists the null version last, even if it is the current one
+            originals["2024/parts"].sort(key=lambda body: body != b"null")
+        assert copies == originals
+        again = target.take(seaweedfs, bucket)
+        assert again.code == 0 and "imported nothing" in again.err, again.err
+        seaweedfs.do("PUT", f"{bucket}/2024-old/late", body=b"late")
+    current = target.take(seaweedfs, bucket, f"{bucket}-current", "--latest")
+    assert current.code == 0, current.err
+    wanted = {key: versions[:1] for key, versions in originals.items() if versions[0] is not None}
+    assert bodies(target.account, f"{bucket}-current") == wanted
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_no_version_is_lost_between_the_pages_of_seaweedfs(seaweedfs: Account, seed: int) -> None:
+    """Goal: wherever pages end, the listing has every version once, in order, also behind a proxy that hides the name
+    of the server. SeaweedFS's own pages skip keys."""
+    rng, bucket = random.Random(seed), f"pages-{seed}"
+    seaweedfs.do("PUT", bucket)
+    place = Place([seaweedfs.url], seaweedfs.access, seaweedfs.secret, jobs=1)
+    events = place._clients[0].meta.events
+    events.register("after-call.s3", lambda parsed, **_: parsed["ResponseMetadata"]["HTTPHeaders"].clear())
+    place.lists_by_folder = is_seaweedfs(place, bucket)
+    page = {"MaxKeys": 0}
+    for operation in ("ListObjectVersions", "ListObjectsV2"):
+        events.register(f"before-parameter-build.s3.{operation}", lambda params, **_: params.update(page))
+
+    def name() -> str:
+        return "a" + "".join(rng.choices(("a", "z", "-a", ".a", " ü", "+a"), k=rng.randrange(3)))
+
+    # SeaweedFS cannot keep a file and a folder of one name without versioning.
+    keys = sorted({"".join(f"{name()}/" for _ in range(rng.randrange(3))) + name() for _ in range(60)})
+    files = [key for key in keys if not any(other.startswith(f"{key}/") for other in keys)]
+    sizes = {key: [1] for key in rng.sample(files, 30)}
+    for key in sizes:
+        seaweedfs.do("PUT", f"{bucket}/{key}", body=b"x")
+    for page["MaxKeys"] in (2, 3, 7):
+        assert [key for key, _ in histories(place, bucket, "", versions=False)] == sorted(sizes)
+    versioning(seaweedfs, bucket, "Enabled")
+    for size, key in enumerate(rng.choices(keys, k=120), 2):
+        deletes = rng.random() < 0.2
+        seaweedfs.do("DELETE" if deletes else "PUT", f"{bucket}/{key}", body=b"" if deletes else bytes(size))
+        sizes.setdefault(key, []).append(0 if deletes else size)
+
+    for page["MaxKeys"] in (2, 3, 7, 1000):
+        for prefix in ("", "a-"):
+            wanted = sorted(item for item in sizes.items() if item[0].startswith(prefix))
+            listed = histories(place, bucket, prefix, versions=True)
+            assert [(key, [version.size for version in versions]) for key, versions in listed] == wanted
+            listed = histories(place, bucket, prefix, versions=False)
+            current = [(key, history[-1]) for key, history in wanted if history[-1]]
+            assert [(key, version.size) for key, (version,) in listed] == current
 
 
 def test_a_put_above_the_limit_is_cut_into_parts(

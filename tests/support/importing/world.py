@@ -31,6 +31,7 @@ class Store:
     def __init__(self, place: Place) -> None:
         self.port = SimS3()
         self.place = place
+        self.place.lists_by_folder = False  # the tests share their places
         self.ask = self.place.ask
         self.meddle: Meddle = lambda method, path: None
         """Called before each request: may raise what boto3 would, change something, or return (status, XML)."""

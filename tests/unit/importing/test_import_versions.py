@@ -161,3 +161,46 @@ def test_the_region_that_an_error_names_is_used(old: Store, monkeypatch: pytest.
     place._session.events.register("before-send", send)  # for the clients that are yet to be made
     place._clients[0].meta.events.register("before-send", send)
     assert place.ask("list_buckets")["Buckets"] == [] and scopes[-1] == b"garage"
+
+
+@pytest.mark.parametrize("is_current", [True, False])
+def test_a_null_version_that_was_replaced_since_the_listing_is_not_mixed_up(
+    old: Store, new: Store, is_current: bool
+) -> None:
+    """Goal: the import lists the key again, and copies the new null version."""
+    old.create("box")
+    old.put("box", "k", b"1")
+    old.ask("put_bucket_versioning", Bucket="box", VersioningConfiguration={"Status": "Enabled"})
+    if not is_current:
+        old.put("box", "k", b"22")
+
+    def replace_once(method: str, path: str) -> None:
+        if method == "GET" and path == "/box/k?versionId=null":
+            old.meddle = lambda method, path: None
+            old.ask("put_bucket_versioning", Bucket="box", VersioningConfiguration={"Status": "Suspended"})
+            old.put("box", "k", b"333")
+
+    old.meddle = replace_once
+    assert moved(old, new, "box") == 0 and sizes(new) == ([3] if is_current else [2, 3])
+
+
+def test_a_source_that_answers_like_seaweedfs_is_sorted_and_has_no_other_settings(
+    old: Store, new: Store
+) -> None:
+    old.create("box")
+    for key in ("2024/a", "2024-old/b"):
+        old.put("box", key)
+    listing = old.port.ask("GET", "/box?list-type=2").body
+    by_folder = re.sub(rb"(<Contents>.*?</Contents>)(<Contents>.*?</Contents>)", rb"\2\1", listing)
+    answers = {
+        "list-type": by_folder,
+        "replication": by_folder,
+        "ownershipControls": b"<OwnershipControls><Rule><ObjectOwnership/></Rule></OwnershipControls>",
+    }
+    assert by_folder != listing
+    old.meddle = lambda method, path: next(
+        ((200, xml) for word, xml in answers.items() if word in path), None
+    )
+    for _ in range(2):
+        assert moved(old, new, "box") == 0 and list(new.keys("box")) == ["2024-old/b", "2024/a"]
+    assert new.copied == 2
