@@ -13,7 +13,7 @@ from urllib.parse import quote_plus
 
 from peer.base.etag import shown_etag
 from peer.base.times import iso_time
-from peer.objects.events import CLIENT, UNCONFIRMED, Event
+from peer.objects.events import BY_ROOT, CLIENT, UNCONFIRMED, Event, is_removal
 from peer.outgoing.guard import Resolver as Resolver  # released, like the following
 from peer.outgoing.webhook import DEADLINE_S as DEADLINE_S
 from peer.outgoing.webhook import PROBLEM_CHARACTERS as PROBLEM_CHARACTERS
@@ -24,6 +24,8 @@ from peer.outgoing.webhook import new_secret as new_secret
 from peer.outgoing.webhook import signature as signature
 
 REGION: Final = "us-east-1"
+NO_CLIENT: Final = "s3.amazonaws.com"
+"""S3's source address for changes that it makes itself. AWS's parser requires an IP address or this name."""
 
 
 def id_of(event: Event, place: bytes) -> str:
@@ -37,13 +39,13 @@ def id_of(event: Event, place: bytes) -> str:
 def body_of(event: Event, place: bytes) -> bytes:
     """Return the JSON document that describes an event. `place`, its ballot (EVENT-2), becomes the `sequencer`."""
     told: dict[str, Any] = {"key": quote_plus(event.key, safe="/")}
-    if event.etag:
+    if event.etag or not is_removal(event):  # AWS's parser requires them even if they are unknown
         told |= {"size": event.size, "eTag": shown_etag(event.etag), "contentType": event.content_type}
     if event.version:
         told["versionId"] = event.version
     owner = {"principalId": event.tenant.hex() or "root"}
     more = event.more or {}
-    address = more.get(CLIENT)
+    user = "root" if more.get(BY_ROOT) else event.user.hex()
     doubt = {"x-atoll-unconfirmed": "true"} if more.get(UNCONFIRMED) else {}
     record = {
         "eventVersion": "2.1",
@@ -51,9 +53,9 @@ def body_of(event: Event, place: bytes) -> bytes:
         "awsRegion": REGION,
         "eventTime": f"{iso_time(event.time_us)[:-4]}Z",
         "eventName": event.kind.removeprefix("s3:"),
-        "userIdentity": {"principalId": event.user.hex()},
-        "requestParameters": {"sourceIPAddress": address} if address else {},
-        "responseElements": {"x-amz-request-id": event.request} | doubt,
+        "userIdentity": {"principalId": user},
+        "requestParameters": {"sourceIPAddress": more.get(CLIENT, NO_CLIENT)},
+        "responseElements": {"x-amz-request-id": event.request, "x-amz-id-2": event.request} | doubt,
         "s3": {
             "s3SchemaVersion": "1.0",
             "configurationId": event.rule,

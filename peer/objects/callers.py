@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -29,9 +29,10 @@ class Caller:
     user: bytes = b""
     has_record: bool = True
     """False for a web identity, which has a user id but no user record."""
+    is_root: bool = field(default=False, compare=False)
 
 
-ROOT: Final = Caller()
+ROOT: Final = Caller(is_root=True)
 NOBODY: Final = Caller(b"nobody")
 """A caller that sees no bucket."""
 SYSTEM: Final = Caller()
@@ -120,4 +121,4 @@ def as_system() -> AbstractContextManager[None]:
 
 def acting_for(tenant: bytes) -> AbstractContextManager[None]:
     """Within a `with` block, see the buckets of this tenant. The user stays the same. No rights are checked here."""
-    return _CallerScope(Caller(tenant, user(), CALLER.get().has_record))
+    return _CallerScope(replace(CALLER.get(), tenant=tenant))

@@ -51,6 +51,8 @@ T = TypeVar("T")
 
 CLIENT: Final = "client"
 """The optional field of an event with the IP address of the client that changed the object."""
+BY_ROOT: Final = "root"
+"""The optional field, always true, of an event whose change the root key made."""
 AFTER: Final = "after"
 """The optional field with the `last_operations` of the head before the announcement (EVENT-3)."""
 HISTORY: Final = "history"
@@ -266,6 +268,8 @@ class Announcement:
         more: dict[str, Any] = {AFTER: self._after} if operation else {}
         if address := callers.ADDRESS.get():
             more[CLIENT] = address
+        if callers.CALLER.get().is_root:
+            more[BY_ROOT] = True
         event = Event(
             ANNOUNCED, kind, operation, self._env.wall_us(), known.name, known.id, known.tenant, key, version, *details,
             rule.id, caller, CURRENT.get(), more or None,

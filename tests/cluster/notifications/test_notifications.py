@@ -9,6 +9,7 @@ import itertools
 import json
 import random
 import socket
+import subprocess
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
@@ -24,8 +25,8 @@ from peer.notifications import sender
 from peer.notifications.sender import KEPT_S, LANE_MOST, Sender
 from peer.notifications.targets import FRESH_S, Targets
 from peer.notifications.webhook import Webhooks, body_of, id_of, signature
-from peer.objects.callers import CALLER, ROOT
-from peer.objects.events import CLIENT, DONE, Event, column_of, events_space
+from peer.objects.callers import CALLER, ROOT, acting_for, as_system
+from peer.objects.events import CLIENT, DONE, UNCONFIRMED, Event, column_of, events_space
 from peer.objects.heads import ENABLED
 from peer.objects.notifications import Rule
 from peer.objects.store import Objects
@@ -40,6 +41,7 @@ from tests.support.objects.told import ALL, Told
 from tests.support.objects.world import configure
 from tests.support.replication.chunks import Store, simulate_stores
 from tests.support.replication.world import SimPeers, error_of
+from tests.support.s3.programs import CLIENTS
 from tests.support.waiting import until
 
 KEYS = (b"one", b"two", b"three", b"four")
@@ -535,6 +537,46 @@ def test_an_event_body_has_the_format_of_s3() -> None:
         "sequencer": "01" * 20,
     }
     assert Event.decode(event.encode()) == event
+
+
+@pytest.mark.outside
+def test_the_parser_of_aws_accepts_every_kind_of_event() -> None:
+    python = CLIENTS / "bin" / "python"
+    if not python.exists():
+        pytest.skip("aws-lambda-powertools is missing; make clients installs it")
+    bare = Event(DONE, "", b"", 1, "b", b"b" * 8, b"", b"k", "", 0, "", "", "rule", b"", "")
+    stored = bare._replace(etag="0" * 32, request="request-1")
+    events = [
+        stored._replace(kind="s3:ObjectCreated:Put", more={CLIENT: "192.0.2.7"}),
+        stored._replace(kind="s3:ObjectCreated:Copy", more={CLIENT: "2001:db8::7"}),
+        stored._replace(kind="s3:ObjectTagging:Put"),
+        bare._replace(kind="s3:ObjectAcl:Put", more={UNCONFIRMED: True}),
+        bare._replace(kind="s3:ObjectRemoved:DeleteMarkerCreated", version="v1"),
+        bare._replace(kind="s3:LifecycleExpiration:Delete"),
+    ]
+    script = (
+        "import sys; from aws_lambda_powertools.utilities.parser.models import S3Model\n"
+        "for line in sys.stdin: print('s3:' + S3Model.model_validate_json(line).Records[0].eventName)"
+    )
+    bodies = b"\n".join(body_of(event, b"\x01" * 20) for event in events)
+    parsed = subprocess.check_output([python, "-c", script], input=bodies, timeout=120)
+    assert parsed.decode().split() == [event.kind for event in events]
+
+
+def test_only_events_of_the_root_key_name_it() -> None:
+    async def scenario(world: SimPeers, it: Sending) -> None:
+        for caller in (contextlib.nullcontext(), as_system()):
+            with caller:
+                await it.put(it.a)
+                with acting_for(b""):
+                    await it.put(it.a)
+        await it.drained()
+        records = [body["Records"][0] for _, body in it.receiver.got]
+        assert [record["userIdentity"]["principalId"] for record in records] == ["root", "root", "", ""]
+        assert all("x-amz-id-2" in record["responseElements"] for record in records)
+        assert all(record["requestParameters"]["sourceIPAddress"] for record in records)
+
+    simulate(scenario)
 
 
 def test_retries_of_a_change_share_an_event_id_and_other_changes_do_not() -> None:
