@@ -49,7 +49,8 @@ def too_wide(provider: Provider, rule: Rule) -> str:
         return ""
     return (
         f"lets in strangers, as anybody can get a token of {provider.issuer}; name your organization before the"
-        " first *, as in subject=repo:acme/*, or give a subject or group without *"
+        " first *, as in subject=repo:acme@123456/* (with its id at GitHub; repo:acme/* for repositories from before"
+        " July 2026), or give a subject or group without *"
     )
 
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from fnmatch import fnmatchcase
 from itertools import cycle
 from typing import Any
 from unittest.mock import patch
@@ -28,6 +30,7 @@ from peer.oidc.flow import Failed
 from peer.oidc.people import People
 from peer.oidc.remote import AGAIN_S, KEPT_S, STALE_S, Down, Remote
 from peer.oidc.service import Oidc
+from tests import ROOT as ROOT_DIRECTORY
 from tests.support.accounts.provider import AUDIENCE, CLIENT, Provider
 from tests.support.accounts.world import Plain
 from tests.support.backup.catalog_world import HERE, NEW, OLD, CatalogPeer, in_cluster
@@ -282,6 +285,16 @@ def test_a_rule_at_a_public_issuer_names_an_owner_unless_it_is_stored_already() 
         settings.check(having(rule)._replace(issuer=f"{github.issuer}/acme"), [])
     for rule in (Rule(subject="repo:acme/*"), Rule(subject="1234"), Rule("acme", "*"), Rule("acme/*")):
         settings.check(having(rule), [])
+
+
+def test_the_advised_rules_are_accepted_and_match_both_forms_of_githubs_subjects() -> None:
+    github = providers.Provider("ci", "https://token.actions.githubusercontent.com", audiences=("a",))
+    refusal = settings.too_wide(github, Rule(subject="*"))
+    for text in (refusal, (ROOT_DIRECTORY / "docs" / "sso.md").read_text()):
+        patterns = re.findall(r"repo:acme\S*/\*", text)
+        assert not any(settings.too_wide(github, Rule(subject=pattern)) for pattern in patterns)
+        for subject in ("repo:acme/site:ref:main", "repo:acme@123456/site@456789:ref:main"):
+            assert any(fnmatchcase(subject, pattern) for pattern in patterns)
 
 
 def test_first_sign_ins_at_once_make_one_account() -> None:
