@@ -382,3 +382,39 @@ def test_each_story_raises_exactly_its_alerts_whatever_the_job(tmp_path: Path, j
         [promtool, "test", "rules", str(story)], capture_output=True, text=True, timeout=120
     )
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.outside
+def test_the_tile_failing_shows_0_unless_requests_of_clients_fail(tmp_path: Path) -> None:
+    """Goal: health checks do not count, and the tile is empty only if no peer is scraped."""
+    (query,) = (expression for title, expression in expressions() if title == "Failing")
+    query = query.replace("$job", "atoll").replace("$__rate_interval", "5m")
+
+    def case(share: float | None, *requests: tuple[str, int, int]) -> dict[str, Any]:
+        """`requests`: the operation, the status, and how many there are in a minute."""
+        series = {
+            f'atoll_http_requests_total{{job="atoll",operation="{operation}",code="{code}"}}': f"0+{count}x10"
+            for operation, code, count in requests
+        }
+        if share is not None:
+            series['atoll_build_info{job="atoll"}'] = STEADY
+        samples = [] if share is None else [{"labels": "{}", "value": share}]
+        return {
+            "interval": "1m",
+            "input_series": [{"series": name, "values": values} for name, values in series.items()],
+            "promql_expr_test": [{"expr": query, "eval_time": "10m", "exp_samples": samples}],
+        }
+
+    tests = [
+        case(None),
+        case(0),
+        case(0, ("get", 200, 60)),
+        case(0, ("get", 200, 60), ("health", 503, 60)),
+        case(0, ("get", 200, 0), ("get", 500, 0)),
+        case(0.25, ("get", 200, 180), ("get", 500, 60), ("health", 200, 600)),
+    ]
+    file = tmp_path / "tile.yaml"
+    file.write_text(yaml.safe_dump({"tests": tests}))
+    promtool = shutil.which("promtool") or program("promtool")
+    done = subprocess.run([promtool, "test", "rules", file], capture_output=True, text=True, timeout=120)
+    assert done.returncode == 0, done.stdout + done.stderr
