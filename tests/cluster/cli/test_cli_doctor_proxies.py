@@ -33,6 +33,7 @@ DEFAULTS = {
         {"names", "encoding"},
         {"names"},
     ),
+    "haproxy": (r"http-request del-header .*", set(), {"prefix"}),
 }
 """The lines of a recipe that replace the proxy's defaults, and the faults without them at S3 and at the API."""
 

@@ -88,10 +88,12 @@ def may_stop(machine: Machine) -> bool:
 @pytest.mark.parametrize(
     ("name", "edits"),
     [
-        *(pytest.param(name, {}, id=name) for name in ("nginx", "caddy", "apache2", "traefik")),
+        *(pytest.param(name, {}, id=name) for name in ("nginx", "caddy", "apache2", "traefik", "haproxy")),
         # Fast machines can all restart within the time for which the proxy avoids the first one.
         pytest.param("nginx", {"fail_timeout=5s": "fail_timeout=600s"}, id="nginx-fast"),
         pytest.param("apache2", {"retry=5": "retry=600"}, id="apache2-fast"),
+        # The checks alone must find a stop in time.
+        pytest.param("haproxy", {"retries 3": "retries 0", "option redispatch 1": ""}, id="haproxy-once"),
     ],
 )
 def test_a_rolling_restart_fails_no_request(world: MachineBackends, name: str, edits: dict[str, str]) -> None:

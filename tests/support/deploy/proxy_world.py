@@ -65,7 +65,7 @@ Include {home}/atoll.conf
 PROXIES = (
     "nginx",
     "caddy",
-    *(pytest.param(name, marks=pytest.mark.outside) for name in ("apache2", "traefik")),
+    *(pytest.param(name, marks=pytest.mark.outside) for name in ("apache2", "traefik", "haproxy")),
 )
 
 
@@ -125,7 +125,7 @@ class Proxy:
         return self.world.layout.data / f"{self.name}.log"
 
     def wait_until_missed(self, *dead: int, after: int = 0) -> None:
-        """Wait until requests with a body pass these dead peers. With nginx and Apache they do at once. The others
+        """Wait until requests with a body pass these dead peers. With nginx, Apache and HAProxy they do at once. The others
         must have checked both ports, which three failed checks show, in their log from the byte `after` on."""
 
         def missed(index: int) -> bool:
@@ -138,7 +138,8 @@ class Proxy:
             return sum(f'"host":"127.0.0.{index + 1}:' in line for line in checks) >= 3
 
         wait_until(
-            lambda: self.name in ("nginx", "apache2") or all(map(missed, dead)), "dead peers are found"
+            lambda: self.name in ("nginx", "apache2", "haproxy") or all(map(missed, dead)),
+            "dead peers are found",
         )
 
     def url(self, host: str) -> str:
@@ -185,7 +186,7 @@ def proxy_for(
         proxy, authority = Proxy(name, world, Path(folder), free_port(), edits), new_authority()
         proxy.ca_file.write_bytes(authority.pem)
         put_pair(proxy.home, authority.issue(S3, FILES, "*.example.org", "*.sites.example.net"))
-        others = {"nginx": _nginx, "apache2": _apache, "traefik": _traefik}
+        others = {"nginx": _nginx, "apache2": _apache, "traefik": _traefik, "haproxy": _haproxy}
         arguments = others[name](proxy) if name in others else _caddy(proxy, program, more)
         log = proxy.log
         with log.open("ab") as output:
@@ -283,3 +284,16 @@ def _traefik(proxy: Proxy) -> list[str]:
     text = _write_on_loopback(proxy, "traefik/traefik.yaml")
     assert "checkNewVersion: false" in text and "sendAnonymousUsage: false" in text
     return [f"--configFile={proxy.home}/traefik.yaml"]
+
+
+def _haproxy(proxy: Proxy) -> list[str]:
+    """Write the configuration, check that it stays on loopback, and return HAProxy's arguments."""
+    home, text = proxy.home, _placed(proxy, "haproxy/haproxy.cfg")
+    assert all(
+        one.startswith("127.") for one in re.findall(r"^ *(?:bind|server \S+) (\S+)", text, re.MULTILINE)
+    )
+    (home / "cert-and-key.pem").write_bytes(
+        (home / "cert.pem").read_bytes() + (home / "key.pem").read_bytes()
+    )
+    (home / "haproxy.cfg").write_text(text)
+    return ["-db", "-n", "200", "-f", str(home / "haproxy.cfg")]

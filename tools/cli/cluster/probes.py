@@ -50,7 +50,8 @@ REMEDIES = {
     "conditions": "let If-Match, If-None-Match and Range pass; nginx: `proxy_cache off;`; Apache: `CacheDisable /`",
     "ETags": "nginx: `gzip off;`; Apache: `SetEnv no-gzip 1`; Caddy: no `encode`; Traefik: no `compress`",
     "prefix": 'nginx: `proxy_set_header X-Forwarded-Prefix "";`; Apache: `RequestHeader unset X-Forwarded-Prefix`;'
-    " Caddy: `header_up -X-Forwarded-Prefix`; Traefik: no `forwardedHeaders.insecure`",
+    " Caddy: `header_up -X-Forwarded-Prefix`; Traefik: no `forwardedHeaders.insecure`;"
+    " HAProxy: `http-request del-header X-Forwarded-Prefix`",
     "clients": "name the proxy in --trusted-proxies; nginx: `proxy_set_header X-Forwarded-For $remote_addr;`",
 }
 
