@@ -6,7 +6,8 @@ kind: Ingress
 metadata:
   name: {{ $name }}
   labels: {{- include "atoll.labels" $ | nindent 4 }}
-  annotations: {{- toYaml .annotations | nindent 4 }}
+  {{- $https := dict "nginx.ingress.kubernetes.io/backend-protocol" "HTTPS" }}
+  annotations: {{- merge (dict) (.annotations | default dict) (ternary (dict) $https $.Values.insecure) | toYaml | nindent 4 }}
 spec:
   {{- with .className }}
   ingressClassName: {{ quote . }}

@@ -4,7 +4,9 @@ kind: Service
 metadata:
   name: {{ $name }}
   labels: {{- include "atoll.labels" . | nindent 4 }}
-  annotations: {{- toYaml .Values.service.annotations | nindent 4 }}
+  {{- /* Traefik ignores appProtocol: https. It reads this from the Service, not from the Ingress. */}}
+  {{- $https := dict "traefik.ingress.kubernetes.io/service.serversscheme" "https" }}
+  annotations: {{- merge (dict) (.Values.service.annotations | default dict) (ternary (dict) $https .Values.insecure) | toYaml | nindent 4 }}
 spec:
   type: {{ .Values.service.type }}
   selector: {{- include "atoll.selector" . | nindent 4 }}
