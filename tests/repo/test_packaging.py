@@ -105,6 +105,25 @@ def test_containers_have_health_checks_no_extra_rights_and_loopback_ports() -> N
     assert {int(port.split(":")[2]) for port in ports} == {DEFAULT_PORT, DEFAULT_PORT + 1}
 
 
+def test_the_manual_gives_a_container_enough_time_to_stop() -> None:
+    commands = re.findall(
+        r"^docker run --detach.*", (ROOT / "docs" / "containers.md").read_text(), re.MULTILINE
+    )
+    timeouts = re.findall(r"--stop-timeout (\d+)", "\n".join(commands))
+    assert len(timeouts) == len(commands) > 0 and min(map(int, timeouts)) > DRAIN_S + 10
+
+
+def test_the_workflows_use_no_action_that_needs_node_20() -> None:
+    first_with_node_24 = {
+        "actions/checkout": 5,
+        "actions/upload-artifact": 6,
+        "mamba-org/setup-micromamba": 3,
+    }
+    for workflow in (ROOT / ".github" / "workflows").iterdir():
+        for action, major in re.findall(r"uses: (\S+)@v?(\d+)", workflow.read_text()):
+            assert int(major) >= first_with_node_24[action], action
+
+
 # --- image
 
 
