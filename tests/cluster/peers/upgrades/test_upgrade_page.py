@@ -26,7 +26,7 @@ from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers
 from tests.support.cluster.machine_world import ACCESS, SECRET, Machine, MachineWorld
 from tests.support.cluster.tools import MIB, Writer, content
 from tests.support.cluster.world import FEW, PATIENCE_S, ClusterWorld
-from tests.support.documents import fences
+from tests.support.documents import fences, prose
 from tests.support.released.earlier import BEFORE_SERIALS, earlier_code, replace_code
 from tests.support.waiting import wait_until
 from tools.clikit.exits import DEGRADED, NOT_FOUND, REFUSED
@@ -254,6 +254,15 @@ def suffer_faults(s3: Any) -> None:
     )
 
 
+def hold_a_version(s3: Any) -> str:
+    """Give a version a tag and a legal hold, and replace it. Return its id."""
+    s3.put_object_lock_configuration(Bucket="box", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
+    file = {"Bucket": "box", "Key": "intact", "Body": b"headtail"}
+    held = s3.put_object(**file, Tagging="case=open", ObjectLockLegalHoldStatus="ON")
+    s3.put_object(**file)
+    return str(held["VersionId"])
+
+
 def aws(world: ClusterWorld, *words: str) -> subprocess.CompletedProcess[str]:
     access, secret = world.credentials
     environment = {
@@ -265,15 +274,23 @@ def aws(world: ClusterWorld, *words: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=STEP_S)
 
 
+def advised_commands() -> list[str]:
+    """The commands of Atoll and aws in the checklist's blocks and text, except those that this cluster cannot run."""
+    page = PAGE.with_name("advisories.md")
+    in_blocks = re.findall(r"^((?:atoll|aws) .+?)(?: +#.*)?$", "".join(fences(page, "sh")), re.MULTILINE)
+    in_text = re.findall(r"`(atoll .+?)`", prose(page))
+    only_named = {"atoll recover epoch", "atoll sync --delete", "atoll sync --checksum", "atoll versions"}
+    needs_btrfs = {"atoll repair start compaction"}
+    return [check for check in dict.fromkeys(in_blocks + in_text) if check not in only_named | needs_btrfs]
+
+
 def test_the_checks_show_what_the_faults_did(tmp_path: Path) -> None:
     """Goal: every command among the checks runs, and those for faults that 0.17.0 has suffered show them."""
     (originals := tmp_path / "originals").mkdir()
     for name in ("intact", "deleted", "resumed"):
         (originals / name).write_text("headtail")
-    names = {"FOLDER": str(originals), "BUCKET": "box", "KEY": "intact", "NAME": "offsite"}
+    names = {"FOLDER": str(originals), "BUCKET": "box", "KEY": "intact", "NAME": "offsite", "TENANT": "bob"}
     exit_codes = {"doctor": DEGRADED, "public-access-block": NOT_FOUND}
-    checks = re.findall(r"`((?:atoll|aws) .+?)`", PAGE.with_name("advisories.md").read_text())
-    checks.remove("atoll repair start compaction")  # that worker exists only on btrfs
     earlier = earlier_code(tmp_path / "earlier", BEFORE_SERIALS)
     with ClusterWorld(tmp_path / "peers", 1, replicas=1, code=earlier) as world:
         with world.client() as client:
@@ -284,13 +301,14 @@ def test_the_checks_show_what_the_faults_did(tmp_path: Path) -> None:
             client.share_with("box", prefix="emptied/", user="bob")
             client.delete("box", "emptied/file")
         succeed(world, "sync", str(originals), "box")
+        names["ID"] = hold_a_version(s3_of(world))
         succeed(world, *(target := Target.folder(tmp_path / "target")).add)
         suffer_faults(s3_of(world))
         replace_code(world, 0, None)
         succeed(world, "ring", "upgrade", "--yes")
         succeed(world, "backup", "status", "--wait")
         said, source = {}, f"{target.address} --identity {target.home / 'identity.txt'}"
-        for check in checks:
+        for check in advised_commands():
             program, *words = (names.get(word, word) for word in check.replace("KIT", source).split())
             done = world.atoll(*words) if program == "atoll" else aws(world, *words)
             assert done.returncode == exit_codes.get(words[-1], 0), (check, done.stderr)
@@ -301,3 +319,5 @@ def test_the_checks_show_what_the_faults_did(tmp_path: Path) -> None:
     assert "'Effect' is given twice" in said["bucket policy"]
     assert "AllUsers" in said["s3api get-object-acl"]
     assert "box/emptied/" in said["share list"]
+    assert '"open"' in said["s3api get-object-tagging"]
+    assert '"ON"' in said["s3api get-object-legal-hold"]
