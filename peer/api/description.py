@@ -187,6 +187,9 @@ class _Writer:
 
     def operation(self, route: Route) -> dict[str, Any]:
         summary, _, more = _unwrap(inspect.getdoc(route.handler) or "").partition("\n\n")
+        if route.method == "HEAD":  # its handler's docstring describes GET
+            summary = f"Get the status and the headers of `GET {route.path}`."
+            more = "The answer has no body."
         name = re.sub("_(.)", lambda match: match[1].upper(), route.handler.__name__)
         operation: dict[str, Any] = {
             "operationId": route.id or name,

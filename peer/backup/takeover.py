@@ -40,8 +40,8 @@ class RestoreState(Struct, frozen=True):
     is_ended: bool = False
     is_used: bool = False
     """Whether the cluster has taken over the backup's target since the restore ended."""
-    snapshot: Snapshot | None = None
-    """A fingerprint of the backup's files; null if a version before 0.25.0 began the restore."""
+    snapshot: Snapshot | None = None  # versions before 0.25.0 recorded none
+    """A fingerprint of the backup's files; null if none was recorded."""
     is_behind: bool = False
     """Whether a run of the restore has renewed `snapshot`, and has not ended yet."""
 

@@ -34,13 +34,15 @@ T = TypeVar("T")
 class Client(AllOperations, BlockingClient):
     """Access to an Atoll cluster. Thread-safe. Use it as a context manager, or call `close`.
 
-        from pathlib import Path
         from atoll import Client
 
         with Client("http://127.0.0.1:7401", access_key="...", secret_key="...") as client:
-            client.create_bucket("photos")
-            client.put("photos", "a.jpg", Path("a.jpg"))
-            client.get("photos", "a.jpg").save("copy.jpg")
+            client.create_bucket("recipes")
+            client.put("recipes", "soup.txt", b"Boil water.")
+            print(client.get("recipes", "soup.txt").read())  # b'Boil water.'
+            print(client.stat("recipes", "soup.txt").size)  # 11
+            print([entry.key for entry in client.list("recipes")])  # ['soup.txt']
+            client.delete("recipes", "soup.txt")
 
     Give one endpoint or several; the client learns the addresses of all other peers. It spreads requests over the
     peers, sends large objects directly to one of their owners, and goes on at another peer if one fails. With
@@ -124,25 +126,30 @@ class Client(AllOperations, BlockingClient):
     ) -> Stored:
         """Store an object: bytes, a path, a binary file, or an iterable of blocks of unknown total length.
 
-        `if_none_match="*"` stores it only if there is no object of this key, `if_match=ETAG` only if there is one with this
-        ETag. Raises Conflict otherwise; `if_match` without an object may raise NotFound instead. The client raises Corrupt
-        if the stored size or, where comparable, the ETag differs from what it sent.
+        With `if_none_match="*"`, the object is stored only if its name is free. With `if_match=ETAG`, it only replaces an
+        object that has this ETag. If the condition does not hold, the method raises Conflict. With `if_match`, a missing
+        object may raise NotFound instead.
 
-        After errors other than UnknownOutcome and Corrupt the object is unchanged, with two exceptions. An older peer may
-        store it without its `tags` (AtollError, status 501). And an exception of `data` or `progress` may come during a
-        retry, after an attempt whose answer was lost has stored it. Unless it goes in parts, a pipe or an iterable that is
-        not a sequence can be sent again only if at most 4 MiB were read.
+        The client compares the stored size and, where it can, the ETag with what it sent, and raises Corrupt if they
+        differ. After Corrupt or UnknownOutcome, the object may have changed. The same is true if your own `data` or
+        `progress` raises an exception during a retry, because the earlier attempt may have stored the object. After any
+        other error, the object is unchanged.
 
         The arguments from `cache_control` to `expires` are HTTP headers that are stored with the object and sent to its
         readers. They do not change the bytes: `content_encoding="gzip"` says that `data` is compressed already, and `get`
-        returns it as it was stored. `prefer_owner` says whether to send the object directly to one of its owners; by
-        default, large objects are. Only the clients of operators can look owners up.
+        returns it as it was stored.
 
-        With `parts`, a large body (more than 64 MiB, or a stream of 32 MiB or more) is sent in parts, through several
-        peers. `parts` is how many are sent at a time; of a stream or an open file, at most 2. If the upload is interrupted,
-        a later put of the same bytes to the same key resumes it, unless `resume` is False. To resume, the content type,
-        headers and tags must be the same; for a stream or an open file, so must the metadata. An access key that may not
-        read always begins anew. The ETag of an object sent in parts is made from the ETags of the parts.
+        `prefer_owner` says whether to send the object directly to a peer that will store it. By default, the client does
+        that for large objects. This works only for operators, because other users cannot look these peers up.
+
+        With `parts=N`, a large body is sent in parts through several peers, N parts at a time. A body is large if it has
+        more than 64 MiB, or is a stream of 32 MiB or more. A stream or an open file sends at most 2 parts at a time. The
+        object's ETag is then made from the ETags of the parts. Without parts, the client can retry a pipe, or an iterable
+        that is not a sequence, only until it has read more than 4 MiB of it.
+
+        If an upload in parts is interrupted, a later put of the same bytes to the same name resumes it. The content type,
+        headers and tags must be the same. For a stream or an open file, the metadata must be the same, too. The upload
+        begins anew if `resume` is False, or if your access key may not read.
         """
         described = cache_control, content_disposition, content_encoding, content_language, expires
         call = objects.put(bucket, key, content_type, metadata, if_match, if_none_match, described, tags)
@@ -176,14 +183,17 @@ class Client(AllOperations, BlockingClient):
     ) -> Download:
         """Open an object for reading. The Download that is returned delivers its bytes.
 
-        `span=(start, stop)` reads the bytes from `start` to before `stop` (None: to the end), and `(-n, None)` the last n
-        bytes. If the peer fails, another one delivers the rest, unless the object was replaced or deleted meanwhile. The
-        bytes of a whole object are compared with its ETag, if the client can compute that (`Download.verified`).
-        `size_hint` is the object's size, if you know it: large objects are read directly from an owner, if you are an
-        operator. `prefer_owner` is as for `put`.
+        If the peer fails, another one delivers the rest, unless the object was replaced or deleted meanwhile. The bytes of
+        a whole object are compared with its ETag, if the client can compute that (`Download.verified`).
 
-        Raises NotFound, Invalid if a non-empty `span` begins after the last byte, and Conflict if a condition does not hold
-        (with the code NotModified for `if_none_match`).
+        `span=(start, stop)` reads from the offset `start` up to, but not including, `stop`. `(start, None)` reads to the
+        end, and `(-n, None)` reads the last n bytes.
+
+        If you know the object's size, pass it as `size_hint`. An operator's client then reads a large object directly from
+        a peer that stores it. `prefer_owner` overrides that choice, as in `put`.
+
+        Raises NotFound for a missing bucket or object, and Invalid if a non-empty `span` begins after the last byte. Raises
+        Conflict if a condition does not hold; for `if_none_match`, the error's code is NotModified.
         """
         self._learn(transfer=True)
         incoming = Incoming(bucket, key, span, if_match, if_none_match, self._core.chunk_bytes, version)

@@ -242,8 +242,8 @@ class Condition(TypedDict):
     standstills: Count
     """The number of stalls of the event loop since the peer started."""
     longest_standstill_s: Amount
-    sync_s: NotRequired[Amount | None]
-    """The median time of the last syncs of the peer's slowest disk; null before the first. Older peers leave it out."""
+    sync_s: NotRequired[Amount | None]  # older peers leave it out
+    """The median time of the last syncs of the peer's slowest disk; null before the first sync."""
 
 
 class Certificate(TypedDict):
@@ -254,8 +254,8 @@ class Certificate(TypedDict):
     not_after: Annotated[str, about(format="date-time")]
     expires_in_s: int
     """The seconds until the certificate expires, by this peer's clock."""
-    lifetime_s: NotRequired[int]
-    """The length of the certificate's own validity, regardless of its issuer's. Older peers leave it out."""
+    lifetime_s: NotRequired[int]  # older peers leave it out
+    """The length of the certificate's own validity, regardless of its issuer's."""
     fingerprint: Fingerprint
     """SHA-256 of the certificate."""
     authority: Fingerprint | None
@@ -938,13 +938,12 @@ class WorkerFigures(TypedDict):
     """The worker's limit in items a second; null for none."""
     last_error: str
     detail: dict[str, int]
-    slowed_by: NotRequired[str]
-    """What holds the worker back while it has something to do; empty if nothing does. Older peers leave it out."""
-    part: NotRequired[Part | None]
-    """How much of the worker's pass is done; null for a worker without passes, or between two passes. Older peers leave it
-    out."""
-    pass_s: NotRequired[Amount]
-    """How many seconds the current pass has taken so far. Older peers leave it out."""
+    slowed_by: NotRequired[str]  # older peers leave it out
+    """What holds the worker back while it has something to do; empty if nothing does."""
+    part: NotRequired[Part | None]  # older peers leave it out
+    """How much of the worker's pass is done; null for a worker without passes, or between two passes."""
+    pass_s: NotRequired[Amount]  # older peers leave it out
+    """How many seconds the current pass has taken so far."""
 
 
 class WorkStanding(TypedDict):
@@ -1088,8 +1087,8 @@ class NodeRates(Member):
 
 
 class Mechanism(TypedDict):
-    """One of the ways in which the cluster heals itself, summed up over all peers. A figure is null, and its text is
-    empty, if only peers of an older version could know it."""
+    """One of the ways in which the cluster heals itself, summed up over all peers. If no peer reports a figure, it
+    is null, and its text is empty."""
 
     name: Literal["hinted_handoff", "read_repair", "anti_entropy", "moving_data"]
     title: str

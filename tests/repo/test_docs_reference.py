@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import re
+import typing
 from collections import Counter
 from collections.abc import Iterator
 from functools import cache
@@ -53,6 +54,43 @@ def test_every_public_name_and_method_of_the_client_is_described() -> None:
     for name, value in (methods | {name: getattr(atoll, name) for name in atoll.__all__}).items():
         assert value.__doc__ and not BARE_PRONOUN.match(value.__doc__), name
         assert re.search(rf"^(#+ {name}$|\| `{name}` )", pages()["python.md"], re.MULTILINE), name
+
+
+def test_every_type_in_a_signature_or_attribute_has_an_entry() -> None:
+    page = pages()["python.md"]
+    standard = {*dir(typing), "None", "True", "False", "Path", "PathLike", "SSLContext"}
+    entries = {*atoll.__all__, *re.findall(r"(?m)^### (\w+)$", page)}  # the test above finds those of __all__
+    assert_none(reference.type_names(page) - standard - entries)
+
+
+def test_each_operation_names_all_its_parameters_and_headers() -> None:
+    """Goal: nothing is lost where an operation refers to the index, or to another operation."""
+    text = "".join(page for name, page in pages().items() if name.startswith("http-api-"))
+    sections = dict(re.findall(r"(?ms)^### ([A-Z]+ /\S*)$(.*?)(?=^##)", text + "##"))
+    for path, item in DOCUMENT["paths"].items():
+        for method, operation in item.items():
+            section = sections[f"{method.upper()} {path}"]
+            for other in re.findall(r"query parameters are those of \[`(.+?)`", section):
+                section += sections[other]
+            names = {part["name"] for part in operation.get("parameters", ())}
+            for answer in operation["responses"].values():
+                names.update(answer.get("headers", ()))
+            names -= {"x-request-id", "x-atoll-refusal", "Retry-After"}  # only the index has these
+            assert_none(f"{method} {path}: {name}" for name in names if f"`{name}`" not in section)
+
+
+def test_head_is_not_described_as_if_it_sent_a_body() -> None:
+    for item in DOCUMENT["paths"].values():
+        if "head" in item:
+            assert item["head"]["summary"] != item["get"]["summary"]
+            assert item["head"]["description"] == "The answer has no body."
+
+
+def test_no_page_has_notes_on_earlier_releases() -> None:
+    note = re.compile(
+        r"(?i)older peer|peers? of (an? )?(older|earlier|version)|before (version |format level |0\.)\d"
+    )
+    assert_none(f"{name}: {found[0]}" for name, text in pages().items() for found in note.finditer(text))
 
 
 def test_every_operation_has_a_summary() -> None:

@@ -159,8 +159,8 @@ class Me(Struct):
 
     name: str
     operator: bool
-    looks: bool
-    """Whether the sender may see the state of the cluster, as operators and viewers may. Older peers leave it out."""
+    looks: bool  # older peers leave it out
+    """Whether the sender may see the state of the cluster, as operators and viewers may."""
     tenant: str
     access_key: str | None
     """The access key that was used."""

@@ -37,9 +37,8 @@ class UsedBucket(Used):
     saved_bytes: int
     """How much of `bytes` compression saves, before copies or an erasure code multiply the data. Quotas ignore the
     saving."""
-    old_bytes: int | UnsetType = UNSET
-    """How many of `bytes` are in versions that were replaced or deleted. Absent before format level 7, like `old_objects`
-    and `part_bytes`."""
+    old_bytes: int | UnsetType = UNSET  # this and the next two need format level 7
+    """How many of `bytes` are in versions that were replaced or deleted."""
     old_objects: int | UnsetType = UNSET
     """How many of `objects` are versions that were replaced or deleted."""
     part_bytes: int | UnsetType = UNSET

@@ -36,8 +36,7 @@ from peer.accounts.passes import SIGNED_S
 from peer.api.context import Call
 from peer.api.data.objects import permitted_page
 from peer.api.data.zips import Archive, Member, Plan, plan
-from peer.api.declare import Answer, route
-from peer.api.headers import DISPOSITION
+from peer.api.declare import Answer, Header, route
 from peer.base.filetimes import changed_us
 from peer.base.shapes import Count, about
 from peer.base.tasks import cancel_all
@@ -70,6 +69,7 @@ _CHECKSUM_ENTRY: Final = re.compile(r"/([0-9]{1,18})/([0-9a-f]{32})")
 """The last entry of `excluded`: the time of the selection in µs, and the digest of its names. No name in a folder has this
 form, so peers before 0.11 ignore it."""
 _FOLDER: Final = "The folder, as in `2026/`. By default the whole bucket."
+_FILE_NAME: Final = Header("Content-Disposition", "The name under which browsers save the zip file.")
 _ZIP: Final = (
     "The zip file, which is not compressed. If a part of it cannot be read, the connection ends before Content-Length"
     " is reached."
@@ -209,13 +209,13 @@ def _drop_later_additions(selection: Selection, objects: list[ArchivedObject]) -
 
 @route(
     "GET /v1/archives/{archive}", "get_archive", Action.GetObject, by_handler=True,
-    answers=[Answer(200, _ZIP, [DISPOSITION], {"application/zip": None})],
+    answers=[Answer(200, _ZIP, [_FILE_NAME], {"application/zip": None})],
 )  # fmt: skip
 @route(
     "HEAD /v1/archives/{archive}", "get_archive", Action.GetObject, by_handler=True, id="headArchive",
     summary=
         "Get the size of a zip file without downloading it.",
-        answers=[Answer(200, "The headers of the zip file.", [DISPOSITION])],
+        answers=[Answer(200, "The headers of the zip file.", [_FILE_NAME])],
 )  # fmt: skip
 async def get_archive(
     call: Call, archive: Annotated[str, about("The name of the zip file.")], *, bucket: str,

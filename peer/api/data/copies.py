@@ -69,7 +69,7 @@ class Copy(_Names):
 class Copied(Stored):
     bucket: str
     version: str
-    """The id of the new version; null if the bucket keeps no versions."""
+    """The id of the new version; the string "null" if the bucket keeps no versions."""
 
 
 class Moved(Copied):

@@ -82,9 +82,8 @@ class Rewound(Struct):
     warnings: list[str]
     next: str | None
     """The `after` of the next page; null on the last page."""
-    refusal: KeyProblem | None = None
-    """Why the rewind would be refused; set on one page of a preview. Older peers, which may delete before they add, leave
-    the field out."""
+    refusal: KeyProblem | None = None  # older peers, which may delete before they add, leave it out
+    """Why the rewind would be refused; set on one page of a preview."""
 
 
 @route(

@@ -12,7 +12,7 @@ from peer.access.facts import Params
 from peer.access.gate import Forbidden
 from peer.api.context import Call
 from peer.api.data.copies import parse_user_metadata
-from peer.api.data.objects import DURABLE, After, Delimiter, Limit, Prefix, Stored, text_of
+from peer.api.data.objects import After, Delimiter, Limit, Prefix, Stored, text_of
 from peer.api.declare import Answer, Later, Raw, Reply, route
 from peer.api.headers import (
     CONDITIONS,
@@ -243,7 +243,8 @@ def _parse_part(part: WantedPart) -> RequestedPart:
 
 @route(
     f"PUT {_PATH}", "put_part", Action.PutObject, by_handler=True, headers=DIGESTS,
-    raw=Raw("The bytes of the part.", {"*/*": None}), answers=[Answer(200, DURABLE, [ETAG])], errors=[409, 417],
+    raw=Raw("The bytes of the part.", {"*/*": None}), errors=[409, 417],
+    answers=[Answer(200, "The part is stored durably.", [ETAG._replace(text="The part's ETag, in quotes.")])],
 )  # fmt: skip
 async def put_part(
     call: Call, bucket: str, key: bytes, *, upload: UploadId,

@@ -16,6 +16,7 @@ from typing import IO, Any, Protocol, runtime_checkable
 from peer.errors import Invalid
 
 Bytes = bytes | bytearray | memoryview
+"""A block of bytes in memory."""
 BLOCK_BYTES = 512 * 1024
 """Size of the blocks that are read and sent: large enough for few calls, small enough to stay in the processor's cache."""
 
@@ -29,7 +30,7 @@ SHRANK = "FileShrank"
 Data = Bytes | os.PathLike[str] | IO[bytes] | Iterable[Bytes]
 """What `Client.put` takes: bytes, a path, an open binary file, or an iterable of byte blocks."""
 AsyncData = Data | AsyncIterable[Bytes]
-"""What `AsyncClient.put` takes: the same, or an asynchronous iterable."""
+"""What `AsyncClient.put` takes: any Data, or an asynchronous iterable of byte blocks."""
 
 
 @runtime_checkable
@@ -267,7 +268,7 @@ def source_of(data: Data) -> Source:
 
 
 Progress = Callable[[int], None]
-"""Called with the number of bytes transferred since the last call. The number is negative when a transfer begins anew."""
+"""A function that gets the number of bytes transferred since its last call. If a transfer begins anew, that is negative."""
 
 
 class BodyError(Exception):

@@ -69,8 +69,7 @@ class BucketOperations:
 
     @Operation
     def create_bucket(self, name: str, *, shards: int | None = None, tenant: str | None = None) -> Call[bool]:
-        """Create a bucket. Returns True if it is new, and False if you have it already; it is not changed then. After a
-        lost answer, a peer of an earlier version may answer False although the first attempt created it.
+        """Create a bucket. Returns True if it is new. If you have the bucket already, returns False and changes nothing.
 
         `shards` is the number of shards into which its object names are divided. It cannot be changed later, and None uses
         the peers' default. With `tenant`, an operator acts as a user of that tenant. Raises Conflict if another tenant has

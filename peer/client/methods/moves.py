@@ -18,6 +18,8 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class MoveStep:
+    """One object or folder of a move, with its old name and its new name."""
+
     key: str
     to_key: str
     replace: bool = False

@@ -86,10 +86,10 @@ class ObjectOperations:
         one as `after`. A page may be short or empty although more follow. `limit` is the maximum number of entries, from 1
         to 1,000.
 
-        With `metadata`, objects have their user metadata. Peers of older versions leave it out.
+        With `metadata`, objects have their user metadata.
 
-        With `at`, the objects are those of that time, in a bucket that keeps versions. To read one, `get` its `version`,
-        from the name in `now` if it has that. Peers of version 0.10.0 and earlier refuse it (Invalid).
+        With `at`, the page lists the objects as they were at that time. The bucket must keep versions. To read such an
+        object, pass its `version` to `get`. If the object was renamed since, use the bucket and name in its `now`.
         """
         if limit is not None and limit < 1:
             raise invalid_argument(f"limit {limit}: a page has room for at least one name")
@@ -123,9 +123,11 @@ class ObjectOperations:
         """Remove an object. A missing object is not an error, but a missing bucket raises NotFound. With `if_match`, raises
         NotFound if there is no object, and Conflict if it has another ETag.
 
-        In a bucket that keeps versions, the object stays as an older version behind a delete marker. While versioning is
-        suspended, the "null" version is lost instead. With `version`, that version is removed permanently; a locked one
-        raises Denied. The result does not say whether the object existed (`existed` is None).
+        In a bucket that keeps versions, a delete marker hides the object, which stays as an older version. While versioning
+        is suspended, the marker replaces the version "null", which is then lost.
+
+        With `version`, that version is removed permanently. If it is locked, the method raises Denied.
+        The result does not say whether the object existed (`existed` is None).
         """
         conditions = wire.conditions(if_match, None)
         repeat = Repeat.NEVER if conditions else wire.repeat_of_deletion([version])
@@ -145,9 +147,8 @@ class ObjectOperations:
         order.
 
         An object that could not be removed has an `error` in its result. A pair of a key and a version's id removes that
-        version permanently. If the peers are too old for this request, plain keys are removed one by one, and pairs raise
-        the peer's error. Raises NotFound if there is no such bucket, Invalid for a malformed key, and Denied for a key that
-        your grants do not cover. After an error, objects that were deleted before stay deleted.
+        version permanently. Raises NotFound if there is no such bucket, Invalid for a malformed key, and Denied for a key
+        that your grants do not cover. After an error, objects that were deleted before stay deleted.
         """
         found: list[Deleted] = []
         for page in pages(bucket, keys):

@@ -68,8 +68,8 @@ class RewindPage:
     next: str | None
     refusal: AtollError | None = None
     """On one page of a preview: why the rewind would be refused."""
-    adds_first: bool = True
-    """Whether deletions are skipped after a failed addition. False from a peer before version 0.21."""
+    adds_first: bool = True  # False from peers before 0.21
+    """Whether deletions are skipped after a failed addition."""
 
     @classmethod
     def from_json(cls, answer: Mapping[str, Any]) -> RewindPage:

@@ -143,7 +143,7 @@ class GivenKey:
     changed: tuple[str, ...]
     """The fields in which a key that existed was changed."""
     warning: str = ""
-    """That the key has lost its last policy, or that actions in its own have no effect."""
+    """A warning that the access key has lost its last policy, or that some actions in its own policy have no effect."""
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> GivenKey:

@@ -58,7 +58,7 @@ class GroupInfo(Record):
 
 @dataclass(frozen=True, slots=True)
 class DecidingStatement(Record):
-    """A statement that allows or denies a request. `of`: whose policy it is in, "user" or "key"."""
+    """A statement that allows or denies a request. `of` says whose policy has it: "user", "key" or "session"."""
 
     of: str
     policy: str

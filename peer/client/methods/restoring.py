@@ -26,16 +26,16 @@ class EntryResult:
     """What became of one entry of a step."""
 
     outcome: str
-    """It was "restored", was "there", is still "missing", or is "left" as it cannot be restored."""
+    """The entry was "restored", was "there" already, is still "missing", or is "left" out because it cannot be restored."""
     why: str = ""
     wants_content: bool = False
     replaces: bool = False
-    """Whether something newer gives way to it."""
+    """Whether restoring the entry replaces the current object, or its tags or ACL."""
     readers: tuple[Reader, ...] = ()
     destination: str = ""
-    """For the notes of later steps, which then go only into this bucket of this tenant."""
+    """A token of the bucket and its tenant. Later steps that have it in their `note` write only into that bucket."""
     is_older: bool = False
-    """Whether it would replace an object that was stored after it."""
+    """Whether the entry would replace an object that was stored later."""
     is_closed: bool = False
     """Whether the bucket answers 503 to clients."""
     is_complete: bool = False
@@ -44,7 +44,7 @@ class EntryResult:
     """The links and shares that ended with the bucket, as POST /v1/restore describes them."""
     cluster: str = ""
     restore: Mapping[str, Any] | None = None
-    """These two answer a dry `end`, as POST /v1/restore describes them."""
+    """This field and `cluster` are the answer to a dry step `end`, as POST /v1/restore describes it."""
 
 
 def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:
