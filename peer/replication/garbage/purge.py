@@ -148,7 +148,8 @@ class Purge(Worker):
     async def step(self) -> bool:
         """Purge the next partitions, beginning a pass if one is due, and resend floors that an owner may lack (PURGE-1).
         Return whether the pass has partitions left. Does nothing while the ring changes or the time is unknown."""
-        epoch = self._cluster.epoch
+        # All messages carry this epoch's tag. Under a later one they would leave out new owners (FLOOR-2).
+        epoch, tag = self._cluster.epoch, self._cluster.tag
         if epoch.previous is not None or not self.env.clocks.known:
             return False
         if not self._pass:
@@ -172,10 +173,10 @@ class Purge(Worker):
             elif known != NONE and self._reported.get(partition) != (known, owners):
                 to_resend.setdefault(owners, []).append((partition, known))
         for (owners, floor), partitions in to_agree.items():
-            lacking = len(partitions) - await self._agree(owners, partitions, floor)
+            lacking = len(partitions) - await self._agree(tag, owners, partitions, floor)
             self.detail["waiting"] += 0 if self._early else lacking
         for owners, floors in to_resend.items():
-            await self._send_floors(owners, floors)
+            await self._send_floors(tag, owners, floors)
         return bool(self._pass)
 
     def _begin(self, epoch: Epoch) -> None:
@@ -236,10 +237,9 @@ class Purge(Worker):
             ahead[partition] = newest
         return floor if old else NONE
 
-    async def _agree(self, owners: Sequence[str], partitions: list[int], floor: bytes) -> int:
+    async def _agree(self, tag: int, owners: Sequence[str], partitions: list[int], floor: bytes) -> int:
         """Have all owners promise the floor (FLOOR-1), and purge the partitions in which their rows are equal (FLOOR-2).
         Return the number of those partitions, even if the purge then fails."""
-        tag = self._cluster.tag
         promised = await self._ask(owners, messages.PurgePromise(tag, partitions, floor))
         if promised is None:
             return 0
@@ -255,13 +255,13 @@ class Purge(Worker):
             elif max(floors):
                 behind.append((partition, max(floors)))  # all owners once agreed to it (PURGE-1)
         for group in (agreed, behind):
-            if group and self._cluster.tag == tag:
-                await self._send_floors(owners, group)
+            if group:
+                await self._send_floors(tag, owners, group)
         return len(agreed)
 
-    async def _send_floors(self, owners: Sequence[str], floors: list[tuple[int, bytes]]) -> None:
+    async def _send_floors(self, tag: int, owners: Sequence[str], floors: list[tuple[int, bytes]]) -> None:
         """Have all owners adopt these (partition, floor) pairs and purge. After a failure, a later pass sends them again."""
-        if await self._ask(owners, messages.Purge(self._cluster.tag, floors), REMOVE_S) is not None:
+        if await self._ask(owners, messages.Purge(tag, floors), REMOVE_S) is not None:
             self._reported.update((partition, (floor, tuple(owners))) for partition, floor in floors)
 
     async def _ask(

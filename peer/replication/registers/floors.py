@@ -5,7 +5,8 @@ A tombstone may be removed once no older value of its key can come back. For a p
 FLOOR-1  An owner that has durably **promised** F for the partition no longer accepts or promises any ballot at or below
     F for its keys. It still copies what other owners had accepted before.
 FLOOR-2  Once every owner of every live set has promised F, nothing more is accepted at or below F. When all of them
-    hold the same rows after that, each holds every tombstone at or below F, or something newer.
+    hold the same rows after that, each holds every tombstone at or below F, or something newer. So that no
+    owner is left out, they are chosen and asked under one final epoch.
 FLOOR-3  Then F may become the partition's **floor**: an owner removes its tombstones at or below F in the commit that
     stores the floor. From then on, if it holds no row for a key, it takes no copy at or below F, because that value was
     deleted. "No row" and "a tombstone at or below F" mean the same to every peer, so the owners need not purge at the

@@ -23,7 +23,7 @@ from peer.replication.messages import ACCEPT, CONFLICT, NO_GATE, OK, PREPARE, PU
 from peer.replication.registers.coordinator import Keep, _Change
 from peer.replication.registers.floors import Floors
 from peer.replication.value import wrap
-from ring.changes import drained
+from ring.changes import completed, drained, joint_of
 from ring.epoch import Epoch
 from tests.support.replication.owner import Owner
 from tests.support.replication.purging import purge_of, purging, rows_of
@@ -36,6 +36,7 @@ from tests.support.replication.world import (
     ballot_at,
     change_ring,
     error_of,
+    grown,
     simulate,
 )
 from tests.support.waiting import until
@@ -482,3 +483,46 @@ def test_a_value_that_has_replaced_a_tombstone_is_not_purged(is_durable: bool) -
         assert a.holds() == b"new"
 
     simulate(scenario, peers=1)
+
+
+def test_a_deleted_value_does_not_return_if_the_ring_changes_during_a_pass() -> None:
+    """Goal (FLOOR-2): a pass has chosen the owners to ask, and waits for its disk. Meanwhile a new owner merges a value, and
+    misses its deletion. The old owners then agree, but must keep the tombstone."""
+
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
+        *founders, joiner = peers
+        await world.found(*founders)
+        ring = founders[0].replica.epoch
+        joint = joint_of(ring, grown(ring, joiner.member))
+        keys = (Space(KEY[0], b"bucket%02d" % number, 1, 8).row_key(b"key") for number in range(99))
+        key = next(key for key in keys if joiner.id in joint.table.owners(partition_in(key)))
+        first, second, _ = world.owners(key)
+        await second.put(b"value", key)
+
+        async def slow_floor_for(partition: int) -> bytes:
+            if partition != partition_in(key):
+                return NONE
+            for peer in founders:
+                await peer.replica.epochs.install(joint)
+            await joiner.start(joint)
+            joiner.replica.cleaned([partition])
+            await Merging(joiner.replica).merge(joiner.replica.tag, [first.id, second.id], partition)
+            with world.lost(to=joiner):
+                await second.put(None, key)
+                await asyncio.sleep(3)
+            return second.replica.registers.clock.next()  # as after a clock has run ahead
+
+        purge = purge_of(first)
+        for peer in founders:
+            if peer is not first:
+                purge_of(peer)
+        purge._floor_for = slow_floor_for
+        purge.start()
+        while await purge.step():
+            pass
+        assert joiner.holds(key) == b"value"
+        for peer in peers:
+            await peer.replica.epochs.install(completed(joint))
+        assert await joiner.get(key) is None
+
+    simulate(scenario, 4, founded=False)
