@@ -19,6 +19,7 @@
    - An attempt belongs to no peer. It starts from any chosen epoch, with any plan, and ignores refusals. All attempts
      share one entry of `plan.dead`. A final epoch does not wait for merges (JOINT-2). `lift_fence` is not told from
      another change that needs no fence.
+   - Only a change in one step asks for fences. Two different ones never compete, and no epoch follows one.
    - Ballots rise in the order in which attempts start. A prepare is not handled after its round has ended, and its
      reply is lost only if it asks for a fence.
    - A member may learn any chosen epoch but the last, at any time: by `_announce`, `catch_up` or `hand_on`.

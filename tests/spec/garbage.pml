@@ -17,6 +17,8 @@
    - A copy is a put that only adds references, a renewed attempt is another put, and a repair is a put's late message.
    - All peers know a dead attempt at once, and an owner removes an orphan without asking the others. The code waits.
    - A removal, `settle`, `tidy` and `note_copy` are one step each; tools/lab/sim/versions checks their inner steps.
+   - `History.swap` and `renew`, VERSION-9, and writes that are confirmed later (CONFIRM-1) are left out. No commit fails.
+   - A copy in history still counts after the head has changed back, unlike in VERSION-2. That allows more runs.
    - A deletion writes a version without chunks, which stays in the head. Any version may succeed a removed one. */
 
 #include "rules.h"

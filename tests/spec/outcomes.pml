@@ -4,9 +4,11 @@
    A client sends one operation to a coordinator, and perhaps repeats it through a second one. Others write the same key.
    The promises hold for every value that a majority can show, at the time of the answer and ever after:
    - "Done" is true. So is an answer that means "nothing changed": no accept of that request is ever chosen.
-   - A coordinator that retries never applies the operation twice.
+   - A coordinator that retries does not apply the operation twice, unless two operations in a row before it were both
+     made a second time. That could mislead `reaches_back_to`, and the model leaves it out.
    - Nor does a second coordinator, while the history has the id. With `follows` it does not afterwards either, unless
      the id was purged, or the operation that `follows` names was itself made a second time.
+   - A value that `agreed_by_most` returns without a repair is the newest chosen one (REG-5).
 
    Faults: messages are lost, late or repeated; coordinators stop at any point; owners lack room.
    Constants: BALLOTS, the attempts of all writers together; REQUESTS, 1 or 2; KEPT ids, 2 or 3 (16 in the code);
@@ -20,7 +22,7 @@
    - The judge decides at random. That covers Keep, which takes the path of a refusal, and a gate with newer settings.
    - A read sees all owners at one instant. A refusal that a restart could undo (not `for_good`) counts as silence.
    - Of `bases`, only the first and the last are kept. The purge takes a tombstone that all owners hold as its floor.
-   - Other writers do not retry, and repeat only one operation late. Two in a row could mislead `reaches_back_to`. */
+   - Other writers do not retry, and repeat only one operation late. */
 
 #include "rules.h"
 
@@ -164,6 +166,9 @@ inline identity() {
 #define MAY_BE_SHUT_OUT  (FULL && (ON(ACC_5) -> 3 - took : 3) >= (ON(REG_3_SHUT_OUT) -> 3 : 2))
 #define FORGET_BASES     last_sent = NONE; first_base = 0; last_base = 0
 
+#define A_RETRY_COUNTS_ONCE  (!HAS(best.made_by, me))
+#define A_REPEAT_COUNTS_ONCE (best.made_by == 0 || !NAMES(OP_ID) && (!has_follows || best.excused))
+
 /* One request: _Change.run. */
 proctype Change(byte me) {
     byte in_doubt;                /* the ballot of its first accept, while any of them may be chosen */
@@ -197,8 +202,8 @@ proctype Change(byte me) {
         WHEN(IS_FORGOTTEN, goto refuse);
 
         /* _decide: the judge never sees a value that includes the operation, with the exceptions named above. */
-        assert(!HAS(best.made_by, me));
-        assert(best.made_by == 0 || !NAMES(OP_ID) && (!has_follows || best.excused));
+        assert(A_RETRY_COUNTS_ONCE);
+        assert(A_REPEAT_COUNTS_ONCE);
         REACHED(TWICE_WITHOUT_FOLLOWS, best.made_by != 0 && !best.excused);
         REACHED(TWICE_AFTER_PURGE, best.made_by != 0 && best.ballot == NONE);
         if

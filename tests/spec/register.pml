@@ -1,6 +1,6 @@
 /* One register: changes, reads, copies between owners, the purge of a tombstone, and changes of the owners.
    From peer/replication: registers/{coordinator,acceptor,floors}.py, copying/registersync.py, garbage/purge.py,
-   healing/{merging,transition}.py and replica.py.
+   healing/{handoff,merging,transition}.py and replica.py.
 
    Promise: the register is linearizable, and so a deleted value never returns. See `answer`.
 
@@ -20,6 +20,7 @@
    - An owner handles a message and commits in one step, which is what ACC-2, EPOCH-3 and COPY-1 achieve.
    - A restart or an eviction only raises promises (BOUND-2, BOUND-3), which looks like lost messages.
    - One read, one copy and one merge are under way at a time. Digests stand for ballots, and never collide.
+   - The epoch does not change during a merge, which stores the row, the floors and its progress in one step.
    - Any change that is chosen in the joint epoch settles the register, and no merge waits for its own accept (MERGE-6).
      That allows more runs than the code does. */
 
@@ -30,12 +31,13 @@ mtype:rule = {
   REG_2,          /* Return only a chosen value. If the owners differ, have it accepted again (an identity change). */
   ACC_1,          /* Accept no ballot below a promise: its coordinator may have missed what was chosen since. */
   ACC_3,          /* Promises survive a restart. */
-  COPY_2,         /* A copy is a late accept, and obeys promises. If it is refused, the register is settled instead. */
+  COPY_2,         /* A copy is a late accept, and obeys promises, unless a hint shows that its value is chosen. */
   COPY_4,         /* A copy is stored only in the epoch in which it was fetched. */
   COPY_PLAIN,     /* No copies in a joint epoch (`Replica.plain`): new owners do not know the old ones' promises. */
   FLOOR_1,        /* After a purge promise, refuse ballots up to it, so that the rows up to it can be compared. */
   FLOOR_2,        /* Purge only if ALL owners hold the same rows. One that missed the tombstone has the old value. */
   FLOOR_2_JOINT,  /* No purge in a joint epoch (`Purge.step`): the old owners may come back by an abort. */
+  FLOOR_2_TAG,    /* Ask the owners under the epoch in which they were chosen, or a new owner is left out. */
   FLOOR_3,        /* Without a row, take no copy up to the floor, because that value was deleted. */
   FLOOR_5,        /* A new owner takes over promise and floor, or it would accept what the old ones refuse (MERGE-5). */
   MSG_1,          /* Refuse messages of an older epoch: a merge may already have read this owner's row. */
@@ -71,6 +73,7 @@ mtype:goal = {
 #define C   4
 #define ABC 7
 #define BCD 14
+#define EVERYONE 15
 #ifndef FIRST
 #define FIRST ABC
 #endif
@@ -158,6 +161,8 @@ inline store(o, new_ballot, new_value) {
 #define BALLOT    (_pid + 1)
 #define NO_ACCEPT 255
 
+byte hinted;   /* the ballots that a majority has accepted, for which the other owners get a hint */
+
 /* `Acceptor.prepare`, and what the coordinator notes of the answer. */
 inline prepare_at(o) {
   d_step {
@@ -188,9 +193,10 @@ inline accept_at(o) {
        REACHED(READ_REPAIR, !HAS(value, BALLOT) && !FOLLOWS(newest, value));
        REACHED(PUT_AFTER_PURGE, purged && HAS(value, BALLOT) && !(value & DELETED));
        answer(value, earlier);
+       ADD(hinted, BALLOT);
        is_settled = is_settled || IS_JOINT(tag) && tag == epoch;
        earlier = 0;
-       answered = 15   /* who accepts later makes no difference */
+       answered = EVERYONE   /* who accepts later makes no difference */
     :: else ->
        ADD(answered, o)
     fi
@@ -289,7 +295,7 @@ active proctype Reader() {
 }
 #endif
 
-/* --- a copy, by anti-entropy or for a hint: `Copies.fetch` and `Acceptor.merge` */
+/* --- a copy: `Acceptor.merge` for anti-entropy, and `Acceptor.learn` for a hint. If it is refused, a Coordinator settles. */
 
 #ifdef COPIES
 #define IS_PLAIN(t) REQUIRE(COPY_PLAIN, !IS_JOINT(t))
@@ -315,7 +321,7 @@ inline copy_to(o) {
   d_step {
     ballot > owner[o].ballot && ANSWERS(o, TAG_AT(o)) && IS_PLAIN(TAG_AT(o)) &&
     REQUIRE(COPY_4, owner[o].tag <= tag) &&
-    REQUIRE(COPY_2, ballot >= owner[o].promised) &&
+    REQUIRE(COPY_2, ballot >= owner[o].promised || HAS(hinted, ballot)) &&
     REQUIRE(FLOOR_3, owner[o].ballot != NONE || ballot > owner[o].floor) ->
     catch_up(o, tag);
     store(o, ballot, value);
@@ -355,8 +361,7 @@ active proctype Restarts() {
 /* --- the purge: `Purge._agree` and `Acceptor.purge`. Other keys of the partition may cause it, too. */
 
 #ifdef PURGE
-#define IS_ASKED(o)  (ANSWERS(o, tag) && HAS(NEW_OWNERS(tag) & ~answered, o))
-#define MAY_PURGE(t) REQUIRE(FLOOR_2_JOINT, !IS_JOINT(t))
+#define IS_ASKED(o) (ANSWERS(o, tag) && HAS(owners & ~answered, o))
 
 inline promise_floor_at(o) {
   d_step {
@@ -375,10 +380,12 @@ inline compare_at(o) {
   }
 }
 
-/* Once agreed, a floor may be adopted at any later time, also by an owner that has joined since (PURGE-1). */
+/* Once agreed, a floor may be adopted in any later final epoch, also by an owner that has joined since (PURGE-1). */
+#define OWNS_LATER(o) (owner[o].tag > tag && !IS_JOINT(owner[o].tag) && HAS(table[owner[o].tag], o))
+
 inline purge_at(o) {
   d_step {
-    owner[o].tag >= tag && HAS(NEW_OWNERS(owner[o].tag), o) && MAY_PURGE(owner[o].tag) ->
+    owner[o].tag == tag && HAS(owners, o) || OWNS_LATER(o) ->
     owner[o].floor = floor;
     owner[o].purge_promise = floor;
     if
@@ -393,21 +400,23 @@ inline purge_at(o) {
 }
 
 active proctype Purge() {
-  byte tag, floor, answered, ballot;
+  byte tag, owners, floor, answered, ballot;
 
   atomic {
-    MAY_PURGE(epoch) ->
+    REQUIRE(FLOOR_2_JOINT, !IS_JOINT(epoch)) ->
     tag = epoch;
+    owners = table[epoch];
     select(floor : 1 .. BALLOTS)
   }
   do
+  :: d_step { !ON(FLOOR_2_TAG) && !answered -> tag = epoch }
   :: AT_ANY_PEER(promise_floor_at)
-  :: atomic { answered == NEW_OWNERS(tag) -> answered = 0; break }
+  :: atomic { answered == owners -> answered = 0; break }
   od;
   do
   :: AT_ANY_PEER(compare_at)
   :: atomic {
-       (ON(FLOOR_2) -> answered == NEW_OWNERS(tag) : MAJORITY(answered, NEW_OWNERS(tag))) ->
+       (ON(FLOOR_2) -> answered == owners : MAJORITY(answered, owners)) ->
        answered = 0;
        ballot = NONE;
        break
@@ -422,7 +431,7 @@ active proctype Purge() {
 /* --- a change of the owners: `Transition` and `Merging` */
 
 #if CHANGES
-#define MUST_MERGE (NEW_OWNERS(epoch) & ~merged & (ON(JOINT_2_KEPT) -> 15 : ~OLD_OWNERS(epoch)))
+#define MUST_MERGE (NEW_OWNERS(epoch) & ~merged & (ON(JOINT_2_KEPT) -> EVERYONE : ~OLD_OWNERS(epoch)))
 #define HAS_ENOUGH_SOURCES(set) (ON(MERGE_1) -> MAJORITY(set, OLD_OWNERS(epoch)) : (set) != 0)
 
 inline begin_merge(o) {

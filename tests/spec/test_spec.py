@@ -56,8 +56,7 @@ def test_each_rule_and_goal_has_a_search_or_a_reason(model):
 def test_controls_and_goals_have_bounds_that_hold_with_all_rules(model):
     """Otherwise their counterexamples might have another cause."""
     plan = PLANS[model]
-    used = {search.bounds for search in [*plan.controls.values(), *plan.goals.values()]}
-    assert used <= {search.bounds for search in plan.holds}
+    assert {*plan.controls.values(), *plan.goals.values()} <= set(plan.holds)
 
 
 def test_the_source_has_each_label_that_a_model_cites():
@@ -74,3 +73,9 @@ def test_the_source_has_each_label_that_a_model_cites():
 def test_a_search_that_was_cut_short_has_no_verdict(limits, cause):
     with pytest.raises(Incomplete, match=cause):
         check("register", Search("COPIES SLOW_READS"), **limits)
+
+
+def test_a_misspelt_bound_is_refused():
+    """Spin would ignore it, and search a smaller model."""
+    with pytest.raises(ValueError, match="PURG"):
+        check("register", Search("PURG"))

@@ -74,10 +74,22 @@ def check(
     max_memory_mib: int = 8000,
 ) -> Verdict:
     """Search the model, perhaps `without` one rule, or to `show` a run that reaches a goal."""
+    settable = re.findall(r"#ifn?def (\w+)", (MODELS / f"{model}.pml").read_text())
+    for bound in search.bounds.split():
+        if bound.partition("=")[0] not in settable:
+            raise ValueError(f"{model}.pml has no constant {bound}")
     constants = [*search.bounds.split(), f"WITHOUT={without}", f"SHOW={show}"]
     # The optimiser takes longer than a search that soon finds what it looks for.
     is_short = (without, show) != ("0", "0") and not search.large
-    options = ["-O0" if is_short else "-O1", "-w", "-DSAFETY", "-DNOFAIR", f"-DMEMLIM={max_memory_mib}"]
+    # Partial order reduction would only cost time, as all steps touch shared variables.
+    options = [
+        "-O0" if is_short else "-O1",
+        "-w",
+        "-DSAFETY",
+        "-DNOFAIR",
+        "-DNOREDUCE",
+        f"-DMEMLIM={max_memory_mib}",
+    ]
     if not search.exact:
         options.append("-DHC4")
     with tempfile.TemporaryDirectory() as folder:
