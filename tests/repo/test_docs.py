@@ -14,9 +14,9 @@ import click
 import pytest
 
 from peer.replication import messages
-from peer.status.health_texts import CODES
+from peer.status.health_texts import CODES, REMEDIES
 from tests import ROOT
-from tests.support.documents import anchors, every_option, fences, health_codes, parse, prose
+from tests.support.documents import anchor, anchors, every_option, fences, health_codes, parse, prose
 from tests.support.sources import assert_none, sources
 from tests.support.targets import QUICK
 from tools.clikit import exits
@@ -45,6 +45,21 @@ STRANGERS = (
 """Commands of other programs, which have their own options."""
 REDIRECTIONS = {">", ">>", "<"}
 SEPARATORS = {"&&", "||", "|", ";", "&", "(", ")"}
+NAMED_SECTIONS = {
+    "A database is older than its disk",
+    "A dead peer",
+    "A disk is not served",
+    "A file cannot be read",
+    "A lost majority",
+    "A wrong clock",
+    "Background repair",
+    "Exit codes",
+    "Full disks",
+    "Health codes",
+    "Slow disks, read-only disks, blocked peers",
+    "Where to look",
+}
+"""The sections of troubleshoot.md that released code and Prometheus rules name. Remove none."""
 
 
 def command_lines(path: Path) -> Iterator[str]:
@@ -165,9 +180,26 @@ def test_documented_exit_codes_match_the_code() -> None:
 
 
 def test_every_health_code_is_explained() -> None:
-    """Goal: troubleshoot.md has a meaning and a remedy for each code that a reason or warning of the verdict can have."""
-    explained = [code for code, text in health_codes() if re.fullmatch(r".+ \*To do:\* .+", text)]
-    assert sorted(explained) == sorted(CODES)
+    """Goal: internals/health.md has a meaning for each code that a reason or warning of the verdict can have."""
+    assert sorted(code for code, _ in health_codes()) == sorted(CODES)
+
+
+def test_the_manual_advises_where_status_has_no_remedy() -> None:
+    """Goal: troubleshoot.md names only codes that exist, and all without a remedy that may need more than patience."""
+    section = (ROOT / "docs" / "troubleshoot.md").read_text().partition("## Health codes")[2]
+    cells = re.findall(r"^\| (`.+?) \|", section.partition("\n#")[0], re.MULTILINE)
+    advised = set(SPAN.findall(" ".join(cells)))
+    assert advised <= CODES.keys()
+    assert CODES.keys() - REMEDIES.keys() - advised == {"catching_up", "chunks_moving"}
+
+
+def test_messages_lead_to_sections_that_exist() -> None:
+    """Goal: troubleshoot.md keeps every section that a release names, and messages name no others."""
+    assert_none(set(map(anchor, NAMED_SECTIONS)) - anchors(ROOT / "docs" / "troubleshoot.md"))
+    mention = re.compile(r'"([^"\n]+)" in docs/troubleshoot\.md|docs/troubleshoot\.md, "?([A-Z][a-z ]+)')
+    named = {before or after for text in sources().values() for before, after in mention.findall(text)}
+    assert named
+    assert_none(named - NAMED_SECTIONS)
 
 
 def test_no_rule_words_its_own_reason() -> None:

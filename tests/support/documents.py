@@ -23,10 +23,9 @@ def prose(path: Path) -> str:
 
 
 def health_codes() -> list[tuple[str, str]]:
-    """The codes that troubleshoot.md explains, each with its text on one line."""
-    section = (ROOT / "docs" / "troubleshoot.md").read_text().partition("## Health codes")[2]
-    unwrapped = section.partition("\n#")[0].replace("\n  ", " ")
-    return re.findall(r"^- \*\*`(\w+)`\*\*: (.+)$", unwrapped, re.MULTILINE)
+    """The codes that internals/health.md explains, each with its meaning."""
+    section = (ROOT / "docs" / "internals" / "health.md").read_text().partition("## Health codes")[2]
+    return re.findall(r"^\| `(\w+)` \| (.+) \|$", section.partition("\n#")[0], re.MULTILINE)
 
 
 def anchor(heading: str) -> str:

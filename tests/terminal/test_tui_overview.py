@@ -112,7 +112,7 @@ def test_each_reason_shows_its_code_with_the_remedy_below() -> None:
 
 
 def test_every_code_has_a_remedy_or_heals_by_itself() -> None:
-    """Goal: every health code in docs/troubleshoot.md has a remedy, except for those that heal by themselves."""
+    """Goal: every documented health code has a remedy, except for those that heal by themselves."""
     codes = {code for code, _ in health_codes()}
     assert codes - REMEDIES.keys() == {
         "catching_up", "changes_missed", "hints_dropped", "ring_changing", "chunks_moving", "chunks_damaged", "rows_damaged",

@@ -120,7 +120,7 @@ def _absence_suffix(copy: ChunkCopy) -> str:
 
 
 def coded(reason: Reason) -> str:
-    """A reason or warning with its code, under which docs/troubleshoot.md says what to do."""
+    """A reason or warning with its code, which docs/internals/health.md explains."""
     return f"{reason['message']} ({reason['code']})"
 
 
