@@ -167,7 +167,7 @@ def test_three_machines_that_were_made_by_the_manual_of_0_20_2_are_adopted_and_u
         " atoll backup add usb --to /mnt/usb/atoll --encrypt-to $(grep -o 'age1.*' backup.key)",
         identity,
     )
-    upgrade, finish = fences(ROOT / "docs/upgrade.md", "sh")
+    upgrade, finish, _ = fences(ROOT / "docs/upgrade.md", "sh")
     upgrade = f"cd /clone; {upgrade.strip()} --yes"
 
     third.sh("systemctl stop atoll")

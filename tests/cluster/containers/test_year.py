@@ -172,7 +172,7 @@ def upgrade_from_0_24(year: Year) -> None:
     year.server.sh("mkdir /etc/atoll; cat > /etc/atoll/atoll.toml", few_partitions)
     year.ann(f"sudo atoll setup /mnt/disk* --backup /mnt/usb/atoll --alert {HOOK} --yes")
     assert "0.24.0" in year.ann(f"sudo atoll mb photos; sudo atoll put {FILE} photos/kept; atoll version")
-    upgrade, finish = fences(ROOT / "docs/upgrade.md", "sh")
+    upgrade, finish, _ = fences(ROOT / "docs/upgrade.md", "sh")
     year.ann(f"sudo atoll backup status --wait; cd /clone; {upgrade.strip()} --yes")
     year.ann(finish)
     assert f"version {__version__}" in year.server.attempt("atoll doctor").stdout
