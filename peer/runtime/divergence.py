@@ -11,6 +11,7 @@ import logging
 import shlex
 from collections.abc import Sequence
 from contextlib import closing, suppress
+from enum import Enum, auto
 from typing import NoReturn
 
 from peer.base.system import exists
@@ -33,18 +34,31 @@ CALL_S = 5.0
 RETRY_S = 2.0
 
 
+class _NoAnswer(Enum):
+    """Why the seeds did not return the lineages."""
+
+    NOT_YET = auto()
+    """No seed answers, or one lacks a majority. The database must be kept meanwhile."""
+    NEVER = auto()
+    """The seeds that answer can never tell. Waiting would not help, so the database may be deleted."""
+
+
 async def compare(
     directory: DataDir, me: str, peers: Caller, seeds: Sequence[Address], wait_message: str
 ) -> bool:
     """Whether the stopped peer's database has diverged from the cluster. If no majority answers, log `wait_message` and
     wait for one, as the admission would."""
-    if not (ours := _remembered(directory, me)):
+    ours = _stored_lineages(directory, me)
+    if not ours:
         return False
-    if (answers := await _ask(peers, seeds)) is None:
+    answers = await _ask(peers, seeds)
+    if answers is _NoAnswer.NOT_YET:
         log.warning("%s", wait_message)
-    while answers is None:
+    while answers is _NoAnswer.NOT_YET:
         await asyncio.sleep(RETRY_S)
         answers = await _ask(peers, seeds)
+    if answers is _NoAnswer.NEVER:
+        return False
     return lineages.has_diverged(ours, answers)
 
 
@@ -53,7 +67,7 @@ def has_refused(directory: DataDir) -> bool:
 
 
 async def refuse(directory: DataDir, name: str, peers: Caller, seeds: Sequence[Address]) -> NoReturn:
-    """Note the refusal, tell the seeds, and raise StartupError with the way on."""
+    """Note the refusal, tell the seeds, and raise StartupError with the remedy."""
     with suppress(OSError):  # without the note it would rejoin once the others forget its lineage
         directory.rows_path.with_name(DIVERGED_NOTE).touch()
     await _ask(peers, seeds, diverged=name)
@@ -65,7 +79,7 @@ async def refuse(directory: DataDir, name: str, peers: Caller, seeds: Sequence[A
     )
 
 
-def _remembered(directory: DataDir, me: str) -> Lineages:
+def _stored_lineages(directory: DataDir, me: str) -> Lineages:
     """The lineages that the database had in its last start that voted. In later starts it may have believed other old
     copies. Empty unless the watermark can be read, and is that of this database."""
     mark = watermark.read(directory.segments_path)
@@ -73,29 +87,40 @@ def _remembered(directory: DataDir, me: str) -> Lineages:
         with closing(OfflineRows(directory.rows_path)) as rows:
             if mark is None or mark.member != me or watermark.is_older(rows, mark):
                 return {}
-            heard, starts = lineages.stored(rows), StartHistory.of(rows, rows.sequence).lineage
+            heard = lineages.stored(rows)
+            own_starts = StartHistory.of(rows, rows.sequence).lineage
     except (AtollError, OSError):
         return {}
     last_boot = mark.start[0]
-    own = [(boot, nonce, mark.sequence) for boot, nonce in starts if boot <= last_boot]
-    return {member: lineage for member, (boot, lineage) in heard.items() if boot <= last_boot} | {me: own}
+    ours = {member: lineage for member, (boot, lineage) in heard.items() if boot <= last_boot}
+    ours[me] = [(boot, nonce, mark.sequence) for boot, nonce in own_starts if boot <= last_boot]
+    return ours
 
 
-async def _ask(peers: Caller, seeds: Sequence[Address], diverged: str = "") -> Sequence[Lineages] | None:
-    """What a majority of the voters know. Empty if the seeds that answer can never tell, and None if one may be able to
-    later, or if none answers."""
+async def _ask(peers: Caller, seeds: Sequence[Address], diverged: str = "") -> list[Lineages] | _NoAnswer:
+    """The lineages that a majority of the voters know. `diverged`: the name of this peer, if it refuses to rejoin."""
     question = messages.Lineages(0, gather=True, diverged=diverged)
     calls = (peers.call_address(host, port, question, CALL_S) for host, port in seeds)
     cannot_tell = lacks_majority = False
-    for got in await asyncio.gather(*calls, return_exceptions=True):
-        if isinstance(got, Refused):  # the request to join will report it
-            cannot_tell |= got.code != "Busy"
-        elif isinstance(got, BaseException):  # with many hundreds of members, the answer is too large
-            cannot_tell |= isinstance(got, AtollError) and got.code == "ReplyNotSent"
-        elif isinstance(reply := question.reply_in(got), messages.Items):
+    for response in await asyncio.gather(*calls, return_exceptions=True):
+        if isinstance(response, BaseException):
+            if _is_permanent(response):
+                cannot_tell = True
+            continue
+        reply = question.reply_in(response)
+        if isinstance(reply, messages.Items):
             return list(reply.items)
-        elif isinstance(reply, messages.Failed) and reply.code == "AccessDenied":  # an earlier version
+        if isinstance(reply, messages.Failed) and reply.code == "AccessDenied":  # an earlier version
             cannot_tell = True
         else:
             lacks_majority = True
-    return [] if cannot_tell and not lacks_majority else None
+    if cannot_tell and not lacks_majority:
+        return _NoAnswer.NEVER
+    return _NoAnswer.NOT_YET
+
+
+def _is_permanent(error: BaseException) -> bool:
+    if isinstance(error, Refused):  # the request to join will report it
+        return error.code != "Busy"
+    # With many hundreds of members, the reply is too large to be sent.
+    return isinstance(error, AtollError) and error.code == "ReplyNotSent"
