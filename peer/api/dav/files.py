@@ -87,7 +87,7 @@ async def put(call: Call, place: Place) -> web.Response:
     mtime = _file_time(call)
     permit = await call.need(Action.PutObject, bucket, key)
     guard = await Guard.of(call, place)
-    await guard.need(place)
+    await guard.check_locks(place)
     conditions = await permit.guarded(guard.conditions(place, conditions_of(call)))
     old = await _replaced(call, place)
     if conditions and (old or isinstance(conditions, Unmodified)) and (refusal := conditions.refusal(old)):
@@ -95,7 +95,7 @@ async def put(call: Call, place: Place) -> web.Response:
     creates = not (call.request.body_exists or "If" in headers or EXPECTED_LENGTH in headers)
     if creates and old and old.size and quirks.CREATES_BLINDLY.applies(call):
         raise Conflict("a file of this name exists; open its folder again", code="FileExists", status=423)
-    conditions = guard.undisturbed(place, old, conditions)
+    conditions = guard.check_unchanged(place, old, conditions)
     kept = await Kept.at(call, place, old)
     metadata = kept.with_time(mtime)
     if kept.tags:
@@ -104,7 +104,7 @@ async def put(call: Call, place: Place) -> web.Response:
 
     async def before_commit() -> list[bytes]:
         await body.read(few=True)  # a small body is read only up to its announced size
-        await guard.again()
+        await guard.recheck_locks()
         return [key]
 
     with _FileBody(call) as body:
@@ -112,7 +112,7 @@ async def put(call: Call, place: Place) -> web.Response:
         is_blank = body.size == 0 and not mtime
         more = placeholders.mark(call, replaces=bool(old and not fills)) if is_blank else None
         wanted = ObjectPut(
-            Attributes(content_type, metadata, kept.tags, fields.merged(more, guard.mark)),
+            Attributes(content_type, metadata, kept.tags, fields.merged(more, guard.holder_field)),
             body.size,
             conditions,
             keys=before_commit,

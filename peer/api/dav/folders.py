@@ -153,7 +153,11 @@ class Folder:
             if there is None or there.described != found.head.described:
                 conditions = permit.guard(None if replace else VACANT)
                 await permit.objects.copies.copy(
-                    found, target.bucket, to_key, Changes(more=self._guard.mark), conditions=conditions
+                    found,
+                    target.bucket,
+                    to_key,
+                    Changes(more=self._guard.holder_field),
+                    conditions=conditions,
                 )
                 ACCESS_LOG.item(call, (target.bucket, to_key, None), 201)
 
@@ -185,7 +189,7 @@ class Folder:
         bucket = await visible.drive(self._call, self._place.bucket)
         async for page in self._pages():
             await self._call.context.mover.refuse_if_moving([(bucket.id, self._place.prefix)])
-            await self._guard.again()
+            await self._guard.recheck_locks()
             await asyncio.gather(*(attempt(key) for key, _ in page))
             if errors:
                 raise errors[0]

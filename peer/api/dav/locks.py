@@ -56,7 +56,7 @@ async def lock(call: Call, place: Place) -> web.Response:
         if place.slash:
             raise missing_folder(place)
         await need_parent(call, place)
-        await guard.need(place)
+        await guard.check_locks(place)
     table = LockTable(call.context.replica)
     bucket, _ = await call.context.gate.reach(call.principal, place.bucket, call, fresh=place.is_top)
     await table.add(bucket.id, wanted)

@@ -61,7 +61,7 @@ class FolderMove:
             call.principal, call, {**call.facts(), KEEPS_VERSIONS: ""}, (source.bucket, target.bucket), [step]
         )
         await folder.check(judge)
-        await guard.again()
+        await guard.recheck_locks()
         await self._wait(await self._mover.start(self._env.rng.getrandbits(64).to_bytes(8), order, call))
 
     async def forget(self) -> None:

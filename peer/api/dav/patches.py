@@ -46,7 +46,7 @@ async def proppatch(call: Call, place: Place) -> web.Response:
     if entry is None:
         raise missing(place)
     guard = await Guard.of(call, place)
-    await guard.need(place, tokenless=OF_WINDOWS.issuperset(changes))  # Office sends no token
+    await guard.check_locks(place, tokenless=OF_WINDOWS.issuperset(changes))  # Office sends no token
     conditions = guard.conditions(place, conditions_of(call))
     if entry.head and conditions and (refusal := conditions.refusal(entry.head)):
         raise refusal

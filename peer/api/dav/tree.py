@@ -40,7 +40,7 @@ async def mkcol(call: Call, place: Place) -> web.Response:
     await call.need(Action.PutObject, place.bucket, place.prefix)
     await need_parent(call, place)
     _check_conditions(call, None)
-    await (await Guard.of(call, place)).need(place)
+    await (await Guard.of(call, place)).check_locks(place)
     try:
         await folders.create(call, place)
     except Conflict as error:
@@ -84,10 +84,10 @@ async def copy_or_move(call: Call, place: Place) -> web.Response:
     guard = await Guard.of(call, place)
     if moves:
         await call.need(Action.DeleteObject, place.bucket, source.place.name)
-        await guard.need(place, removes=True)
+        await guard.check_locks(place, removes=True)
         await spare_twins(call, place, source)
     target = replace(target, slash=source.is_folder)  # what is written, however it was spelled
-    await guard.need(target, removes=source.is_folder)
+    await guard.check_locks(target, removes=source.is_folder)
     if other_kind := old if old and old.is_folder != source.is_folder else None:
         await _check_removal(call, guard, other_kind)
         await spare_twins(call, target, other_kind)
@@ -113,7 +113,7 @@ async def _finish_earlier_move(call: Call, move: FolderMove, source: Place, targ
         return False
     with suppress(AtollError):  # the move is done; locks that stay will expire
         guard = await Guard.of(call, source)
-        await guard.need(left := replace(source, slash=True), removes=True)
+        await guard.check_locks(left := replace(source, slash=True), removes=True)
         await guard.release(left)
     await folders.keep_parent(call, source)
     await move.forget()
@@ -165,18 +165,18 @@ async def _carry_file(
     if replaced and replaced.is_folder:
         await Folder(call, guard, replaced.place).need_no_files()
     old = replaced.head if replaced else None
-    conditions = guard.undisturbed(target, old, conditions)
+    conditions = guard.check_unchanged(target, old, conditions)
     kept = await Kept.at(call, target, old)
-    await guard.again()
+    await guard.recheck_locks()
     if call.method == "MOVE":
         allowed = await FileMove.open(call, source.bucket, source.key, target.bucket, target.key)
         aside = source.bucket == target.bucket and saving.sets_aside(source.key, target.key)
         if aside:
-            guard.undisturbed(source, found.head, wanted)
+            guard.check_unchanged(source, found.head, wanted)
         async with leaving(call, source, found.head, None if aside else target):
-            await saving.move(allowed, found, conditions, kept, guard.mark)
+            await saving.move(allowed, found, conditions, kept, guard.holder_field)
     else:
-        changes = Changes(saving.new_type(source.key, target.key), more=guard.mark)
+        changes = Changes(saving.new_type(source.key, target.key), more=guard.holder_field)
         await writing.objects.copies.copy(found, target.bucket, target.key, changes, conditions=conditions)
     await kept.revive_links(call)
     if old and placeholders.is_own(call, old):
@@ -187,7 +187,7 @@ async def _carry_file(
 
 async def _check_removal(call: Call, guard: Guard, entry: Entry) -> None:
     await call.need(Action.DeleteObject, entry.place.bucket, entry.place.name)
-    await guard.need(entry.place, removes=True)
+    await guard.check_locks(entry.place, removes=True)
     if entry.is_folder:
         await refuse_if_half_moved(call, entry.place)
         await Folder(call, guard, entry.place).check_deletion()
@@ -200,7 +200,7 @@ async def _remove(call: Call, guard: Guard, entry: Entry, conditions: Conditions
     else:
         permit = await call.need(Action.DeleteObject, place.bucket, place.key)
         conditions = await permit.guarded(guard.conditions(place, conditions))
-        conditions = guard.undisturbed(place, head, conditions)
+        conditions = guard.check_unchanged(place, head, conditions)
         async with leaving(call, place, head):
             await permit.objects.delete(place.bucket, place.key, conditions)
         await saving.drop_duplicate(call, permit, head)

@@ -313,7 +313,7 @@ def test_a_move_that_leaves_a_file_fails_and_protects_both_folders(drive, monkey
 def test_work_beyond_the_deadline_fails_and_is_continued(drive, monkeypatch, line, files):
     drive.fill(*TREE)
     monkeypatch.setattr(folders, "DEADLINE_S", 5)
-    once(monkeypatch, Guard, "again", lambda: asyncio.sleep(6), call=2)
+    once(monkeypatch, Guard, "recheck_locks", lambda: asyncio.sleep(6), call=2)
     assert (drive.do(line), drive.do(line), drive.files()) == (503, 204, files)
     assert len(drive.versions()) == 2 * len(TREE)
 
@@ -329,7 +329,7 @@ def test_keys_beyond_the_first_check_are_judged_too(drive, monkeypatch, line):
 
 def test_a_deletion_stops_when_its_key_is_revoked(drive, monkeypatch):
     drive.fill(*TREE)
-    once(monkeypatch, Guard, "again", lambda: drive.accounts.keys.revoke(drive.key.partition(":")[0]))
+    once(monkeypatch, Guard, "recheck_locks", lambda: drive.accounts.keys.revoke(drive.key.partition(":")[0]))
     assert drive.do("DELETE a") in (401, 403)
     assert drive.files() == TREE[3:]
 
@@ -359,7 +359,7 @@ def test_a_joined_move_ends_the_locks_of_its_source_and_keeps_the_parent(drive, 
 def test_a_file_that_arrives_in_a_folder_while_that_is_replaced_stays(drive, monkeypatch):
     drive.fill("f")
     drive.do("MKCOL a")
-    once(monkeypatch, Guard, "again", as_root(lambda: drive.store("a/1", b"new")))
+    once(monkeypatch, Guard, "recheck_locks", as_root(lambda: drive.store("a/1", b"new")))
     assert drive.do("COPY f a") == 409 and "a/1" in drive.files()
 
 
@@ -433,7 +433,7 @@ def test_a_date_and_a_lock_are_judged_at_the_commit(drive, monkeypatch, by):
     if by == "lock":
         sent = {"If": f"({drive.run(drive.send('LOCK a', body=WISH)).headers['lock-token']})"}
     drive.run(asyncio.sleep(2))
-    once(monkeypatch, Guard, "again", as_root(lambda: drive.store("a", b"theirs")))
+    once(monkeypatch, Guard, "recheck_locks", as_root(lambda: drive.store("a", b"theirs")))
     assert (drive.do("PUT a", body=b"x", **sent), drive.ask("GET", "box/a").body) == (412, b"theirs")
 
 
