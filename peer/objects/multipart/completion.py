@@ -22,6 +22,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final, NamedTuple, TypeVar
 
@@ -89,156 +90,201 @@ def is_stale(record: UploadRecord, env: Env) -> bool:
     return abs(env.wall_us() - counter_of(record.renewed)) > STALE_S * 1e6
 
 
-def _operation(upload: bytes, tried: bytes, what: bytes = b"") -> bytes:
-    """Return a completion's operation id, or with `what` the id of an operation on it, such as b"cancel"."""
-    return blake3(upload + tried + what).digest()[:8]
+def _completion_id(upload: bytes, tried: bytes) -> bytes:
+    return blake3(upload + tried).digest()[:8]
 
 
+def _cancellation_id(upload: bytes, tried: bytes) -> bytes:
+    return blake3(upload + tried + b"cancel").digest()[:8]
+
+
+class Claim:
+    """One request's claim on the upload's row (COMPLETE-1). The request changes that row only through this class."""
+
+    def __init__(
+        self, writes: Writes, bucket: str, rows: Callable[[Bucket], UploadRows], snapshot: _Snapshot
+    ) -> None:
+        self._writes = writes
+        self._env = writes.replica.env
+        self._clock = writes.replica.registers.clock
+        self._bucket = bucket
+        self._rows = rows
+        self._follows = snapshot.follows
+        self.record = snapshot.record
+        """The row as this request last wrote it; until then, as it was read."""
+        self._renewed_s = self._env.now()
+        self._taking: asyncio.Task[None]
+        self._began = False
+        self._others_joined = False
+
+    @property
+    def is_exclusive(self) -> bool:
+        """Whether this request began the completion, and has seen no other request join it."""
+        return self._began and not self._others_joined
+
+    @contextlib.asynccontextmanager
+    async def in_background(self) -> AsyncIterator[None]:
+        """Claim the row while the `with` block runs. The block must call `wait` before it proposes the head."""
+        self._taking = self._env.spawn(self._writes.in_bucket(self._bucket, self._take), "completion")
+        try:
+            yield
+        except AtollError:
+            await self.wait()  # so that the claim can be undone
+            raise
+        finally:
+            self._taking.cancel()
+
+    async def wait(self) -> None:
+        """Wait until the row is claimed. Raises Cancelled if the upload is gone."""
+        await self._taking
+
+    async def _take(self, known: Bucket) -> None:
+        """Begin the completion, or join one that has begun."""
+        rows = self._rows(known)
+        record: UploadRecord | None = self.record
+        while record is not None:
+            now = self._clock.next()
+            begins = record.state == OPEN
+            if begins:
+                claimed = record._replace(state=COMPLETING, renewed=now, tried=now, follows=self._follows)
+            else:
+                claimed = record._replace(renewed=now)
+            if await rows.swap(record, claimed):
+                self.record = claimed
+                self._renewed_s = self._env.now()
+                self._began = begins
+                return
+            record = await rows.read()
+        raise Cancelled()
+
+    async def renew_if_due(self) -> None:
+        """Raises Cancelled if the row no longer belongs to this completion."""
+        if self._env.now() >= self._renewed_s + RENEW_S:
+            await self.wait()
+            await self._writes.in_bucket(self._bucket, self._renew)
+
+    async def _renew(self, known: Bucket) -> None:
+        rows = self._rows(known)
+        while True:
+            record = await rows.read()
+            if record is None or not self._is_same_completion(record):
+                raise Cancelled()
+            if record != self.record:
+                self._others_joined = True
+            renewed = record._replace(renewed=self._clock.next())
+            if await rows.swap(record, renewed):
+                self.record = renewed
+                self._renewed_s = self._env.now()
+                return
+
+    async def follow_newest(self, known: Bucket) -> bool:
+        """Move `follows` to the head's newest operation, because the head of a busy key soon forgets older ones.
+
+        That is safe only for an exclusive claim, as then nobody else has proposed the head (COMPLETE-1). Returns False,
+        and changes nothing in the row, if another request has joined.
+        """
+        rows = self._rows(known)
+        head = await _read_head(self._writes.replica, rows)
+        if head.names(_cancellation_id(rows.upload, self.record.tried)):
+            raise Cancelled()  # moving `follows` past a cancellation could hide it (COMPLETE-2)
+        moved = self.record._replace(follows=head.newest, renewed=self._clock.next())
+        if not await rows.swap(self.record, moved):
+            self._others_joined = True
+            return False
+        self.record = moved
+        return True
+
+    async def reopen(self, known: Bucket) -> None:
+        """Reopen the upload, unless another request has joined. The completion must certainly have failed (COMPLETE-1)."""
+        await self._rows(known).swap(self.record, self.record._replace(state=OPEN))
+
+    async def reopen_cancelled(self, known: Bucket) -> bool:
+        """Reopen the upload, as the cancelling peer may have died before removing it (COMPLETE-1). False if it is gone."""
+        rows = self._rows(known)
+        record = await rows.read()
+        if record is not None and self._is_same_completion(record):
+            await rows.swap(record, record._replace(state=OPEN))
+        return record is not None
+
+    def _is_same_completion(self, record: UploadRecord) -> bool:
+        return record.state == COMPLETING and record.tried == self.record.tried
+
+
+@dataclass(eq=False, repr=False)
 class Completion:
     """One request to complete an upload. See `Multipart.complete` for the arguments."""
 
-    def __init__(
-        self, writes: Writes, uploads: Uploads, bucket: str, key: bytes, upload: bytes, conditions: Conditions | None,
-        least_bytes: int, seal: UploadSeal | None, own: dict[str, str] | None = None, customer: CustomerKey | None = None,
-    ) -> None:  # fmt: skip
-        self._writes = writes
-        self._uploads = uploads
-        self._replica = writes.replica
-        self._env = writes.replica.env
-        self._bucket = bucket
-        self._key = key
-        self._upload = upload
-        self._conditions = conditions
-        self._min_bytes = least_bytes
-        self._seal = seal
-        self._user_metadata = own
-        self._customer = customer
-        self._record: UploadRecord
-        self._claiming: asyncio.Task[None]
-        self._alone = False
-        """Whether this peer began the completion, no other one joined, and it is not done yet."""
-        self._renewed_s = 0.0
+    writes: Writes
+    uploads: Uploads
+    bucket: str
+    key: bytes
+    upload: bytes
+    conditions: Conditions | None = None
+    min_part_bytes: int = 0
+    seal: UploadSeal | None = None
+    user_metadata: dict[str, str] | None = None
+    customer: CustomerKey | None = None
+    _claim: Claim = field(init=False)
+    _committed: bool = field(init=False, default=False)
 
     async def run(self, wanted: Sequence[RequestedPart] | None) -> Head:
         """Return the object's head, even if an earlier request created it; `wanted` is ignored if the upload is gone.
         The caller removes the upload's rows afterwards."""
-        state = await self._writes.in_bucket(self._bucket, self._look)
-        if state is None:
-            return await self._writes.in_bucket(self._bucket, self._find_result)
-        if self._customer is not None:
-            check(envelope_in(state.record.more), self._customer)
+        snapshot = await self.writes.in_bucket(self.bucket, self._read_snapshot)
+        if snapshot is None:
+            return await self.writes.in_bucket(self.bucket, self._find_result)
+        if self.customer is not None:
+            check(envelope_in(snapshot.record.more), self.customer)
+        self._claim = Claim(self.writes, self.bucket, self._rows, snapshot)
         try:
-            chosen = self._select_parts(state.parts, wanted)
-            async with self._claimed(state):
-                return await self._make(state.known, chosen)
+            chosen = self._select_parts(snapshot.parts, wanted)
+            async with self._claim.in_background():
+                return await self._make(snapshot.known, chosen)
         except Cancelled:
-            if not await self.follow_up(self._reopen_cancelled):
-                return await self._writes.in_bucket(self._bucket, self._find_result)
+            upload_exists = await self.follow_up(self._claim.reopen_cancelled)
+            if not upload_exists:
+                return await self.writes.in_bucket(self.bucket, self._find_result)
             raise Unavailable("another peer took the completion over; try again") from None
         except UnknownOutcome:
             raise
         except AtollError as error:
             with contextlib.suppress(AtollError):
-                if self._alone:
-                    await self.follow_up(self._reopen)
-                if not isinstance(
-                    error, Unavailable
-                ):  # another request may have made it, and removed the parts
-                    return await self._writes.in_bucket(self._bucket, self._find_result)
+                if self._claim.is_exclusive and not self._committed:  # COMPLETE-1
+                    await self.follow_up(self._claim.reopen)
+                if not isinstance(error, Unavailable):
+                    # The cause may be that another request has made the object, and removed the parts.
+                    return await self.writes.in_bucket(self.bucket, self._find_result)
             raise
 
     async def follow_up(self, act: Callable[[Bucket], Awaitable[T]]) -> T:
         """Run a step that follows the completion's success or failure, even if the sender has lost its rights."""
         with as_system():
-            return await self._writes.in_bucket(self._bucket, act)
+            return await self.writes.in_bucket(self.bucket, act)
 
     async def _find_result(self, known: Bucket) -> Head:
         """Return the object that another request has created from the upload."""
-        made = await made_by(self._writes, known, self._key, self._upload)
+        made = await made_by(self.writes, known, self.key, self.upload)
         if made is None:
             raise no_such_upload()
         return made
 
     def _rows(self, known: Bucket) -> UploadRows:
-        return UploadRows(self._replica, known, self._key, self._upload, self._writes.garbage)
+        return UploadRows(self.writes.replica, known, self.key, self.upload, self.writes.garbage)
 
-    # --- the upload's row
-
-    async def _look(self, known: Bucket) -> _Snapshot | None:
+    async def _read_snapshot(self, known: Bucket) -> _Snapshot | None:
         rows = self._rows(known)
-        head = self._env.spawn(_read_head(self._replica, rows), "completion")
-        parts = self._env.spawn(self._read_parts(rows), "completion")
+        replica = self.writes.replica
+        head = replica.env.spawn(_read_head(replica, rows), "completion")
+        parts = replica.env.spawn(self._read_parts(rows), "completion")
         try:
             record = await rows.read()
-            return None if record is None else _Snapshot(known, record, (await head).newest, await parts)
+            if record is None:
+                return None
+            return _Snapshot(known, record, follows=(await head).newest, parts=await parts)
         finally:
             head.cancel()
             parts.cancel()
             await asyncio.gather(head, parts, return_exceptions=True)
-
-    @contextlib.asynccontextmanager
-    async def _claimed(self, state: _Snapshot) -> AsyncIterator[None]:
-        """Claim the upload while the `with` block runs, which must await `_claiming` before it proposes the head
-        (COMPLETE-1). If the block fails, the claim is waited for, so that it can be undone."""
-        self._record, self._renewed_s = state.record, self._env.now()
-        claim = self._writes.in_bucket(self._bucket, lambda known: self._claim(known, state))
-        self._claiming = self._env.spawn(claim, "completion")
-        try:
-            yield
-        except AtollError:
-            await self._claiming
-            raise
-        finally:
-            self._claiming.cancel()
-
-    async def _claim(self, known: Bucket, state: _Snapshot) -> None:
-        """Begin the completion, or join one that has begun (COMPLETE-1). Raises Cancelled if the upload is gone."""
-        rows = self._rows(known)
-        record: UploadRecord | None = state.record
-        while record is not None:
-            now = self._replica.registers.clock.next()
-            begins = record.state == OPEN
-            if begins:
-                claimed = record._replace(state=COMPLETING, renewed=now, tried=now, follows=state.follows)
-            else:
-                claimed = record._replace(renewed=now)
-            if await rows.swap(record, claimed):
-                self._record, self._alone, self._renewed_s = claimed, begins, self._env.now()
-                return
-            record = await rows.read()
-        raise Cancelled()
-
-    async def _renew(self) -> None:
-        """Renew the upload's row if that is due. Raises Cancelled if it no longer belongs to this completion."""
-        if self._env.now() < self._renewed_s + RENEW_S:
-            return
-        await self._claiming
-
-        async def renew(known: Bucket) -> None:
-            rows = self._rows(known)
-            while True:
-                record = await rows.read()
-                if record is None or record.state != COMPLETING or record.tried != self._record.tried:
-                    raise Cancelled()
-                self._alone = self._alone and record == self._record
-                renewed = record._replace(renewed=self._replica.registers.clock.next())
-                if await rows.swap(record, renewed):
-                    self._record, self._renewed_s = renewed, self._env.now()
-                    return
-
-        await self._writes.in_bucket(self._bucket, renew)
-
-    async def _reopen(self, known: Bucket) -> None:
-        """Reopen the upload, unless another request has joined. The completion must certainly have failed (COMPLETE-1)."""
-        await self._rows(known).swap(self._record, self._record._replace(state=OPEN))
-
-    async def _reopen_cancelled(self, known: Bucket) -> bool:
-        """Reopen the upload, as the cancelling peer may have died before removing it (COMPLETE-1). False if it is gone."""
-        rows = self._rows(known)
-        record = await rows.read()
-        if record is not None and (record.state, record.tried) == (COMPLETING, self._record.tried):
-            await rows.swap(record, record._replace(state=OPEN))
-        return record is not None
 
     # --- the parts
 
@@ -255,24 +301,23 @@ class Completion:
     def _select_parts(
         self, stored: dict[int, PartRecord], wanted: Sequence[RequestedPart] | None
     ) -> list[tuple[int, PartRecord]]:
-        chosen = (
-            list(stored.items())
-            if wanted is None
-            else [(item.number, _find_part(item, stored, self._customer)) for item in wanted]
-        )
+        if wanted is None:
+            chosen = list(stored.items())
+        else:
+            chosen = [(part.number, _find_part(part, stored, self.customer)) for part in wanted]
         if not chosen:
             raise Invalid("an object is made of one part at least; send one", code="InvalidPart")
         numbers = [number for number, _ in chosen]
         if any(after <= before for before, after in pairwise(numbers)):
             raise Invalid("list the parts in the order of their numbers, each once", code="InvalidPartOrder")
         for number, part in chosen[:-1]:
-            if part.size < self._min_bytes:
+            if part.size < self.min_part_bytes:
                 raise Invalid(
-                    f"part {number} has {part.size:,} bytes; every part but the last has {self._min_bytes:,} or more",
+                    f"part {number} has {part.size:,} bytes; every part but the last has {self.min_part_bytes:,} or more",
                     code="EntityTooSmall",
                 ).with_details(
                     ProposedSize=part.size,
-                    MinSizeAllowed=self._min_bytes,
+                    MinSizeAllowed=self.min_part_bytes,
                     PartNumber=number,
                     ETag=part.etag,
                 )
@@ -283,83 +328,100 @@ class Completion:
     async def _make(self, known: Bucket, chosen: Sequence[tuple[int, PartRecord]]) -> Head:
         """Build and commit the head. If another request was first, return its head or, if that is gone, the one built
         here without its `upload`."""
-        writes, chunk_bytes = self._writes, self._uploads.chunk_bytes
-        parts = [Part.of(number, record).opened(self._customer) for number, record in chosen]
-        sealed = Sealed() if self._seal is None else self._seal(self._record, parts)
-        sized = any(is_sized(record.kind) for _, record in chosen)
-        sized = sized or any(record.size % chunk_bytes for _, record in chosen[:-1]) or known.key_number != 0
-        size = sum(part.size for part in parts)
-        if size > self._uploads.largest:
-            raise too_large(self._uploads.largest)
-        packed = self._compresses(known) or any(is_packed(record.kind) for _, record in chosen)
-        if sized and not packed:
-            _check_chunk_count(sum(-(-part.size // chunk_bytes) for part in parts), chunk_bytes)
+        writes, uploads = self.writes, self.uploads
+        records = [record for _, record in chosen]
+        parts = [Part.of(number, record).opened(self.customer) for number, record in chosen]
+        sealed = Sealed() if self.seal is None else self.seal(self._claim.record, parts)
+        sized, packed = self._choose_layout(known, records)
         back = self._rows(known).head_row
-        allowance = await writes.allowance(known, self._record.payer)
+        allowance = await writes.allowance(known, self._claim.record.payer)
         with allowance, contextlib.ExitStack() as attempts:
             await allowance.need(0, 1)  # the bytes of the parts are counted already
-            attempt = attempts.enter_context(self._replica.attempts.one())
+            attempt = attempts.enter_context(writes.replica.attempts.one())
             lists = Lists(
-                lambda data: self._uploads.store(data, attempt, back), chunk_bytes, sized=sized, packed=packed
+                lambda data: uploads.store(data, attempt, back),
+                uploads.chunk_bytes,
+                sized=sized,
+                packed=packed,
             )
             accepted: Head | None = None
-            listed: More | None = None
+            part_list: More | None = None
             try:
-                await self._refer(known, [record for _, record in chosen], lists, attempt, back)
+                await self._refer(known, records, lists, attempt, back)
                 kind, names = await lists.end()
-                listed = await self._listed(parts, attempt, back)
-                await self._claiming  # COMPLETE-1
-                record = self._record
-                if self._customer is not None:
-                    sealed = Sealed(sealed.etag, envelope=self._customer.envelope(sealed.sums))
-                more = sealed.into(fields.carried(record.more, By.COMPLETION))
-                more = stored_by(record.payer, fields.merged(more, listed))
-                metadata = with_user_metadata(record.metadata, self._user_metadata)
+                part_list = await self._store_part_list(parts, attempt, back)
+                await self._claim.wait()  # COMPLETE-1
+                upload = self._claim.record
+                more = self._optional_fields(sealed, part_list)
                 head = Head(
-                    size, sealed.etag or etag_of_parts([part.etag for part in parts]), await self._env.clocks.stamp_us(),
-                    record.content_type, metadata, attempt, kind, names, tags=record.tags, upload=self._upload,
-                    key_number=known.key_number, more=more,
-                )  # fmt: skip
-                await self._renew()
-                done = await self._commit(known, head, attempts)
-                self._alone = False  # it is done, so no later error may reopen the upload (COMPLETE-1)
-                accepted = done.head if done.accepted else None
+                    size=sum(part.size for part in parts),
+                    etag=sealed.etag or etag_of_parts([part.etag for part in parts]),
+                    modified_us=await writes.replica.env.clocks.stamp_us(),
+                    content_type=upload.content_type,
+                    metadata=with_user_metadata(upload.metadata, self.user_metadata),
+                    attempt=attempt,
+                    kind=kind,
+                    names=names,
+                    tags=upload.tags,
+                    upload=self.upload,
+                    key_number=known.key_number,
+                    more=more,
+                )
+                await self._claim.renew_if_due()
+                result = await self._commit(known, head, attempts)
+                self._committed = True
+                accepted = result.head if result.accepted else None
             finally:
                 if accepted is None or accepted.attempt != attempt:
-                    writes.abandon(attempt, back, [*lists.names(), (fields.PART_LISTS.of(listed) or b"", 0)])
-        if accepted is not None and accepted.upload == self._upload:
+                    list_chunks = fields.PART_LISTS.of(part_list) or b""
+                    writes.abandon(attempt, back, [*lists.names(), (list_chunks, 0)])
+        if accepted is not None and accepted.upload == self.upload:
             return accepted
-        made = await self.follow_up(lambda known: made_by(writes, known, self._key, self._upload))
-        return made or (done.head or head)._replace(upload=b"")
+        if made := await self.follow_up(lambda known: made_by(writes, known, self.key, self.upload)):
+            return made
+        return (result.head or head)._replace(upload=b"")
+
+    def _choose_layout(self, known: Bucket, parts: Sequence[PartRecord]) -> tuple[bool, bool]:
+        """Return `sized` and `packed` for the object's `Lists`. Raises Invalid if the object would be too large."""
+        chunk_bytes = self.uploads.chunk_bytes
+        if sum(part.size for part in parts) > self.uploads.largest:
+            raise too_large(self.uploads.largest)
+        has_short_chunks = any(part.size % chunk_bytes for part in parts[:-1])
+        is_encrypted = known.key_number != 0
+        sized = has_short_chunks or is_encrypted or any(is_sized(part.kind) for part in parts)
+        packed = self._compresses(known) or any(is_packed(part.kind) for part in parts)
+        if sized and not packed:
+            _check_chunk_count(sum(-(-part.size // chunk_bytes) for part in parts), chunk_bytes)
+        return sized, packed
+
+    def _optional_fields(self, sealed: Sealed, part_list: More | None) -> More | None:
+        upload = self._claim.record
+        if self.customer is not None:
+            sealed = Sealed(sealed.etag, envelope=self.customer.envelope(sealed.sums))
+        more = sealed.into(fields.carried(upload.more, By.COMPLETION))
+        return stored_by(upload.payer, fields.merged(more, part_list))
 
     async def _commit(self, known: Bucket, head: Head, attempts: contextlib.ExitStack) -> CommitResult:
-        operation = _operation(self._upload, self._record.tried)
-        unless = _operation(self._upload, self._record.tried, b"cancel")
-        async with self._replica.registers.turn(self._rows(known).head_row) as turn:
+        replica, claim = self.writes.replica, self._claim
+        async with replica.registers.turn(self._rows(known).head_row) as turn:
             while True:
-                change = HeadChange(head, None, self._conditions, operation, self._record.follows, unless)
+                change = HeadChange(
+                    head,
+                    conditions=self.conditions,
+                    operation=_completion_id(self.upload, claim.record.tried),
+                    follows=claim.record.follows,
+                    unless=_cancellation_id(self.upload, claim.record.tried),
+                )
                 try:
-                    return await self._writes.commit(self._bucket, self._key, change, attempts, known)
+                    return await self.writes.commit(self.bucket, self.key, change, attempts, known)
                 except Forgotten:
-                    may_retry = self._alone and self._env.awake.now() < turn.until_s
-                    if not (may_retry and await self._writes.in_bucket(self._bucket, self._follow_newest)):
+                    if not claim.is_exclusive or replica.env.awake.now() >= turn.until_s:
+                        raise
+                    if not await self.writes.in_bucket(self.bucket, claim.follow_newest):
                         raise
 
-    async def _follow_newest(self, known: Bucket) -> bool:
-        """On a busy key, the head soon forgets `follows`. If no other request has joined, nobody has proposed the head
-        so far (COMPLETE-1), and the newest operation can take its place. Return whether it has."""
-        rows = self._rows(known)
-        head = await _read_head(self._replica, rows)
-        if head.names(_operation(self._upload, self._record.tried, b"cancel")):
-            raise Cancelled()  # moving `follows` past a cancellation could hide it (COMPLETE-2)
-        record = self._record._replace(follows=head.newest, renewed=self._replica.registers.clock.next())
-        self._alone = await rows.swap(self._record, record)
-        if self._alone:
-            self._record = record
-        return self._alone
-
     def _compresses(self, known: Bucket) -> bool:
-        return self._uploads.compresses(known, needs_key=bool(envelope_in(self._record.more)))
+        return self.uploads.compresses(known, needs_key=bool(envelope_in(self._claim.record.more)))
 
     async def _refer(
         self, known: Bucket, parts: Sequence[PartRecord], lists: Lists, attempt: bytes, back: bytes
@@ -368,19 +430,18 @@ class Completion:
         names: list[bytes] = []
         for part in parts:
             if part.key_number != known.key_number:
-                old = KeyId(known.id, part.key_number)
-                await self._writes.rekeying.add(
+                await self.writes.rekeying.add(
                     lists,
                     part,
-                    old,
-                    KeyId.of(known),
-                    attempt,
-                    back,
-                    lambda _: self._renew(),
+                    old=KeyId(known.id, part.key_number),
+                    new=KeyId.of(known),
+                    attempt=attempt,
+                    back=back,
+                    progress=lambda _: self._claim.renew_if_due(),
                     compress=self._compresses(known),
                 )
                 continue
-            pieces = Pieces(self._writes.chunks.load, part, self._uploads.chunk_bytes)
+            pieces = Pieces(self.writes.chunks.load, part, self.uploads.chunk_bytes)
             while piece := await pieces.next():
                 await lists.add(piece.name, piece.length, piece.salt, piece.saved, piece.tagged)
                 names.append(piece.name)
@@ -390,23 +451,23 @@ class Completion:
 
     async def _flush_references(self, names: list[bytes], attempt: bytes, back: bytes) -> None:
         try:
-            await self._writes.chunks.refer_all(names, attempt, back)
+            await self.writes.chunks.refer_all(names, attempt, back)
         except Corrupt as error:
             raise Invalid(
                 "a part is damaged, or was sent again while the upload was being completed; list the parts again",
                 code="InvalidPart",
             ) from error
         names.clear()
-        await self._renew()
+        await self._claim.renew_if_due()
 
-    async def _listed(self, parts: Sequence[Part], attempt: bytes, back: bytes) -> More | None:
+    async def _store_part_list(self, parts: Sequence[Part], attempt: bytes, back: bytes) -> More | None:
         """Return the optional field with the list of parts. A long list is stored in chunks."""
         listed = encode_parts(parts)
         if len(listed) <= LIST_IN_HEAD:
             return fields.PARTS.into(None, listed)
-        size = self._uploads.chunk_bytes
-        cut = [listed[at : at + size] for at in range(0, len(listed), size)]
-        names = [await self._uploads.store(data, attempt, back) for data in cut]
+        size = self.uploads.chunk_bytes
+        chunks = [listed[at : at + size] for at in range(0, len(listed), size)]
+        names = [await self.uploads.store(chunk, attempt, back) for chunk in chunks]
         return fields.PART_LISTS.into(None, b"".join(names))
 
 
@@ -427,8 +488,9 @@ def _find_part(wanted: RequestedPart, stored: dict[int, PartRecord], key: Custom
             PartNumber=wanted.number, ETag=wanted.etag[:80]
         )
     opened = Part.of(wanted.number, part).opened(key)
-    hidden = opened.envelope and key is None  # then the ETag alone tells which bytes are meant
-    if part.etag != wanted.etag or not (hidden or (wanted.sums or {}).items() <= (opened.sums or {}).items()):
+    sums_hidden = opened.envelope and key is None  # then the ETag alone tells which bytes are meant
+    sums_match = sums_hidden or (wanted.sums or {}).items() <= (opened.sums or {}).items()
+    if part.etag != wanted.etag or not sums_match:
         raise Invalid(
             f"part {wanted.number} has the ETag {part.etag} or other checksums than the request says; list the parts again",
             code="InvalidPart",
@@ -453,7 +515,7 @@ async def _read_head(replica: Replica, rows: UploadRows) -> Current:
 
 async def cancel(replica: Replica, rows: UploadRows, record: UploadRecord) -> bool:
     """Prevent a completion (COMPLETE-2). Return True if it has already happened, as far as the register remembers."""
-    completed = _operation(rows.upload, record.tried)
+    completed = _completion_id(rows.upload, record.tried)
     happened = False
 
     def judge(current: Current) -> Assign | type[Keep]:
@@ -461,7 +523,7 @@ async def cancel(replica: Replica, rows: UploadRows, record: UploadRecord) -> bo
         happened = bool(current.names(completed))
         return Keep if happened else Assign(current.payload, current.side)
 
-    cancelled = _operation(rows.upload, record.tried, b"cancel")
+    cancelled = _cancellation_id(rows.upload, record.tried)
     await replica.registers.change(
         rows.head_row, judge, gate=rows.known.generation, want_side=True, operation=cancelled
     )

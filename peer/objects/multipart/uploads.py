@@ -400,7 +400,16 @@ class Multipart:
         """
         place = upload_in(upload)
         completion = Completion(
-            self._writes, self._uploads, bucket, key, place, conditions, least_bytes, seal, own, customer
+            self._writes,
+            self._uploads,
+            bucket=bucket,
+            key=key,
+            upload=place,
+            conditions=conditions,
+            min_part_bytes=least_bytes,
+            seal=seal,
+            user_metadata=own,
+            customer=customer,
         )
         head = await completion.run(wanted)
         with contextlib.suppress(AtollError):  # the object is there: upkeep removes what is left

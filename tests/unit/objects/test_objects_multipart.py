@@ -18,7 +18,7 @@ from peer.objects import pages
 from peer.objects.commit import Cancelled
 from peer.objects.conditions import Conditions
 from peer.objects.heads import CHUNKS, ENABLED, PIECES, Head
-from peer.objects.multipart.completion import RENEW_S, Completion, cancel
+from peer.objects.multipart.completion import RENEW_S, Claim, Completion, cancel
 from peer.objects.multipart.parts import OPEN, UploadRows, upload_in
 from tests.support.objects.uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
 from tests.support.objects.world import Body
@@ -224,14 +224,15 @@ def test_of_two_completions_at_once_one_makes_the_object(versioned: bool) -> Non
     simulate(scenario, versioned=versioned)
 
 
-@pytest.mark.parametrize("step", ["_look", "_claim", "_refer", "_listed"])
+@pytest.mark.parametrize("step", ["_read_snapshot", "_take", "_refer", "_store_part_list"])
 @pytest.mark.parametrize("named", [False, True], ids=["all parts", "named parts"])
 def test_an_overtaken_completion_returns_the_object(
     step: str, named: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: a completion stalls before one of its steps, while another makes the object and removes upload and parts.
     Both return that object."""
-    real = getattr(Completion, step)
+    owner = Claim if step == "_take" else Completion
+    real = getattr(owner, step)
 
     async def scenario(it: Uploading) -> None:
         parts = [await it.put(1, CONTENT)][:named]
@@ -243,7 +244,7 @@ def test_an_overtaken_completion_returns_the_object(
             await asyncio.sleep(RENEW_S + 1)
             return await real(*arguments)
 
-        monkeypatch.setattr(Completion, step, overtaken)
+        monkeypatch.setattr(owner, step, overtaken)
         assert [await it.complete(*parts)] == made and await it.read() == CONTENT
 
     simulate(scenario)
@@ -356,18 +357,19 @@ def test_a_stalled_completion_blocks_an_abort_for_a_minute_and_then_loses_to_it(
 async def _claims_and_dies(it: Uploading) -> Callable[[], Awaitable[Head]]:
     """Begin a completion, and return the rest of it."""
     known = await it.a.buckets.find(BUCKET)
-    dead = Completion(it.a._writes, it.a.uploads, BUCKET, KEY, upload_in(it.upload), None, 0, None)
-    seen = await dead._look(known)
+    dead = Completion(it.a._writes, it.a.uploads, BUCKET, KEY, upload_in(it.upload))
+    seen = await dead._read_snapshot(known)
     assert seen is not None
-    async with dead._claimed(seen):
-        await dead._claiming
+    dead._claim = Claim(dead.writes, BUCKET, dead._rows, seen)
+    async with dead._claim.in_background():
+        await dead._claim.wait()
     return lambda: dead._make(known, dead._select_parts(seen.parts, None))
 
 
 def test_a_completion_waits_for_its_claim(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal (COMPLETE-1): the claim of the upload's row is slower than the references, and an abort comes before it. No
     object is made."""
-    real = Completion._claim
+    real = Claim._take
 
     async def scenario(it: Uploading) -> None:
         await it.put(1, CONTENT)
@@ -377,7 +379,7 @@ def test_a_completion_waits_for_its_claim(monkeypatch: pytest.MonkeyPatch) -> No
             await it.b.multipart.abort(BUCKET, KEY, it.upload)
             await real(*arguments)
 
-        monkeypatch.setattr(Completion, "_claim", slow)
+        monkeypatch.setattr(Claim, "_take", slow)
         assert (await error_of(it.complete())).code == "NoSuchUpload"
         assert isinstance(await error_of(it.b.find(BUCKET, KEY)), NotFound)
 

@@ -124,7 +124,7 @@ COMPLETE = next(op for op in OBJECT if op.method == "POST" and "uploadId" in op.
 
 @pytest.mark.parametrize(
     ("step", "accepted", "statuses"),
-    [("_listed", False, (403, 204)), ("_commit", True, (200, 404)), ("_commit", False, (200, 404))],
+    [("_store_part_list", False, (403, 204)), ("_commit", True, (200, 404)), ("_commit", False, (200, 404))],
     ids=["refused", "done", "done by an earlier try"],
 )
 def test_a_completion_cleans_up_after_its_right_is_withdrawn(
@@ -135,7 +135,7 @@ def test_a_completion_cleans_up_after_its_right_is_withdrawn(
 
     async def then_withdraw(completion: Completion, *args: Any) -> Any:
         result = await original(completion, *args)
-        await completion._claiming
+        await completion._claim.wait()
         with as_system():
             await elsewhere(port).rights.change("box", policy("Deny", "PutObject"))
         return CommitResult(result.head, None, accepted=accepted) if step == "_commit" else result

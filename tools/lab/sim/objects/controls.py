@@ -399,7 +399,7 @@ OBJECT_CONTROLS = by_name(
     ),
     _versioned(
         "completed_twice", "two peers that complete one upload make two versions", completed_by_two,
-        wrapped(completion, "HeadChange", lambda real, *fields: replace(real(*fields), operation=b"")), seeds=12,
+        wrapped(completion, "HeadChange", lambda real, head, **rest: real(head, **rest | {"operation": b""})), seeds=12,
     ),
     _versioned(
         "heads_alone", "the bytes of old versions are collected as garbage", old_versions,
