@@ -25,6 +25,7 @@ passes         one bucket, pass after pass: start reading here
 marks          whether the import may set a bucket's settings
 settings       each setting of a bucket: how it is read, compared and written
 setup          the order in which a bucket gets its settings
+target_bucket  reads and writes them at the target, with the mark; relaxes those that deny the import
 histories      the keys of a bucket in order, each with its versions
 bucket_sync    finds the keys that a pass must copy or delete
 keys           one key: which versions are copied, and whether it is deleted

@@ -23,7 +23,7 @@ GAP = "not copied: an old version"
 class PassContext(NamedTuple):
     copier: Copier
     writing: Callable[[bool], AbstractContextManager[None]]
-    """`Setup.writing`."""
+    """`Versioning.writing`."""
     versions: bool
     """Whether to copy old versions and delete markers, too."""
     exists: bool

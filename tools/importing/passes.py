@@ -13,7 +13,7 @@ from tools.importing.keys import PassContext
 from tools.importing.places import Place
 from tools.importing.plan import is_minio, is_seaweedfs
 from tools.importing.report import Report
-from tools.importing.setup import Setup
+from tools.importing.setup import Prepared, Setup
 
 
 class Passes:
@@ -36,23 +36,27 @@ class Passes:
     def run(self, transfers: Transfers, tally: Tally, *, counted: bool = False) -> bool:
         """Run one pass. Return False if it gave up because a store stopped answering. See `BucketSync.run`."""
         with self._setup.during_pass():
-            complete = self._sync.run(self._prepare(), transfers, tally, counted=counted)
+            ready = self._prepare()
+            complete = self._sync.run(self._context(ready), transfers, tally, counted=counted)
             if complete:
-                self._setup.after()
+                self._setup.after(ready)
             return complete
 
     def look(self) -> None:
         """Dry run: report the differences that would remain, judging by the settings and the first keys."""
         with closing(self), self._setup.during_pass():
-            self._sync.dry_run(self._prepare())
-            self._setup.after()
+            ready = self._prepare()
+            self._sync.dry_run(self._context(ready))
+            self._setup.after(ready)
 
     def close(self) -> None:
         self._sync.close()
 
-    def _prepare(self) -> PassContext:
+    def _prepare(self) -> Prepared:
         self._source.lists_by_folder |= is_seaweedfs(self._source, self._name)
-        ready = self._setup.before(self._versions)
+        return self._setup.before(self._versions)
+
+    def _context(self, ready: Prepared) -> PassContext:
         minio = is_minio(self._source, self._name)  # MinIO has no ACLs, and always sends tag counts
         source = Reader(
             self._source, self._name, counts_tags=minio, acls=ready.acls and not minio, locks=ready.locks
@@ -64,4 +68,6 @@ class Passes:
             CopyOptions(ready.may_grant, ready.default_retention, ready.encrypts, minio),
             self._report,
         )
-        return PassContext(copier, self._setup.writing, ready.versions, ready.exists, minio, self._dry)
+        return PassContext(
+            copier, self._setup.versioning.writing, ready.versions, ready.exists, minio, self._dry
+        )
