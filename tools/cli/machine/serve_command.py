@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import os
 import re
+import threading
+from contextlib import suppress
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -48,6 +50,8 @@ _HELP = {
 """Where an option means something else for a machine than for one peer."""
 _ENTRY = r"(?:\{[^{}]*\}|[^,\s])+"
 """One entry of --join; a comma in braces does not end it."""
+DISK_TIMEOUT_S = 30.0
+"""A disk that is asleep needs ten seconds to spin up."""
 
 
 class _Disk(Folder):
@@ -190,10 +194,18 @@ def _in_container(paths: tuple[Path, ...], given: dict[str, Any]) -> dict[str, A
 
 
 def _may_hold_a_peer(path: Path) -> bool:
-    try:
-        return settings.is_initialised(path)
-    except OSError:
-        return True  # the look at the disks will name the cause
+    """Also true for a disk that fails or hangs. The supervisor's scan will name the cause."""
+    may_hold = True
+
+    def look() -> None:
+        nonlocal may_hold
+        with suppress(OSError):
+            may_hold = settings.is_initialised(path)
+
+    thread = threading.Thread(target=look, daemon=True)
+    thread.start()
+    thread.join(DISK_TIMEOUT_S)
+    return may_hold
 
 
 def machines_in(join: tuple[str, ...], port: int) -> tuple[tuple[str, int], ...]:
