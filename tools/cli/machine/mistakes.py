@@ -16,6 +16,7 @@ from tools.clikit.common_options import current, warn
 from tools.clikit.config_file import option_keys, unread_by_server
 
 _NOT_A_NAME = {
+    # A comma; a separator at the end, before the next path's /, ~/ or ./; or a quote or bracket at the start.
     r""",|[\s:;][~.]*$|^["'\[]""": (
         'looks like a list, or has quotes or spaces around it; `atoll serve` takes several disks as data = ["/a", "/b"],'
         " as ATOLL_DATA=/a:/b, or as arguments of their own"
@@ -55,7 +56,7 @@ def warn_of_unread_settings() -> None:
 
 
 def _misnamed_variables(command: click.Command, root: click.Command) -> Iterator[str]:
-    meant = {key.upper(): str(option.envvar) for key, option in option_keys(command).items()}
+    meant = {key.upper(): str(option.envvar) for key, option in option_keys(command).items() if option.envvar}
     secrets = (*settings.SECRETS.values(), "ATOLL_ENCRYPTION_KEY")
     meant |= {variable.removeprefix("ATOLL_"): variable for variable in secrets}
     read = {*meant.values(), "ATOLL_SECRET_KEY", *(option.envvar for option in root.params)}
