@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -133,12 +132,10 @@ def _changes(given: dict[str, Any], secret_file: str | None, ca_file: str | None
     if "scopes" in changes:
         changes["scopes"] = " ".join(changes["scopes"]).replace(",", " ").split()
     if secret_file is not None:
-        changes["secret"] = secret_file and to_be_set(
-            read_secret(os.path.expanduser(secret_file)), "the secret"
-        )
+        changes["secret"] = secret_file and to_be_set(read_secret(secret_file), "the secret")
     if ca_file is not None:
         try:
-            changes["ca"] = ca_file and read_text(Path(os.path.expanduser(ca_file)))
+            changes["ca"] = ca_file and read_text(Path(ca_file))
         except OSError as problem:
             raise Invalid(f"{ca_file} cannot be read: {problem.strerror}") from None
     return changes
