@@ -22,7 +22,7 @@ from click.core import ParameterSource
 
 from peer.errors import AtollError
 from tools.clikit import common_options as shared
-from tools.clikit.config_file import defaults_for, mistakes_in, read_config
+from tools.clikit.config_file import SERVERS, defaults_for, mistakes_in, read_config
 from tools.clikit.exits import INTERRUPTED, OTHER, USAGE, code_of, need_linux, remedy, sentence
 from tools.clikit.output import JSON_FORMS, clean_lines, emit_done
 from tools.clikit.user_files import with_home
@@ -102,8 +102,6 @@ LINUX_ONLY = (
     "chaos",
 )
 """They import the code of a peer, which does not load elsewhere."""
-_SERVERS = ("serve", "peer", "init")
-"""They decide by their disks whether a mistake in the config file is an error (`tools.cli.machine.mistakes`)."""
 _OWN_JSON = ("bucket policy", "bucket cors", "bucket setting")
 """They show JSON with or without `-o`."""
 _NO_JSON = ("cat", "setup", "completion", "serve", "top", "demo", "dev", "sim", "init")
@@ -317,7 +315,7 @@ def _use_config(context: click.Context, param: click.Parameter, value: Path | No
     if isinstance(command, click.Group) and not (path and command.invoke_without_command):
         return  # the command of the group checks the file
     state.mistakes = mistakes_in(state.config, path, command, context.find_root().command)
-    if state.mistakes and context.info_name not in _SERVERS:
+    if state.mistakes and context.info_name not in SERVERS:
         raise click.UsageError("\n".join(state.mistakes))
 
 

@@ -16,7 +16,7 @@ command line. A server that has data only warns of most of these, because earlie
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, time
 from pathlib import Path
@@ -32,6 +32,8 @@ COMMA_LISTS = ("alert", "buckets", "events", "registration_domains", "trusted_pr
 """The options whose one value is a list with commas."""
 ONLY_AS_FLAG = "Only as a flag."
 """Ends the help of an option that is too dangerous to take from a file or a variable."""
+SERVERS = ("serve", "peer", "init")
+"""They decide by their disks whether a mistake in the file is an error (`tools.cli.machine.mistakes`)."""
 _EVERYWHERE = ("output", "yes", "no_input")
 """Every command takes these, whether it declares them or not."""
 _SERVER_TOPICS = (
@@ -47,6 +49,19 @@ class ConfigFile:
 
     path: Path
     values: dict[str, Any] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class _Entry:
+    """A key of the file. `table` is [] at the top, and `owner` is the command that the table is named after."""
+
+    table: list[str]
+    owner: click.Command
+    key: str
+    value: Any
+
+    def __str__(self) -> str:
+        return f"[{'.'.join(self.table)}] {self.key}" if self.table else self.key
 
 
 def read_config(path: Path) -> ConfigFile:
@@ -101,35 +116,26 @@ def defaults_for(config: ConfigFile, path: Sequence[str], command: click.Command
 def mistakes_in(
     config: ConfigFile, path: Sequence[str], command: click.Command, root: click.Command
 ) -> list[str]:
-    """Messages about the keys that no command reads, and the values that `command` would misread.
-
-    An unknown name at the top, or an unknown key in the command's own table, raises click.UsageError instead. No version
-    has accepted those, so no server runs with them.
-    """
+    """Messages about the keys that no command reads, and the values that `command` would misread. Raises
+    click.UsageError instead for a mistake that no version has accepted, because no server runs with that."""
     known, own = option_keys(command), _own_table(config, path)
     mistakes = []
-    for table, owner, key, value in _entries(config.values, [], root):
-        name = _key(key)
-        is_read = table == own[: len(table)] and name in known
-        # [peer] may stand in for [serve]. Other commands are looked at last, because importing them is slow.
-        is_known = is_read or name in _EVERYWHERE or _has_option(command if table == own else owner, key)
-        where = f"--config {config.path}: " + (f"[{'.'.join(table)}] " if table else "") + key
-        if _is_table(value) or not is_known:
-            kind = "command" if _is_table(value) and not table else "option"
-            cause = f"is no {kind}" if not is_known else "cannot be a table"
-            if isinstance(value, list) and _is_table(value):
-                cause = "cannot be a list of tables, as [[...]] makes it"
-            message = f"{where} {cause}{_hint([*table, key], value, owner, own, known)}"
-            is_own_key = table == own and not isinstance(value, dict) and not is_known
-            is_unknown_at_top = not table and (isinstance(value, dict) or not is_known)
-            if is_own_key or is_unknown_at_top:
+    for entry in _entries(_to_check(config, path), [], root):
+        name, where = _key(entry.key), f"--config {config.path}: {entry}"
+        is_read = entry.table == own[: len(entry.table)] and name in known
+        owner = command if entry.table == own else entry.owner  # [peer] may stand in for [serve]
+        # Other commands are looked at last, because importing them is slow.
+        is_known = is_read or name in _EVERYWHERE or _has_option(owner, name)
+        if not is_known or _is_table(entry.value):
+            message = f"{where} {_cause(entry, is_known)}{_hint(entry, entry.owner, own, known)}"
+            if _was_always_refused(entry, own, is_known):
                 raise click.UsageError(message)
             mistakes.append(message)
         elif name == "config":
             mistakes.append(f"{where} cannot name another file; put all options into this one")
-        elif is_read and table == own and (known[name].help or "").endswith(ONLY_AS_FLAG):
-            mistakes.append(f"{where} works only on the command line, as --{key}")
-        elif is_read and (problem := _misreading(known[name], value)):
+        elif is_read and entry.table == own and (known[name].help or "").endswith(ONLY_AS_FLAG):
+            mistakes.append(f"{where} works only on the command line, as --{entry.key}")
+        elif is_read and (problem := _misreading(known[name], entry.value)):
             mistakes.append(f"{where} {problem}")
     return mistakes
 
@@ -138,14 +144,45 @@ def unread_by_server(config: ConfigFile, name: str, command: click.Command, root
     """Warnings about settings that look meant for the server `name`, but belong to other commands."""
     own, known = _own_table(config, [name]), option_keys(command)
     warnings = []
-    for table, owner, key, value in _entries(config.values, [], root):
-        is_for_clients = _key(key) in option_keys(root)
-        is_unread = table[0] in _SERVER_TOPICS and table[:1] != own if table else _key(key) not in known
-        if is_unread and not (is_for_clients or _is_table(value)) and _has_option(owner, key):
-            what = f"[{'.'.join(table)}] {key}, which is for `atoll {' '.join(table)}`" if table else key
-            hint = _hint([*table, key], value, command, own, known)
+    for entry in _entries(config.values, [], root):
+        if _key(entry.key) in option_keys(root) or _is_table(entry.value):
+            continue  # the former is for clients, and `mistakes_in` names the latter
+        if entry.table:
+            is_unread = entry.table[0] in _SERVER_TOPICS and entry.table[:1] != own
+            what = f"{entry}, which is for `atoll {' '.join(entry.table)}`"
+        else:
+            is_unread, what = _key(entry.key) not in known, entry.key
+        if is_unread and _has_option(entry.owner, entry.key):
+            hint = _hint(entry, command, own, known)
             warnings.append(f"--config {config.path}: `atoll {name}` does not read {what}{hint}")
     return warnings
+
+
+def _to_check(config: ConfigFile, path: Sequence[str]) -> dict[str, Any]:
+    """Only servers check the tables of servers. Importing one would make a client's start five times as slow."""
+    if path and path[0] in SERVERS:
+        return config.values
+    return {
+        key: value
+        for key, value in config.values.items()
+        if key not in SERVERS or not isinstance(value, dict)
+    }
+
+
+def _cause(entry: _Entry, is_known: bool) -> str:
+    """What is wrong with a key that is unknown, or whose value is a table."""
+    if isinstance(entry.value, list) and _is_table(entry.value):
+        return "cannot be a list of tables, as [[...]] makes it"
+    if is_known:
+        return "cannot be a table"
+    return "is no command" if _is_table(entry.value) and not entry.table else "is no option"
+
+
+def _was_always_refused(entry: _Entry, own: list[str], is_known: bool) -> bool:
+    """Versions up to 0.33 checked the names of tables at the top, and other keys there and in the command's own table."""
+    if isinstance(entry.value, dict):
+        return not entry.table
+    return not is_known and entry.table in ([], own)
 
 
 def _key(name: str) -> str:
@@ -162,13 +199,11 @@ def _is_table(value: Any) -> bool:
     return isinstance(value, dict) or (isinstance(value, list) and any(map(_is_table, value)))
 
 
-def _entries(
-    values: dict[str, Any], table: list[str], owner: click.Command
-) -> Iterator[tuple[list[str], click.Command, str, Any]]:
-    """Each key with its table, the command of that table, and its value. Only the tables of commands are entered."""
+def _entries(values: dict[str, Any], table: list[str], owner: click.Command) -> Iterator[_Entry]:
+    """Only the tables of commands are entered. Any other table is the value of an entry."""
     for key, value in values.items():
         if not isinstance(value, dict) or key not in _subcommand_names(owner):
-            yield table, owner, key, value
+            yield _Entry(table, owner, key, value)
         elif (child := _subcommand(owner, key)) is not None:
             yield from _entries(value, [*table, key], child)
 
@@ -193,6 +228,10 @@ def _has_option(command: click.Command, key: str) -> bool:
     return _key(key) in option_keys(command) or any(child and _has_option(child, key) for child in children)
 
 
+def _takes_commas(option: click.Option) -> bool:
+    return _key(option.opts[-1][2:]) in COMMA_LISTS
+
+
 def _shaped(option: click.Option, key: str, value: Any) -> Any:
     """The value as it would be written on the command line, so that the option's own type checks it."""
     if option.multiple:
@@ -204,17 +243,16 @@ def _shaped(option: click.Option, key: str, value: Any) -> Any:
             return str(value)  # click refuses it, unless a flag or a variable overrides it
         is_opposite = any(_key(name[2:]) == key for name in option.secondary_opts)
         return not is_on if is_opposite else is_on
-    if isinstance(value, list) and value and _key(option.opts[-1][2:]) in COMMA_LISTS:
+    if isinstance(value, list) and value and _takes_commas(option):
         return ",".join(map(str, value))
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def _misreading(option: click.Option, value: Any) -> str:
     """Why the text that `_shaped` makes of this value is not what was meant; "" if it is."""
-    takes_commas = _key(option.opts[-1][2:]) in COMMA_LISTS
-    if isinstance(value, list) and not (option.multiple or takes_commas):
+    if isinstance(value, list) and not (option.multiple or _takes_commas(option)):
         return "takes one value, not a list"
-    if value == [] and takes_commas:
+    if value == [] and _takes_commas(option):
         return "is an empty list; give a value, or leave it out"
     is_text = isinstance(option.type, click.types.StringParamType | click.Path)
     for item in value if isinstance(value, list) else [value]:
@@ -228,22 +266,30 @@ def _misreading(option: click.Option, value: Any) -> str:
     return ""
 
 
-def _hint(words: list[str], value: Any, owner: click.Command, own: list[str], known: Collection[str]) -> str:
-    """The name that was probably meant by the last of `words`, a key in the table of `owner`. `known` are the keys of
-    the running command, and `own` is its table."""
+def _hint(entry: _Entry, owner: click.Command, own: list[str], known: Collection[str]) -> str:
+    """The name that was probably meant: one of `known`, the keys of the running command, whose table is `own`; or a
+    subcommand or option of `owner`."""
+    name = _key(entry.key.lower()).strip("_").removeprefix("atoll_")  # also written as --name or ATOLL_NAME
+    if isinstance(entry.value, dict):
+        if name not in known and (command := _closest([name], _subcommand_names(owner), 0.8)):
+            return f"; did you mean {command}?"
+        inner = [_key(key.lower()) for key in entry.value]
+        guesses = [*(f"{name}_{key}" for key in inner), name, *inner]  # [serve.tls] cert: tls_cert
+    else:
+        with_table = "_".join([*entry.table[-1:], entry.key])  # [encryption] key_file: encryption_key_file
+        guesses = [_key(with_table.lower()), name]
+    if option := _closest(guesses, known, 1.0) or _closest(guesses, known, 0.8):
+        form = " = ..." if _is_table(entry.value) else ""
+        return f"; did you mean {option.replace('_', '-')}{form} in [{'.'.join(own)}]?"
+    other = _closest([name], [*option_keys(owner), *_subcommand_names(owner)], 0.7)
+    return f"; did you mean {other.replace('_', '-')}?" if other and other != name else ""
+
+
+def _closest(guesses: Iterable[str], names: Collection[str], min_similarity: float) -> str:
+    """The name that is most like the first guess that is like any; "" if none is."""
     from difflib import get_close_matches
 
-    key = _key(words[-1].lower()).strip("_").removeprefix("atoll_")
-    guesses = [_key("_".join(words[-2:]).lower()), key]
-    if isinstance(value, dict):
-        if key not in known and (near := get_close_matches(key, _subcommand_names(owner), 1, 0.8)):
-            return f"; did you mean {near[0]}?"
-        inner = [_key(name.lower()) for name in value]
-        guesses = [*(f"{key}_{name}" for name in inner), key, *inner]
-    for cutoff in (1.0, 0.8):
-        for guess in guesses:
-            if near := get_close_matches(guess, known, 1, cutoff):
-                form = " = ..." if _is_table(value) else ""
-                return f"; did you mean {near[0].replace('_', '-')}{form} in [{'.'.join(own)}]?"
-    near = get_close_matches(key, [*option_keys(owner), *_subcommand_names(owner)], 1, 0.7)
-    return f"; did you mean {near[0].replace('_', '-')}?" if near and near[0] != key else ""
+    for guess in guesses:
+        if matches := get_close_matches(guess, names, 1, min_similarity):
+            return matches[0]
+    return ""

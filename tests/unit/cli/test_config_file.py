@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import copy
 import re
+import threading
 import tomllib
 from collections.abc import Iterator
 from datetime import datetime
@@ -17,7 +18,7 @@ import pytest
 from peer.runtime.settings import PEER_FILE
 from tests.support.cli.option_world import commands
 from tests.support.cli.runner import Atoll, Ran, started_peers
-from tools.cli.root import cli
+from tools.cli.root import cli, load
 from tools.cli.setup.options import NEW_FILE, edit_toml
 from tools.clikit.common_options import Settings
 from tools.clikit.config_file import COMMA_LISTS, ONLY_AS_FLAG
@@ -193,6 +194,34 @@ def test_a_server_whose_disks_are_not_mounted_yet_warns(
     assert serve(SERVE + "[serve.tls]").code == 0
 
 
+def test_a_disk_that_hangs_does_not_stop_a_server_that_warns(
+    serve: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    released, answered = threading.Event(), threading.Event()
+
+    def hang(path: Path) -> bool:
+        released.wait(60)
+        answered.set()
+        return True
+
+    monkeypatch.setattr("peer.runtime.settings.is_initialised", hang)
+    monkeypatch.setattr("tools.cli.machine.serve_command.DISK_TIMEOUT_S", 0.01)
+    try:
+        assert serve(SERVE + "[serve.tls]").code == 0 and not answered.is_set()
+    finally:
+        released.set()
+
+
+def test_a_client_that_shares_its_file_with_a_server_does_not_import_the_server(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """That import takes several times as long as the client's own start."""
+    loaded = set()
+    monkeypatch.setattr("tools.cli.root.load", lambda name, target: loaded.add(name) or load(name, target))
+    (atoll.home / "it.toml").write_text(SERVE + "[peer]\nfound = true\n[init]\nreplicas = 1\n")
+    assert atoll("--config", "it.toml", "version").code == 0 and loaded == {"version"}
+
+
 def test_a_single_peer_refuses_or_warns_alike(serve: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     started, atoll = started_peers(monkeypatch), serve.atoll
     monkeypatch.setattr("peer.runtime.settings.remembered", lambda data: {})
@@ -250,6 +279,13 @@ def test_a_misspelt_variable_is_named(
     monkeypatch.setenv(variable, "true")
     warned = serve(SERVE)
     assert warned.code == 0 and said in warned.err
+
+
+def test_no_variable_is_suggested_for_an_option_that_has_none(
+    serve: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ATOLL_OUTPUTS", "json")
+    assert "None" not in serve(SERVE).err
 
 
 @pytest.mark.parametrize("source", ["line", "variable", "file"])
