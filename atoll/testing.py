@@ -100,7 +100,8 @@ class Server:
         self._control("kill", peer)
 
     def start(self, peer: int, /) -> None:
-        """Restart a peer with its data, unless it is running. If a majority then runs, wait until it is ready."""
+        """Restart a peer with its data, unless it is running. If a majority of the peers is running afterwards, wait until
+        all running peers are ready."""
         self._control("start", peer)
 
     def _control(self, verb: str, peer: int) -> None:

@@ -59,9 +59,9 @@ class AsyncClient(AllOperations, CoroutineClient):
                     async for block in download:
                         ...
 
-    A client belongs to the event loop on which it is first used. After that loop is closed, or in a forked process, it
-    can be used on another one, so one client can serve several `asyncio.run` in turn. After a put was cancelled, the
-    object may or may not be stored.
+    A client belongs to the event loop on which it is first used. Once that loop is closed, the client can be used on
+    another loop. So one client can serve several calls of `asyncio.run` in turn. A forked process can use the client on
+    another loop, too. After a put was cancelled, the object may or may not be stored.
     """
 
     def __init__(
@@ -155,9 +155,9 @@ class AsyncClient(AllOperations, CoroutineClient):
         """Store an object: bytes, a path, a binary file, or an iterable of blocks, which may be asynchronous.
         `Client.put` describes the options and the errors.
 
-        Files are read in threads. A synchronous iterable is read on the event loop, or with `parts` in threads. Without
-        `parts`, if the connection breaks while a stream is waiting for its next block, the request is not repeated: it
-        raises Unavailable.
+        Files are read in threads. A synchronous iterable is read in threads only if you give `parts`, and otherwise on the
+        event loop. Without `parts`, if the connection breaks while a stream is waiting for its next block, the request is
+        not repeated: it raises Unavailable.
         """
         described = cache_control, content_disposition, content_encoding, content_language, expires
         call = objects.put(bucket, key, content_type, metadata, if_match, if_none_match, described, tags)
@@ -200,8 +200,9 @@ class AsyncClient(AllOperations, CoroutineClient):
         return download
 
     async def same_bytes(self, data: Data, info: ObjectInfo) -> bool | None:
-        """Whether `data` has the same bytes as an object, by size and ETag; None if the ETag cannot be compared, as
-        after an upload in parts through S3. Downloads nothing. `data` is read in a thread, which consumes a stream."""
+        """Whether `data` has the same bytes as an object. Compares size and ETag, and downloads nothing. Returns None if
+        the ETag cannot be compared, as after an upload in parts through S3. `data` is read in a thread, which consumes a
+        stream."""
         await self._learn(transfer=True)
         return await asyncio.to_thread(same_bytes, source_of(data), info, self._core.chunk_bytes)
 

@@ -139,7 +139,8 @@ class ObjectInfo:
     cut: str | None = None
     """The name of the rule by which an Atoll client cut the object into parts; None if it was uploaded in another way."""
     now: tuple[str, str] | None = None
-    """In a listing of an earlier time: the bucket and name that have `version` now, if the object was renamed since."""
+    """The bucket and name under which this version is stored now. Set only in a listing of an earlier time, if the object
+    was renamed since."""
     needs_key: bool = False
     """Whether the object is encrypted with SSE-C, so that `get` raises KeyNeeded. Listings have this field, too."""
     public: bool = field(default=False, compare=False)
@@ -491,7 +492,8 @@ class BucketInfo(Record):
     """The bucket's quota of bytes. Here and in `max_objects`, 0 means no limit."""
     max_objects: int = 0
     tenant: str = ""
-    """The tenant that owns the bucket. Only operators get it, if they ask for one bucket or for the buckets of a tenant."""
+    """The tenant that owns the bucket. This field is set only for operators, and only when they ask for a single bucket or
+    for the buckets of one tenant."""
     encrypted: bool = False
     """Whether new objects are encrypted on the peers' disks."""
     lock: Mapping[str, Any] | None = None
@@ -503,10 +505,11 @@ class BucketInfo(Record):
     compressed: bool = False
     """Whether new objects are compressed on the peers' disks."""
     public: Mapping[str, Any] | None = field(default=None, compare=False)
-    """What the bucket's policy and ACL allow to everybody. "read" has patterns of readable object names, and "closed" the
-    exceptions. "lists" and "writes" say whether everybody may list and write."""
+    """What the bucket's policy and ACL allow to everybody. "read" lists patterns of the object names that everybody may
+    read. "closed" lists the exceptions to those patterns. "lists" and "writes" say whether everybody may list and write."""
     granted: Mapping[str, Any] | None = field(default=None, compare=False)
-    """What the bucket's policy allows to each other principal, in the form of `public`."""
+    """What the bucket's policy allows to the principals that it names, apart from the public. There is an entry for each
+    principal, with the same fields as `public`."""
 
     _IF_SET = ("tenant", "title", "website")
     _READ_ONLY = ("public", "granted")

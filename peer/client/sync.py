@@ -52,10 +52,10 @@ class Client(AllOperations, BlockingClient):
     bucket is not empty), Invalid (the request is wrong), Unavailable (no peer could do it, with retries for
     `patience_s`), UnknownOutcome (a write may or may not have been done), Full and Corrupt.
 
-    If an answer is lost, the client repeats reads, and unconditional puts, copies and deletes of objects. If the repeated
-    write is refused, the method raises UnknownOutcome, whose `__cause__` is the refusal. The client does not repeat a write
-    that could undo another client's change or create a duplicate. It raises UnknownOutcome instead, unless it can read that
-    the write was done.
+    If the answer to a read is lost, the client repeats the request. It also repeats a put, copy or delete of an object, if
+    that write has no condition. If the repeated write is refused, the method raises UnknownOutcome, whose `__cause__` is
+    the refusal. The client does not repeat a write that could undo another client's change or create a duplicate. Where it
+    can, it checks with a read whether such a write was done. Without that confirmation, it raises UnknownOutcome.
     """
 
     def __init__(
@@ -71,8 +71,9 @@ class Client(AllOperations, BlockingClient):
         sleep: Callable[[float], None] = time.sleep,
     ) -> None:
         """`endpoints` are addresses of the HTTP API, whose port is the peer's S3 port + 1. `token` is the token of a
-        session (`sign_in`), instead of an access key. `tls` is a context for certificates that this machine does not
-        trust. The client does not connect yet. Raises Invalid for malformed endpoints or credentials."""
+        session (`sign_in`), instead of an access key. If this machine does not trust the peers' certificates, pass an SSL
+        context that trusts them as `tls`. The client does not connect yet. Raises Invalid for malformed endpoints or
+        credentials."""
         super().__init__(endpoints, access_key, secret_key, token=token, pin=pin, patience_s=patience_s)
         self._connections = Connections(tls)
         self._watcher = Watcher(self._core.pulse, self._connections.unconnected)
@@ -124,16 +125,17 @@ class Client(AllOperations, BlockingClient):
         parts: int = 0,
         resume: bool = True,
     ) -> Stored:
-        """Store an object: bytes, a path, a binary file, or an iterable of blocks of unknown total length.
+        """Store an object. `data` is bytes, a path, a binary file, or an iterable of byte blocks. The total length of an
+        iterable need not be known.
 
         With `if_none_match="*"`, the object is stored only if its name is free. With `if_match=ETAG`, it only replaces an
         object that has this ETag. If the condition does not hold, the method raises Conflict. With `if_match`, a missing
         object may raise NotFound instead.
 
         The client compares the stored size and, where it can, the ETag with what it sent, and raises Corrupt if they
-        differ. After Corrupt or UnknownOutcome, the object may have changed. The same is true if your own `data` or
-        `progress` raises an exception during a retry, because the earlier attempt may have stored the object. After any
-        other error, the object is unchanged.
+        differ. After Corrupt or UnknownOutcome, the object may have changed. It may also have changed if an exception comes
+        from your own code, in `data` or `progress`, while the client is retrying. The earlier attempt may then have stored
+        the object. After any other error, the object is unchanged.
 
         The arguments from `cache_control` to `expires` are HTTP headers that are stored with the object and sent to its
         readers. They do not change the bytes: `content_encoding="gzip"` says that `data` is compressed already, and `get`
@@ -142,10 +144,11 @@ class Client(AllOperations, BlockingClient):
         `prefer_owner` says whether to send the object directly to a peer that will store it. By default, the client does
         that for large objects. This works only for operators, because other users cannot look these peers up.
 
-        With `parts=N`, a large body is sent in parts through several peers, N parts at a time. A body is large if it has
-        more than 64 MiB, or is a stream of 32 MiB or more. A stream or an open file sends at most 2 parts at a time. The
-        object's ETag is then made from the ETags of the parts. Without parts, the client can retry a pipe, or an iterable
-        that is not a sequence, only until it has read more than 4 MiB of it.
+        With `parts=N`, a large body is sent in parts through several peers, N parts at a time. A stream counts as large
+        from 32 MiB on, and any other body if it has more than 64 MiB. A stream or an open file sends at most 2 parts at a
+        time. The object's ETag is then made from the ETags of the parts. Some data can be read only once: a pipe, or an
+        iterable that is not a sequence. Without parts, the client cannot retry the upload of such data once it has read
+        more than 4 MiB.
 
         If an upload in parts is interrupted, a later put of the same bytes to the same name resumes it. The content type,
         headers and tags must be the same. For a stream or an open file, the metadata must be the same, too. The upload
@@ -204,8 +207,8 @@ class Client(AllOperations, BlockingClient):
         """Whether `data` has the same bytes as an object. Compares size and ETag, and downloads nothing. Reading `data`
         consumes a stream.
 
-        Unless the sizes are known to differ, returns None if the ETag cannot be compared, as after an upload in parts
-        through S3.
+        If the sizes are known to differ, returns False. Otherwise the ETag decides. Returns None if the ETag cannot be
+        compared, as after an upload in parts through S3.
         """
         self._learn(transfer=True)
         return same_bytes(source_of(data), info, self._core.chunk_bytes)
@@ -262,11 +265,13 @@ class Client(AllOperations, BlockingClient):
     ) -> Iterator[ObjectInfo | Prefix]:
         """Yield every object whose name begins with `prefix`, fetched page by page.
 
-        Names that contain `delimiter` after the prefix are grouped: one Prefix stands for all that are equal up to that
-        delimiter. `after` skips the names up to and including this one. `page_limit` is the maximum number of entries in
-        one request, not in the whole listing. `metadata` and `at` are as for `list_page`.
+        With `delimiter`, names are grouped like files in folders. If a name contains the delimiter after `prefix`, the
+        listing yields a Prefix instead, which is the name up to and including that delimiter. Each Prefix appears only
+        once. `after` skips the names up to and including this one. `page_limit` is the maximum number of entries in one
+        request, not in the whole listing. `metadata` and `at` are as for `list_page`.
 
-        If objects of the time `at` cannot be found or read, the error of the first is raised after the last entry.
+        With `at`, some objects that existed at that time may be missing or unreadable. The listing then yields all other
+        entries, and finally raises the error of the first such object.
         """
         missing: AtollError | None = None
         while True:
@@ -292,9 +297,9 @@ class Client(AllOperations, BlockingClient):
         content: Callable[[], Iterator[bytes]] | None = None,
         note: Mapping[str, Any] | None = None,
     ) -> Sequence[restoring.EntryResult]:
-        """Send one step of a restore from a backup, as `atoll backup restore` does. For operators. If the step has one
-        entry with bytes, `content` opens them, and is called again for each attempt. If reading them raises, nothing is
-        stored."""
+        """Send one step of a restore from a backup, as `atoll backup restore` does. For operators. For a step with a single
+        entry that has bytes, pass a function as `content`, which returns an iterator over those bytes. The client calls
+        that function anew for each attempt. If the iterator raises an exception, nothing is stored."""
         call, source = restoring.step(step, entries, dry, note, content)
         return self._run(call, Metered(source, self._core.chunk_bytes, None) if source else None)
 

@@ -268,7 +268,8 @@ def source_of(data: Data) -> Source:
 
 
 Progress = Callable[[int], None]
-"""A function that gets the number of bytes transferred since its last call. If a transfer begins anew, that is negative."""
+"""A function that gets the number of bytes transferred since its last call. If a transfer begins anew, the function gets a
+negative number, which takes back the bytes reported so far."""
 
 
 class BodyError(Exception):

@@ -48,8 +48,8 @@ class BackupOperations:
     def backups(self, *, at_target: bool = False) -> Call[Sequence[BackupInfo]]:
         """List all backups with their states, sorted by name. For operators.
 
-        With `at_target`, `copied_up_to` is read from the target itself, as a restore would read it, and may be None. Asking
-        has the value at the target renewed within seconds.
+        With `at_target`, `copied_up_to` is read from the target itself, as a restore would read it, and may be None. Such a
+        call also asks the cluster to update the value at the target, which happens within seconds.
         """
         path = f"{PATH}?at_target=true" if at_target else PATH
         return read(path, "backups", lambda answer: list(map(BackupInfo.from_json, answer["backups"])))
@@ -65,8 +65,8 @@ class BackupOperations:
         `to` is https://HOST/BUCKET[/PREFIX], /FOLDER or MACHINE:/FOLDER. `credentials` has the target's `access_key` and
         `secret_key`, and optionally `region` and `ca`. A new backup needs either `encrypt_to`, a public key of age, or
         `plain`. An empty `buckets` means all buckets. `local` allows a target at an address of the peers' own machines;
-        give it again whenever you give `to`. `confirm` resumes the backup after `atoll recover epoch`, or takes over the
-        target of a cluster that was restored here.
+        give it again whenever you give `to`. `confirm` resumes a backup that is held after `atoll recover epoch`. If this
+        cluster was restored from the target, `confirm` lets it take that target over.
 
         Raises Invalid, NotFound or Conflict, and UnknownOutcome after a lost answer.
         """
@@ -82,8 +82,9 @@ class BackupOperations:
 
     @Operation
     def check_backup(self, name: str, *, everything: bool = False) -> Call[BackupInfo]:
-        """Start a check, which compares the target with the cluster and reads a sample back, or with `everything` all data.
-        Its progress and findings are in `raw["check"]` of the result of `backups`. For operators. Raises NotFound."""
+        """Start a check, which compares the target with the cluster and reads a sample of the data back. With `everything`,
+        it reads all data back. The check's progress and findings are in `raw["check"]` of the result of `backups`. For
+        operators. Raises NotFound."""
         path, body = f"{_path(name)}/check", {"all": everything}
         return send("POST", path, f"check backup {name}", body, BackupInfo.from_json, wire.Repeat.SAME_RESULT)
 

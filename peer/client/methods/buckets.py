@@ -45,7 +45,8 @@ class BucketOperations:
     @Operation
     def usage(self, *, everybody: bool = False) -> Steps[list[UsageInfo]]:
         """Return how much your tenant, your user and your buckets hold, and their quotas. An access key with grants gets
-        only its buckets. With `everybody`, an operator gets all buckets and the 1,000 largest tenants, but no users."""
+        only the figures of the buckets that it has a grant for. With `everybody`, an operator gets all buckets and the
+        1,000 largest tenants, but no users."""
         found: list[UsageInfo] = []
         after = None
         while True:
@@ -90,8 +91,8 @@ class BucketOperations:
         """Make a bucket keep the versions that writes replace, or stop keeping them. A bucket with object lock cannot stop,
         and raises Conflict.
 
-        Versions that were kept so far stay. The exception is an object's version "null", which was written without
-        versioning: once versioning is suspended, the next write to that name replaces it permanently.
+        Versions that were kept so far stay. There is one exception. A version that was written without versioning has the
+        id "null". Once versioning is suspended, the next write to the object replaces that version permanently.
         """
         body = {"versioning": "enabled" if enabled else "suspended"}
         return _change(name, "versioning", f"set the versioning of {name}", body)
@@ -101,8 +102,8 @@ class BucketOperations:
         """Allow versions in a bucket to be locked. This cannot be undone.
 
         If `mode` is "governance" or "compliance", each new version is locked for `days` or `years`, unless its writer
-        names another retention. Without `mode`, an earlier default is removed. Raises Conflict if the bucket does not
-        keep versions.
+        names another retention. Without `mode`, new versions are not locked by default, even if an earlier call has set
+        such a default. Raises Conflict if the bucket does not keep versions.
         """
         body = {"mode": mode, "days": days, "years": years}
         return _change(name, "lock", f"set the object lock of {name}", body)
@@ -116,7 +117,8 @@ class BucketOperations:
     @Operation
     def delete_bucket(self, name: str) -> Call[None]:
         """Remove an empty bucket; its unfinished uploads are lost. Raises NotFound, and Conflict if it holds objects,
-        old versions or delete markers. After a lost answer, a bucket that is not found counts as removed."""
+        old versions or delete markers. If the answer is lost, the client looks the bucket up. If the bucket is gone, the
+        call succeeds."""
         path, what = wire.bucket_path(name), f"delete bucket {name}"
         request = json_request("DELETE", path, what, None, silence_s=wire.STREAM_SILENCE_S)
         return Call(request, nothing, ok=(200, 204), trace=gone(path))
@@ -153,8 +155,8 @@ class BucketOperations:
     @Operation
     def bucket_setting(self, name: str, setting: str, *, tenant: str | None = None) -> Call[dict[str, Any]]:
         """Return a setting of a bucket, such as "policy", "cors", "tagging" or "public-access-block", in the JSON of the
-        API. Raises NotFound if it is not set, and with the code NoSuchPath if the peer has no such setting. With `tenant`,
-        an operator acts as a user of that tenant."""
+        API. Raises NotFound if the setting is not set. If the peer knows no setting of this name, that error has the code
+        NoSuchPath. With `tenant`, an operator acts as a user of that tenant."""
         return _get(name, setting, tenant)
 
     @Operation

@@ -61,9 +61,9 @@ class ClusterOperations:
 
     @Operation
     def members(self, *, brief: bool = False) -> Steps[Sequence[NodeInfo]]:
-        """List every peer with its address, and whether it is alive; a suspect counts as alive. The peers of one `atoll
-        serve` appear as one. Open to all users. With `brief`, the request is tried at most once at each known peer, which
-        has two seconds to answer."""
+        """List every peer with its address, and whether it is alive; a suspect counts as alive. All peers that one `atoll
+        serve` runs share a single entry. Open to all users. With `brief`, the request is tried at most once at each known
+        peer, which has two seconds to answer."""
         found: ClusterInfo = yield members(0.0 if brief else None)
         return found.nodes
 
@@ -119,7 +119,7 @@ class ClusterOperations:
 
     @Operation
     def rotate_cluster_key(self, *, plan: bool = False, start: str = "") -> Call[dict[str, Any]]:
-        """Put the first cluster key of the peers' key files in use, and encrypt the stored secrets with it.
+        """Switch to the cluster key that comes first in the peers' key files, and encrypt the stored secrets with that key.
 
         As long as the result has a `next`, call the method again with that value as `start`. With `plan`, the peers only
         read their key files. Raises Conflict if the files have no new key, or differ.
@@ -155,8 +155,9 @@ class ClusterOperations:
     def damaged(
         self, *, after: str | None = None, limit: int = 1000
     ) -> Call[tuple[list[dict[str, Any]], str | None]]:
-        """Return one page of the objects whose bytes are lost, and the `after` of the next page, which is None on the last.
-        Each entry has `bucket`, `key` and `version`. A page may be empty although more follow. For operators."""
+        """Return one page of the objects whose bytes are lost, and a cursor. Pass the cursor as `after` to get the next
+        page. On the last page, the cursor is None. Each entry has `bucket`, `key` and `version`. A page may be empty
+        although more follow. For operators."""
         path = "/v1/cluster/damaged" + wire.query({"after": after, "limit": limit})
         return read(path, "damaged objects", lambda answer: (list(answer["objects"]), answer.get("next")))
 
@@ -190,8 +191,9 @@ class ClusterOperations:
         """Control the background workers of every peer, or only those of `node`.
 
         `worker` is a worker's name, or "all". `verb` is "pause", "resume", "start" or "throttle". Throttling limits the
-        workers to `per_second` items a second. With `bytes_per_s` instead, it limits what all workers of each machine move
-        to or from other machines. In both cases, 0 means no limit.
+        workers to `per_second` items a second. If you give `bytes_per_s` instead, it limits the traffic between machines.
+        On each machine, all workers together may then move that many bytes a second to or from other machines. In both
+        cases, 0 means no limit.
 
         `failed` in the result names the peers that did not answer or could not execute the command. Raises NotFound.
         """
@@ -221,9 +223,9 @@ class ClusterOperations:
         self, name: str, action: str, body: Mapping[str, Any] | None = None, *, plan: bool = False
     ) -> Call[dict[str, Any]]:
         """Change a peer in the ring. `action` is "drain", "undrain", "remove" or "set"; for "set", `body` has
-        `capacity_bytes`, `zone` or both. The other actions also take a machine's name, for all its peers. Returns before
-        the data has moved. With `plan` nothing changes, and the result has the partitions and bytes that would move. Raises
-        NotFound or Conflict."""
+        `capacity_bytes`, `zone` or both. Except with "set", `name` can also be the name of a machine. The action then
+        applies to all peers of that machine. Returns before the data has moved. With `plan` nothing changes, and the result
+        has the partitions and bytes that would move. Raises NotFound or Conflict."""
         return _change_ring(f"nodes/{quote(name, safe='')}/{action}", f"{action} {name}", body, plan=plan)
 
     @Operation
@@ -236,9 +238,10 @@ class ClusterOperations:
     def set_code(self, code: str, *, plan: bool = False) -> Steps[dict[str, Any]]:
         """Set the erasure code of large chunks: "auto", data+parity fragments as in "4+2", or "off" for copies.
 
-        Returns before the stored data is recoded. With `plan` nothing changes. The result's `outlook` has the usable space
-        and the losses that the cluster survives, `before` and `after`. Raises Invalid for a malformed erasure code, and
-        Conflict if it does not suit the cluster or the data would not fit.
+        Returns before the stored data is recoded. With `plan` nothing changes. In the result, `outlook` compares the
+        cluster `before` and `after` the change. For both, it gives the usable space and the failures that the cluster can
+        survive. Raises Invalid for a malformed erasure code, and Conflict if it does not suit the cluster or the data would
+        not fit.
         """
         try:
             answer: dict[str, Any] = yield _change_ring(
@@ -256,8 +259,9 @@ class ClusterOperations:
 
     @Operation
     def set_root_key(self, access_key: str, secret_key: str) -> Call[int | None]:
-        """Replace the root key with the given one. For operators. Returns how many share links of the former key have
-        ended, or None if some may be left. After UnknownOutcome, either key may be the valid one."""
+        """Replace the root key with the given one. For operators. The share links of the former key are revoked, and the
+        method returns their number. It returns None if some of those links may still work. After UnknownOutcome, either key
+        may be the valid one."""
         body = {"access_key": access_key, "secret_key": secret_key}
         return send(
             "PUT",
@@ -271,8 +275,8 @@ class ClusterOperations:
 
     @Operation
     def switch_root_key_off(self) -> Call[int | None]:
-        """Switch the root key off. Returns how many of its share links have ended, or None if some may be left. Raises
-        Conflict if no operator could get in afterwards."""
+        """Switch the root key off. Its share links are revoked, and the method returns their number. It returns None if
+        some of those links may still work. Raises Conflict if no operator could get in afterwards."""
         return send("DELETE", "/v1/root-key", "switch the root key off", None, _links_ended, Repeat.NEVER)
 
     @Operation
@@ -280,8 +284,8 @@ class ClusterOperations:
         """Raise the cluster's format level to the highest that the answering peer can read. Afterwards no peer can go back
         to a version that cannot read that level. With `plan` nothing changes.
 
-        If the level has to rise, every peer must be known to read the higher level, and no other change of the ring may be
-        in progress. Otherwise the method raises Conflict, even with `plan`.
+        The level can rise only if the cluster knows that every peer can read the higher level, and if no other change of
+        the ring is in progress. If either condition prevents a rise, the method raises Conflict, even with `plan`.
         """
         return _change_ring("ring/upgrade", "upgrade the ring", None, Repeat.SAME_RESULT, plan=plan)
 

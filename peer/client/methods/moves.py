@@ -27,7 +27,8 @@ class MoveStep:
 
 @dataclass(frozen=True, slots=True)
 class MoveProblem:
-    """Why the object `key` stays under its old name; without a key, why the move has stopped."""
+    """The reason why the object `key` was not moved. If `key` is empty, this is the reason why the whole move has
+    stopped."""
 
     code: str
     message: str

@@ -89,7 +89,8 @@ class ObjectOperations:
         With `metadata`, objects have their user metadata.
 
         With `at`, the page lists the objects as they were at that time. The bucket must keep versions. To read such an
-        object, pass its `version` to `get`. If the object was renamed since, use the bucket and name in its `now`.
+        object, pass its `version` to `get`. If the object was renamed since, its attribute `now` has the bucket and the
+        name to pass to `get`.
         """
         if limit is not None and limit < 1:
             raise invalid_argument(f"limit {limit}: a page has room for at least one name")
@@ -146,9 +147,10 @@ class ObjectOperations:
         """Remove many objects as `delete` does, up to 1,000 with one request. Returns a result for each, in no particular
         order.
 
-        An object that could not be removed has an `error` in its result. A pair of a key and a version's id removes that
-        version permanently. Raises NotFound if there is no such bucket, Invalid for a malformed key, and Denied for a key
-        that your grants do not cover. After an error, objects that were deleted before stay deleted.
+        An object that could not be removed has an `error` in its result. An entry of `keys` can also be a pair of a key and
+        a version's id. That version is then removed permanently. Raises NotFound if there is no such bucket, Invalid for a
+        malformed key, and Denied for a key that your grants do not cover. After an error, objects that were deleted before
+        stay deleted.
         """
         found: list[Deleted] = []
         for page in pages(bucket, keys):
@@ -184,7 +186,7 @@ class ObjectOperations:
         metadata: Mapping[str, str] | None = None,
         tags: Mapping[str, str] | None = None,
     ) -> Call[Stored]:
-        """Copy an object, or one of its versions, within the cluster. This program does not transfer the bytes.
+        """Copy an object, or one of its versions, within the cluster. The bytes do not pass through the client.
 
         Content type, metadata and tags are those of the source unless they are given. The source's ACL and lock are not
         copied. An object at the target is replaced, as by `put`. `if_match` and `if_none_match` are conditions on the
@@ -217,11 +219,13 @@ class ObjectOperations:
         """Move an object to another key or bucket. It is copied as by `copy`, then removed as by `delete`, so its older
         versions do not move. After a crash or an error in between, both objects are there.
 
-        A source that was replaced or changed meanwhile, even in its tags, stays (`Moved.removed` is False). Conditions and
-        errors are those of `copy`. Raises Invalid if source and target are the same.
+        If the source is replaced or changed during the move, it is not removed, and `Moved.removed` is False. A change of
+        its tags is enough for that. Conditions and errors are those of `copy`. Raises Invalid if source and target are the
+        same.
 
-        With `rename` the object keeps its time and its user, and the version is removed from the old name, so that it needs
-        no extra space. Calling it again finishes an interrupted rename. A locked version is refused (Denied).
+        With `rename`, the object keeps its modification time and the user who stored it. The moved version is not kept
+        under the old name, so the move needs no extra space. Repeating the call finishes an interrupted rename. A locked
+        version is refused (Denied).
         """
 
         def parse(answer: Mapping[str, Any]) -> Moved:
@@ -253,16 +257,18 @@ class ObjectOperations:
         after: str | None = None,
         as_of: datetime | None = None,
     ) -> Call[RewindPage]:
-        """Rewind one page of objects to their state at the time `to`: those whose names begin with `prefix`, or the one
-        named `key`. For the next page, pass the `next` of this one as `after`. A time without a zone is local.
+        """Rewind objects to the state that they had at the time `to`. The rewind covers the objects whose names begin with
+        `prefix`, or only the object `key`. Each call handles one page of them. For the next page, pass the `next` of this
+        one as `after`. A time without a zone is local.
 
         Without `as_of`, the call is a preview and changes nothing. To rewind, go through the pages again with the `as_of`
-        of the preview's first page. Objects that were written after that time are left alone. They have an `error`, as do
-        others that fail.
+        of the preview's first page. Objects that were written after that time are left alone. In the result, each of them
+        has an `error`. So does any other object that could not be rewound.
 
-        A rewind only adds versions and delete markers, and a repeated call adds none. Deletions come last, and are skipped
-        after a failed addition. Pages may be empty. If the rewind would exceed twice a quota, it raises Denied before
-        anything changes.
+        A rewind only adds versions and delete markers, and a repeated call adds none. It first brings back the earlier
+        versions, and then deletes the objects that did not exist at the time `to`. If any version could not be brought
+        back, it deletes nothing. Pages may be empty. A rewind may exceed a quota, up to twice the limit. If it would need
+        more, it raises Denied before anything changes.
         """
         return past.rewind_page(bucket, to, prefix, key, after, as_of)
 
@@ -333,9 +339,10 @@ class ObjectOperations:
     ) -> Call[ShareInfo]:
         """Let a `user` (a name or an e-mail address) or a `group` (NAME or TENANT/NAME) view an object or a folder.
 
-        With `edit` they may also store, rename and delete; the bucket must keep versions. The share has no end unless you
-        give a `life`, or your access key expires. Sharing the same name with them again sets `edit`, and with `life` or
-        `forever` the end. Raises NotFound, Invalid, Conflict, Denied.
+        With `edit` they may also store, rename and delete; the bucket must keep versions. By default, the share does not
+        expire. It does expire if you give a `life`, or if your access key expires. If you share the same object or folder
+        with them again, the existing share gets the new value of `edit`. To change its expiry as well, give `life` or
+        `forever`. Raises NotFound, Invalid, Conflict, Denied.
         """
         if user is None and group is None:  # the peer would make a link
             raise invalid_argument("name a user or a group to share with")

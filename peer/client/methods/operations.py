@@ -91,11 +91,12 @@ class ClientBase:
         )
 
     def on_trouble(self, tell: Callable[[str], None]) -> None:
-        """Register the callback `tell` for messages to the user, in place of an earlier one. A Client may call it from any
-        thread.
+        """Register the callback `tell`, which gets messages for the user. It replaces any earlier callback. A Client may
+        call it from any thread.
 
-        The callback is called when a retry has to pause or a write in doubt is sent again, every 2 s at most; retries of
-        downloads are not reported. It also gets the messages about resumed and unfinished uploads.
+        The callback gets a message when the client pauses before a retry, or repeats a write whose outcome is unknown. Such
+        messages come at most once in 2 s. Retries of downloads are not reported. The callback also gets the messages about
+        resumed and unfinished uploads.
         """
         self._core.on_trouble = tell
 

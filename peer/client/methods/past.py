@@ -21,7 +21,8 @@ _EARLIER_PEER = (
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What a rewind does to one object. After a rename, the object's name may be outside the range that is rewound."""
+    """What a rewind does to one object. If the rewind undoes a rename, the object's name may lie outside the `prefix` or
+    `key` that you gave."""
 
     bucket: str
     key: str
@@ -67,7 +68,7 @@ class RewindPage:
     warnings: tuple[str, ...]
     next: str | None
     refusal: AtollError | None = None
-    """On one page of a preview: why the rewind would be refused."""
+    """Why the rewind would be refused. A preview sets this on only one of its pages, so check them all."""
     adds_first: bool = True  # False from peers before 0.21
     """Whether deletions are skipped after a failed addition."""
 

@@ -59,15 +59,16 @@ class UserInfo(Record):
     policies: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()
     confined: bool = False
-    """If true, a user without policies and groups may do nothing, instead of everything in the tenant."""
+    """What applies while the user has no policies and no groups. If true, the user then has no rights. If false, the user
+    may then do everything in the tenant."""
     warning: str = ""
     """From `change_user`: a warning that no policy limits the user any more, or that a provider's rules will undo the
     change."""
     sso: bool = False
     """Whether the user signs in through a provider."""
     lapsed: bool = False
-    """Whether the last sign-in is older than the provider's `lapse_s`. No session or access key then works until the next
-    one."""
+    """Whether the last sign-in is older than the provider's `lapse_s`. If so, the user's sessions and access keys do not
+    work until the user signs in again."""
 
     _IF_SET = ("policies", "groups", "confined", "sso", "warning", "lapsed")
 
@@ -119,12 +120,12 @@ class KeyInfo(Record):
     policy: str = ""
     """The text of the access key's own policy."""
     made_by: str = ""
-    """The access key with policies that created this one. This key has the current limits of that key too, and ends with
-    it."""
+    """The parent key: the access key that created this one, if policies limit it. Whatever limits the parent has at any
+    time apply to this key, too. When the parent ends, so does this key."""
     warning: str = ""
     """From `create_access_key`: a warning that some actions in the key's policy have no effect."""
     lapsed: bool = False
-    """Only from `access_keys`: whether the key does not work until its user signs in again."""
+    """True if the key has stopped working until its user signs in again. Only `access_keys` sets this field."""
 
     _IF_SET = ("policies", "policy", "made_by", "secret_key", "lapsed")
     _READ_ONLY = ("warning",)
@@ -141,7 +142,7 @@ class GivenKey:
     key: KeyInfo
     new: bool
     changed: tuple[str, ...]
-    """The fields in which a key that existed was changed."""
+    """If the access key existed already: the names of the fields that were changed."""
     warning: str = ""
     """A warning that the access key has lost its last policy, or that some actions in its own policy have no effect."""
 
@@ -222,8 +223,9 @@ class AccountOperations:
 
     @Operation
     def sign_in_by_link(self, code: str, verifier: str) -> Steps[str]:
-        """Sign in with the one-time code that single sign-on has sent to a command, and its verifier. Returns the session's
-        token, as `sign_in` does."""
+        """Finish a single sign-on that a command has begun. `code` is the one-time code that the command has received.
+        `verifier` is the secret whose SHA-256 hash the command gave when it began. Returns the session's token, as
+        `sign_in` does."""
         body = {"link": code, "verifier": verifier}
         token = yield Call(json_request("POST", "/v1/auth/link", "sign in", body, Repeat.NEVER), _token)
         self._core.act_with(token)
@@ -232,8 +234,8 @@ class AccountOperations:
     @Operation
     def sign_out(self, *, everywhere: bool = False) -> Call[None]:
         """End the session of this client, or with `everywhere` all sessions of its user. The client goes on sending the
-        ended token until the next `sign_in`. With an access key and without `everywhere`, nothing ends. Raises Denied
-        for the root key, and for an access key with grants."""
+        ended token until the next `sign_in`. A client that uses an access key has no session, so the call ends nothing
+        unless you give `everywhere`. Raises Denied for the root key, and for an access key with grants."""
         path = "/v1/auth/logout" + wire.query({"everywhere": "true" if everywhere else None})
         request = json_request(
             "POST", path, "sign out", {}, Repeat.ONCE if everywhere else Repeat.SAME_RESULT
@@ -250,8 +252,8 @@ class AccountOperations:
         kind: str | None = None,
         after: str | None = None,
     ) -> Call[tuple[list[dict[str, Any]], str | None]]:
-        """Return one page of the audit log, oldest first, and the `after` of the next page, which is None on the last. A
-        page may be empty although more follow. For operators.
+        """Return one page of the audit log, oldest first, and a cursor. Pass the cursor as `after` to get the next page. On
+        the last page, the cursor is None. A page may be empty although more follow. For operators.
 
         `user` selects the entries about what this user did, or what was done to the user. `kind` selects the kinds that
         begin with this text, such as "session". Times without a time zone are local times.
@@ -265,7 +267,7 @@ class AccountOperations:
 
     @Operation
     def users(self, *, tenant: str | None = None, search: str | None = None) -> Steps[Sequence[UserInfo]]:
-        """List the users, sorted by name. For operators, like all methods that change users and tenants.
+        """List the users, sorted by name. For operators. All methods that change users and tenants are for operators, too.
 
         `tenant` selects the users of one tenant, and `search` those with this text in their name or e-mail address. Giving
         both raises Invalid.
@@ -330,16 +332,17 @@ class AccountOperations:
         groups: Iterable[str] | None = None,
         confined: bool | None = None,
     ) -> Call[UserInfo]:
-        """Change a user. What is not given stays as it is, except that a demoted operator moves from the operators'
-        tenant to a new one. Buckets stay in their tenant. A tenant that was made for the user is deleted if the user
-        leaves it empty.
+        """Change a user. Settings that you leave out stay as they are, with one exception. If an operator loses that role
+        and you give no `tenant`, the user moves from the operators' tenant to a new one. Buckets stay in their tenant. If
+        the user moves out of a tenant that was made for this user, and the tenant is then empty, it is deleted.
 
         `state` is "active", or "disabled", which also ends the user's sessions. A limit of 0 means no limit.
         `reset_factors` removes the second factors of a user who has lost them. `end_sessions` signs the user out
         everywhere. Raises NotFound, Invalid, and Conflict, as when you would demote or disable yourself. After an
         error, some changes may have been made.
 
-        `policies` and `groups` replace the present ones. A user who moves to another tenant needs them anew.
+        `policies` and `groups` replace the present ones. Policies and groups belong to a tenant. So when you move a user
+        who has some, name those that the user is to have in the new tenant.
         """
         body = given(
             email=email, phone=phone, role=role, tenant=tenant, state=state,
@@ -362,8 +365,8 @@ class AccountOperations:
         second factor, if there is one. The link becomes void if all sessions of the user are ended, as by a new
         password. Raises NotFound, and Denied if the account is disabled or not confirmed yet.
 
-        With `invite`, the link lets a user who has no password choose one, within 7 days. `mail` also sends that
-        invitation to the user, or raises Conflict."""
+        With `invite`, the link lets a user who has no password choose one, within 7 days. With `mail`, that invitation is
+        also mailed to the user. Raises Conflict if it cannot be mailed."""
         body = {option: True for option, wanted in (("invite", invite), ("mail", mail)) if wanted}
         return send(
             "POST", f"{_path('users', name)}/link", f"make a link for {name}", body, SignInLink.from_json
@@ -418,8 +421,8 @@ class AccountOperations:
     @Operation
     def access_keys(self, *, user: str | None = None, everybody: bool = False) -> Steps[Sequence[KeyInfo]]:
         """List your access keys, the oldest first, including those that expired in the last week. Operators can ask for
-        those of another user, or of all users (`everybody`). Raises Denied if your key has grants, and Invalid for the root
-        key without one of these arguments."""
+        those of another user, or of all users (`everybody`). Raises Denied if your key has grants. With the root key, you
+        must give `user` or `everybody`, or the method raises Invalid."""
         asked = {"user": user, "all": "true" if everybody else None}
         found = yield from every("/v1/keys", "access keys", "keys", KeyInfo.from_json, **asked)
         return sorted(found, key=lambda key: key.created)
@@ -439,12 +442,13 @@ class AccountOperations:
         """Create an access key, with which a program can act for you. Only this result has its secret.
 
         `grants` lists everything that the key allows. With None, the key has all your rights. `expires` needs a time zone.
-        If you act with a key that expires, the new one expires with it by default, and a later time raises Denied.
-        Operators can create a key for another user. Raises Invalid, Conflict if the user has 100 keys (recently expired
-        ones count), and Denied if your key has grants.
+        If this client's own access key expires, the new key expires at the same time by default. Asking for a later time
+        raises Denied. Operators can create a key for another user. Raises Invalid, Conflict if the user has 100 keys
+        (recently expired ones count), and Denied if your key has grants.
 
         `unlock` lets a key with grants lift legal holds and bypass governance retention where it may write. `policies`
-        (names) and `policy` (a text) narrow the key to what one of them allows.
+        lists the names of existing policies, and `policy` is the text of a policy for this key alone. If you give any, the
+        key may do only what at least one of these policies allows.
         """
         if expires is not None and expires.tzinfo is None:
             raise Invalid("expires needs a time zone, as in datetime.now(UTC) + timedelta(days=90)")
@@ -478,12 +482,12 @@ class AccountOperations:
         """Give a user an access key that a program already uses. For operators. Repeating the call changes nothing.
 
         `lifetime_s` counts from the key's creation. `grants` lists everything that the key allows; if it is empty, the key
-        has all of its user's rights. `policies` and `policy` are as for `create_access_key`, and empty ones remove those
-        that the key has.
+        has all of its user's rights. `policies` and `policy` are as for `create_access_key`. An empty `policies` removes
+        the key's named policies, and an empty `policy` removes its own policy.
 
-        `replace` changes a key that exists and differs; arguments that are None leave their settings as they are. `plan`
-        only reports what the result would be. Raises Conflict for the root key, another user's key, and a revoked one
-        (KeyRevoked).
+        If the key exists already with other settings, give `replace` to change it. A setting whose argument is None then
+        stays as it is. `plan` only reports what the result would be. Raises Conflict for the root key, another user's key,
+        and a revoked one (KeyRevoked).
         """
         body = given(
             user=user, secret_key=secret_key, label=label, lifetime_s=lifetime_s, unlock=unlock or None

@@ -31,8 +31,8 @@ class PolicyInfo(Record):
     new: bool | None = field(default=None, compare=False)
     """Whether `set_policy` created the policy. None from other methods, and if the answer was lost."""
     warning: str = ""
-    """From `set_policy`: a warning that parts of the policy have no effect, or that another tenant's may have been
-    meant."""
+    """From `set_policy`: a warning that parts of the policy have no effect, or that another tenant has a policy of the same
+    name, which you may have meant to change."""
 
     _READ_ONLY = ("new", "warning")
     _CALLED: ClassVar = {"text": "policy"}
@@ -88,8 +88,8 @@ class PolicyOperations:
 
     @Operation
     def set_policy(self, name: str, text: str, *, tenant: str | None = None) -> Call[PolicyInfo]:
-        """Create a policy, or replace its text. For operators. Raises Invalid with the place of a mistake, and Conflict
-        for the name of a built-in one."""
+        """Create a policy, or replace its text. For operators. If the text has a mistake, raises Invalid, whose message
+        says where. Raises Conflict if a built-in policy has this name."""
         body = {"policy": wire.text("a policy", text)}
         return _set("policies", name, tenant, f"set policy {name}", body, PolicyInfo.from_json)
 
@@ -104,8 +104,9 @@ class PolicyOperations:
     def check_access_key(
         self, access_key: str, action: str, bucket: str = "", key: str = ""
     ) -> Call[AccessCheck]:
-        """Check whether one of your access keys may take an action such as `s3:GetObject`, and why, without taking it.
-        Operators can check any access key. For a listing, `key` is the prefix."""
+        """Check whether one of your access keys may take an action such as `s3:GetObject`. The result also gives the
+        reason. The action itself is not carried out. Operators can check any access key. For a listing, `key` is the
+        prefix."""
         body = {
             "action": wire.text("an action", action),
             "bucket": wire.text("a bucket", bucket),

@@ -37,9 +37,9 @@ class ProviderOperations:
 
     @Operation
     def set_provider(self, /, name: str, *, plan: bool = False, **settings: Any) -> Call[dict[str, Any]]:
-        """Create an OpenID Connect provider, or replace all its settings, which are the fields of PUT
-        /v1/providers/{provider}. `secret` and `lapse_s` stay as they are if left out. The result has the `redirect_urls` to
-        register, and the `changes`. With `plan` nothing is changed."""
+        """Create an OpenID Connect provider, or replace all its settings. Give the settings as keyword arguments, named
+        like the fields of PUT /v1/providers/{provider}. `secret` and `lapse_s` stay as they are if left out. The result has
+        the `redirect_urls` to register, and the `changes`. With `plan` nothing is changed."""
         path, repeat = (
             path_of("providers", name) + "?plan=true" * plan,
             Repeat.FREELY if plan else Repeat.ONCE,

@@ -33,7 +33,8 @@ class EntryResult:
     """Whether restoring the entry replaces the current object, or its tags or ACL."""
     readers: tuple[Reader, ...] = ()
     destination: str = ""
-    """A token of the bucket and its tenant. Later steps that have it in their `note` write only into that bucket."""
+    """A token that identifies the bucket and its tenant. Later steps that have this token in their `note` write only into
+    that bucket."""
     is_older: bool = False
     """Whether the entry would replace an object that was stored later."""
     is_closed: bool = False
@@ -44,7 +45,8 @@ class EntryResult:
     """The links and shares that ended with the bucket, as POST /v1/restore describes them."""
     cluster: str = ""
     restore: Mapping[str, Any] | None = None
-    """This field and `cluster` are the answer to a dry step `end`, as POST /v1/restore describes it."""
+    """How far the full restore has come, as POST /v1/restore describes it. Only the step "end" with `dry` sets this field,
+    and it also sets `cluster` to the cluster's id."""
 
 
 def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:

@@ -24,10 +24,11 @@ class Download(DownloadBase):
     """The bytes of one object: iterate over its blocks, or call `read`, `save` or `write_to`. Each of these closes the
     download at the end.
 
-    `info` describes the object, and `length` is the number of bytes to come. Errors can be raised while reading: Corrupt if
-    the bytes do not match the ETag, Conflict if the download has to go on at another peer and the object was replaced
-    (NotFound if it was deleted), Unavailable if no peer can deliver the rest. Blocks that were returned before may then be
-    wrong; `save` leaves no file. A download is also closed when its iteration is left, or when it is garbage-collected.
+    `info` describes the object, and `length` is the number of bytes to come. Reading raises Corrupt if the bytes do not
+    match the ETag, and Unavailable if no peer can deliver the rest. If the download has to go on at another peer, the
+    object may have changed meanwhile. Reading then raises Conflict if it was replaced, and NotFound if it was deleted.
+    After any of these errors, blocks that were returned before may be wrong; `save` leaves no file. A download is also
+    closed when its iteration is left, or when it is garbage-collected.
     """
 
     _answer: Answer | None = None
@@ -50,7 +51,7 @@ class Download(DownloadBase):
         self._open()
 
     def on_progress(self, progress: Progress) -> None:
-        """From now on, call `progress` with the size of each block, in place of an earlier callback. Use this if you need
+        """From now on, call `progress` with the size of each block. It replaces any earlier callback. Use this if you need
         `length` before you set up the callback."""
         self._progress = progress
 
@@ -64,8 +65,8 @@ class Download(DownloadBase):
         return b"".join(self)
 
     def write_to(self, file: BinaryIO) -> int:
-        """Write all remaining bytes to an open binary file, and close the download, but not the file. Returns their
-        number."""
+        """Write all remaining bytes to an open binary file, and close the download, but not the file. Returns the number of
+        bytes written."""
         total = 0
         with self:
             for block in self._blocks():
@@ -74,8 +75,8 @@ class Download(DownloadBase):
         return total
 
     def save(self, path: str | os.PathLike[str], *, overwrite: bool = True) -> int:
-        """Save all remaining bytes to a file, by default in place of an existing one, and close the download. Returns
-        their number.
+        """Save all remaining bytes to a file, by default in place of an existing one, and close the download. Returns the
+        number of bytes saved.
 
         The file appears at `path` only after all bytes were received and, if possible (`verified`), compared with the
         ETag. Links are followed; a device or a pipe gets the bytes at once. With `overwrite` False, raises
