@@ -280,7 +280,8 @@ class Membership:
         self._timer = None
         try:
             self._datagrams.drain(DRAIN_TIMER)
-            self._swim.tick(time.monotonic())
+            # uvloop rounds to milliseconds. If an early timer found nothing due, it would spin until its deadline.
+            self._swim.tick(max(time.monotonic(), self._timer_at))
             self._flush()
         except Exception as error:  # noqa: BLE001 - without its timer gossip would stop
             caught("a step of gossip failed", error, fault=True)

@@ -295,7 +295,8 @@ class Backlog:
             while peer.has_jobs() and unanswered < MAX_UNANSWERED_POLLS:
                 new_orders = self._start_jobs(peer)
                 if not peer.running:  # the peer is backing off
-                    await self._env.sleep(min(POLL_S, max(0.0, peer.resume_s - self._env.now())))
+                    # At least a millisecond: uvloop rounds less down to no wait, and this loop would spin.
+                    await self._env.sleep(min(POLL_S, max(0.001, peer.resume_s - self._env.now())))
                     if member not in self._peers_for(None):
                         break  # it can no longer copy anything
                     continue

@@ -257,3 +257,23 @@ def test_each_change_of_state_is_logged_once_with_the_name_of_the_member(
         "suspect",
         "dead",
     ]
+
+
+def test_a_timer_that_fires_early_runs_once_for_its_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: uvloop rounds delays to milliseconds, so its timers often fire early. They are not set again and again."""
+    deadlines: list[float] = []
+    on_timer = Membership._on_timer
+
+    def counted(self: Membership) -> None:
+        deadlines.append(self._timer_at)
+        on_timer(self)
+
+    async def main() -> None:
+        town = Gossipers()
+        alone = await town.add(1, config=replace(FAST, probe_interval_s=0.0104, probe_timeout_s=0.005))
+        await until(lambda: len(set(deadlines)) >= 40)
+        await town.crash(alone)
+
+    monkeypatch.setattr(Membership, "_on_timer", counted)
+    uvloop.run(main())
+    assert len(deadlines) == len(set(deadlines))

@@ -307,3 +307,18 @@ async def test_a_leader_that_has_stopped_retries_nothing(world: BacklogSim) -> N
     world.backlog.close()
     with pytest.raises(TimeoutError):
         await world.begun()
+
+
+@simulated
+async def test_the_end_of_a_back_off_is_not_awaited_by_spinning(world: BacklogSim) -> None:
+    pauses_s = []
+
+    async def sleep(delay_s: float) -> None:
+        pauses_s.append(delay_s)
+        await asyncio.sleep(round(delay_s, 3) or 1e-6)  # as uvloop rounds; a turn of the loop takes 1 µs
+
+    world.env.sleep = sleep
+    world.backlog.add(KEY, None, 1, {})
+    world.backlog._peers[world.me].resume_s = world.env.now() + 0.0104
+    await world.begun()
+    assert 0 < len(pauses_s) < 10
