@@ -5,6 +5,8 @@ A peer without siblings ends only for a change of the ring, because nobody would
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
 from typing import NoReturn
 
 from peer.base.machine import Shared
@@ -28,7 +30,17 @@ class Resignation:
     async def watch(self) -> NoReturn:
         await every(self._parts.env, EVERY_S, self._look, "the look at this disk")
 
+    async def _rest(self) -> None:
+        """Wait until the disk fails, or until it is time to ask the others again."""
+        env = self._parts.env
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._prepare_s - env.now()):
+                await self._vitals.failing.wait()
+        self._writable_s = self._spare_s = env.now() - EVERY_S  # the previous check found the disk sound
+
     async def _look(self) -> None:
+        if self._parts.running.resigning is None and not self._vitals.failing.is_set():
+            await self._rest()
         parts, now_s = self._parts, self._parts.env.now()
         if not (read_only := READ_ONLY in self._vitals.flags):
             self._writable_s = now_s

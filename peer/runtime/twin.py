@@ -38,6 +38,8 @@ class Twin:
         self._parts, self._directory = parts, directory
         self._board, self._slot = shared.board, shared.slot
         self._mirror = parts.healing.mirror
+        self._changed = asyncio.Event()
+        parts.changes.on_readiness.append(self._changed.set)
         self.advice = ""
         """What to do, while the twin is missing and this peer may not go on by itself."""
 
@@ -58,6 +60,8 @@ class Twin:
         self._board.standing[self._slot] = Standing.WHOLE if whole else Standing.NEEDS_TWIN
         if twin is None:
             self.advice = ""
+            self._changed.clear()
+            await self._changed.wait()  # only another ring can bring a twin
         elif whole and self._has_failed(twin.id):
             await self._give_up(twin)
         else:

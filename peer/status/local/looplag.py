@@ -26,6 +26,8 @@ log = logging.getLogger("peer.status.looplag")
 
 BEAT_S = 0.5
 LATE_S = 1.0
+AFTER_BEAT_S = 0.01
+"""The thread wakes this long after a beat is due, so that it sees that beat."""
 SHOWN_FOR_S = 10.0
 """Status shows a standstill for this long after its end, because a loop that was blocked once is often blocked again."""
 STACK_DEPTH = 12
@@ -55,7 +57,8 @@ class LoopLag:
         self.longest_s = 0.0
         self._now = now
         self._last: Standstill | None = None
-        self._beat_s = self._checked_s = now()
+        self._beat_s = now()
+        self._check_due_s = self._beat_s + BEAT_S
         self._thread_delay_s = 0.0  # the watching thread's own longest delay since the last beat
         self._has_logged_stack = False
         self._timer: asyncio.TimerHandle | None = None
@@ -65,7 +68,8 @@ class LoopLag:
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
         """Start the beat and the watching thread. Call this on the loop's thread."""
         self._loop_thread, self._stop_event = threading.get_ident(), threading.Event()
-        self._beat_s = self._checked_s = self._now()
+        self._beat_s = self._now()
+        self._check_due_s = self._beat_s + BEAT_S
         threading.Thread(target=self._watch, args=(self._stop_event,), name="loop-lag", daemon=True).start()
         self._beat_repeatedly(loop)
 
@@ -119,12 +123,12 @@ class LoopLag:
         self.on_standstill(standstill)
 
     def _longest_thread_delay_s(self, now: float) -> float:
-        return max(self._thread_delay_s, now - self._checked_s - BEAT_S)
+        return max(self._thread_delay_s, now - self._check_due_s)
 
     # --- in the thread
 
     def _watch(self, stop_event: threading.Event) -> None:
-        while not stop_event.wait(BEAT_S):
+        while not stop_event.wait(max(BEAT_S, self._check_due_s - self._now())):
             try:
                 self.check()
             except Exception as error:  # noqa: BLE001 - the thread must keep watching
@@ -132,11 +136,12 @@ class LoopLag:
 
     def check(self) -> bool:
         """Log the loop's stack if a beat is LATE_S overdue, once for each standstill, unless the whole process was
-        stopped. Returns whether it has logged. The watching thread calls this every BEAT_S. It also records that
-        thread's delay, for `beat`."""
+        stopped. Returns whether it has logged. The watching thread calls this after every second beat, and every BEAT_S
+        while beats are missing. It also records that thread's delay, for `beat`."""
         now = self._now()
         self._thread_delay_s = self._longest_thread_delay_s(now)
-        self._checked_s = now
+        # With a longer pause, the thread's delay could not show that the process was stopped for LATE_S.
+        self._check_due_s = max(now + BEAT_S, self._beat_s + 2 * BEAT_S + AFTER_BEAT_S)
         overdue_s = now - self._beat_s - BEAT_S
         if (
             self._has_logged_stack

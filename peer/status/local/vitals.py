@@ -95,6 +95,8 @@ class Vitals:
         self.lag = LoopLag(lambda _: listener.standstill())
         self._listener = listener
         self._flags: frozenset[str] = frozenset()
+        self.failing = asyncio.Event()
+        """Set while a disk is read-only or silent, as of the last `check`."""
 
     @property
     def flags(self) -> frozenset[str]:
@@ -153,6 +155,10 @@ class Vitals:
             IDLE: any(disk.monitor.may_sleep() for disk in self._disks),
             WAKING: any(disk.monitor.waking() for disk in self._disks),
         }
+        if states[READ_ONLY] or self.silent_s:
+            self.failing.set()
+        else:
+            self.failing.clear()
         self.flag(states.items())
 
     def _read_only(self) -> str:

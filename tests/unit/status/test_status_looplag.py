@@ -6,6 +6,7 @@ import asyncio
 import logging
 import threading
 import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -111,3 +112,40 @@ def test_beats_are_counted_by_how_late_they_came() -> None:
     assert (bench.lag.count, bench.lag.stops) == (1, 1), "the thread was as late: the process was stopped"
     assert bench.lag.late.count == 10 / BEAT_S + 1
     assert dict(bench.lag.late.cumulative())["1.0"] == 10 / BEAT_S
+
+
+def watch(pause: range, *, stopped: bool = False) -> tuple[list[int], list[int], list[Standstill]]:
+    """Run the thread's own loop for 20 simulated seconds. The event loop stands still in the milliseconds of `pause`, and
+    if `stopped` the thread does, too. Returns when the thread woke, when it logged, and the standstills."""
+    woke, logged, seen = [], [], []
+    now_ms, beat_ms = 0, 500
+    lag = LoopLag(seen.append, lambda: now_ms / 1000)
+
+    def wait(pause_s: float) -> bool:
+        nonlocal now_ms, beat_ms
+        if lag._has_logged_stack:
+            logged.append(now_ms)
+        wake_ms = now_ms + round(pause_s * 1000)
+        if stopped and wake_ms in pause:
+            wake_ms = pause.stop
+        while (now_ms := pause.stop if beat_ms in pause else beat_ms) < wake_ms:
+            lag.beat()
+            beat_ms = now_ms // 500 * 500 + 500
+        woke.append(now_ms := wake_ms)
+        return now_ms > 20_000
+
+    lag._watch(SimpleNamespace(wait=wait))
+    return woke[:-1], logged, seen
+
+
+def test_the_thread_wakes_once_a_second_while_the_loop_runs() -> None:
+    woke, logged, seen = watch(range(0))
+    assert len(woke) == 20 and not logged and not seen
+
+
+@pytest.mark.parametrize("beat_ms", [5000, 5500])
+def test_the_thread_notices_a_blocked_loop_and_a_short_stop_after_either_beat(beat_ms: int) -> None:
+    _, logged, seen = watch(range(beat_ms, 9000))
+    assert logged[0] - beat_ms <= 1000 * LATE_S + 10 and [one.stopped for one in seen] == [False]
+    _, logged, seen = watch(range(beat_ms, beat_ms + 1050), stopped=True)
+    assert not logged and [one.stopped for one in seen] == [True]
