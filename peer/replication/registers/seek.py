@@ -248,7 +248,7 @@ class Group:
     """Shards that have the same owners, and the answers of these owners by member."""
 
     owners: Owners
-    prefixes: list[bytes]
+    prefixes: Sequence[bytes]
     answers: dict[str, Answer] = field(default_factory=dict)
     asked: Sequence[str] = ()
 
@@ -278,20 +278,18 @@ class Seek:
         self.rounds: list[Round[Answer]] = []
         self._pending: list[tuple[str, list[Group], Round[Answer]]] = []
         self._answers: list[Answer] = []
-        groups: dict[Owners, Group] = {}
-        self._shards: dict[bytes, tuple[bytes, Group]] = {}
-        for prefix in _prefixes(space):
-            owners = ring.owners_of_row(prefix)
-            group = groups.get(owners) or groups.setdefault(owners, Group(owners, []))
-            group.prefixes.append(prefix)
-            self._shards[prefix[SHARD_IN_ROW_KEY]] = prefix, group
-        self._groups = list(groups.values())
-        everyone = list({member: None for owners in groups for member in owners.everyone})
+        owners_by_shard = tuple(map(ring.owners_of_row, _prefixes(space)))
+        self._groups = [Group(owners, prefixes) for owners, prefixes in _grouped(space, owners_by_shard)]
+        self._shards = {
+            prefix[SHARD_IN_ROW_KEY]: (prefix, group) for group in self._groups for prefix in group.prefixes
+        }
+        everyone = list({member: None for group in self._groups for member in group.owners.everyone})
 
         order = ring.prefer(everyone)  # one order for all shards, so that few peers are asked
         wanted: dict[str, tuple[list[Group], list[Group]]] = {}
         gained: dict[str, list[Group]] = {}
-        for owners, group in groups.items():
+        for group in self._groups:
+            owners = group.owners
             need = None if owners.joint else owners.need
             group.asked = [member for member in order if member in owners.everyone][:need]
             for rank, member in enumerate(group.asked):
@@ -361,6 +359,16 @@ class Seek:
 @lru_cache(maxsize=256)
 def _prefixes(space: Space) -> tuple[bytes, ...]:
     return tuple(map(space.prefix, range(space.shards)))
+
+
+@lru_cache(maxsize=256)
+def _grouped(space: Space, owners_by_shard: tuple[Owners, ...]) -> Sequence[tuple[Owners, Sequence[bytes]]]:
+    """The prefixes of the shards, grouped by their owners in any order. A listing has its own order for asking them."""
+    groups: dict[tuple[frozenset[str], ...], tuple[Owners, list[bytes]]] = {}
+    for prefix, owners in zip(_prefixes(space), owners_by_shard, strict=True):
+        _, prefixes = groups.setdefault(tuple(map(frozenset, owners.sets)), (owners, []))
+        prefixes.append(prefix)
+    return list(groups.values())
 
 
 def judge(

@@ -500,3 +500,15 @@ def test_owners_know_a_delete_marker_as_listings_do(flags: int) -> None:
     head = Head(0, "", 5, "", None, b"a" * 20, INLINE, b"", flags=flags)
     for one in (head, head._replace(more={"batch": "x"})):
         assert is_marker(one.encode()) == one.is_marker
+
+
+def test_shards_are_grouped_once_and_by_the_set_of_their_owners() -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
+        objects = await bucket(stores, [b"a"], 64)
+        assert await listed(objects) == [b"a"]
+        with patch.object(seek, "Group", wraps=seek.Group) as groups:
+            misses = seek._grouped.cache_info().misses
+            assert await listed(objects) == [b"a"]
+        assert groups.call_count == 1 and seek._grouped.cache_info().misses == misses
+
+    simulate_stores(scenario, 3)
