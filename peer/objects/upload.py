@@ -51,6 +51,9 @@ REFERENCE_BATCH = 1024
 VERIFY_TRIES = 4
 COMPRESSION_COST = 8
 """Compressing a byte takes as long as hashing or encrypting about this many."""
+TAGGED_DISCOUNT = 4
+"""Tagged chunks may be this many times as large as others before they are decrypted in a thread. For 1 MiB, which takes
+0.36 ms, the thread would add 0.1 ms and three wake-ups."""
 EMPTY_ETAG = etag_of_digests(())
 
 
@@ -317,7 +320,9 @@ class Uploads:
                 if piece.saved:
                     lease.fill(decompress_chunk(lease.data, piece.length, lease.buffer.capacity))
 
-            if cipher is not None or piece.saved or piece.tagged:
+            if piece.tagged and not piece.saved:
+                await self.work(piece.length // TAGGED_DISCOUNT, decode)
+            elif cipher is not None or piece.saved:
                 await self.work(piece.length, decode)
             return lease.hand_on()
 
@@ -333,9 +338,8 @@ class Uploads:
                 await self.chunks.get(piece.name, piece.stored, stored) as lease,
                 contextlib.suppress(Corrupt),
             ):
-                await self.work(
-                    len(blocks), partial(cipher.open_blocks, lease.data, piece.salt, piece.length, blocks)
-                )
+                decrypt = partial(cipher.open_blocks, lease.data, piece.salt, piece.length, blocks)
+                await self.work(len(blocks) // TAGGED_DISCOUNT, decrypt)
                 start = stored.start + wanted.start - blocks.start
                 lease.select(start + len(wanted), start=start)
                 return lease.hand_on()

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
+from unittest.mock import Mock
 
 import pytest
 from blake3 import blake3
@@ -10,12 +12,14 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from peer.base.buffers import PAGE_BYTES, TAGS_BYTES, Buffer
+from peer.base.buffers import PAGE_BYTES, TAGS_BYTES, Buffer, BufferPool
 from peer.base.erasure import fragment_bytes
 from peer.errors import Corrupt
 from peer.objects.encryption.ciphers import BLOCK_BYTES, BucketCipher, blocks_for, tagged_bytes
 from peer.objects.layout import Piece
+from peer.objects.upload import Uploads
 from peer.replication.fragments.memory import parity_buffer_bytes, parity_place
+from peer.runtime.realenv import SMALL_BYTES
 from peer.runtime.settings import MAX_CHUNK_BYTES
 from peer.storage.records import record_bytes
 from ring.code import MAX_DATA, MAX_PARITY
@@ -110,3 +114,32 @@ def test_the_tags_fit_into_the_buffers_of_every_chunk_size_and_code():
         for k in range(2, MAX_DATA + 1):
             size = fragment_bytes(longest, k)
             assert len(parity_place(parity, size, min(k, MAX_PARITY) - 1)) == size
+
+
+@pytest.mark.parametrize(("length", "threads"), [(1 << 20, 0), (2 << 20, 2)])
+def test_up_to_a_mebibyte_is_decrypted_without_a_thread(length, threads):
+    text, sizes = bytes(length), []
+    sealed = memoryview(bytearray(tagged_bytes(length)))
+    piece = Piece(0, b"", 0, length, CIPHER.seal_blocks(sealed, length)[1], tagged=True)
+    pool = BufferPool(1)
+
+    async def get(name, stored, wanted=None):
+        lease = await pool.take(1.0)
+        lease.fill(sealed)
+        if wanted is not None:
+            lease.select(wanted.stop, start=wanted.start)
+        return lease
+
+    async def work(size, compute):
+        sizes.append(size)
+        return compute()
+
+    async def main():
+        uploads = Uploads(Mock(), Mock(), Mock(get=get), pool, 0, work)
+        with await uploads.get(piece, CIPHER) as lease:
+            assert lease.data == text
+        with await uploads.get_range(piece, CIPHER, range(length - BLOCK_BYTES)) as lease:
+            assert lease.data == text[BLOCK_BYTES:]
+
+    asyncio.run(main())
+    assert len(sizes) == 2 and sum(size > SMALL_BYTES for size in sizes) == threads
