@@ -16,6 +16,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -391,6 +392,7 @@ def uninitialised_message(data: Path) -> str:
     )
 
 
+@lru_cache(64)  # `atoll serve` asks for each datagram to a sibling
 def is_wildcard(host: str) -> bool:
     """Whether listening on `host` means listening on every address of the machine."""
     try:

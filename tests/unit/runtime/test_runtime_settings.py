@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import ipaddress
 import json
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from peer.errors import Invalid
 from peer.runtime.preflight import warn_of_options
-from peer.runtime.settings import PEER_FILE, PeerConfig, remembered
+from peer.runtime.settings import PEER_FILE, PeerConfig, is_wildcard, remembered
 
 
 @pytest.mark.parametrize(
@@ -75,3 +77,9 @@ def test_the_former_default_of_evict_after_is_not_taken_for_a_choice(tmp_path: P
     ):
         (tmp_path / "peer.json").write_text(json.dumps(kept))
         assert PeerConfig(data=tmp_path, **remembered(tmp_path)).evict_after_s == wanted
+
+
+def test_the_address_to_listen_on_is_not_parsed_for_each_datagram() -> None:
+    with patch("ipaddress.ip_address", wraps=ipaddress.ip_address) as parse:
+        assert all(is_wildcard("0.0.0.0") for _ in range(10))
+    assert parse.call_count <= 1
