@@ -6,6 +6,7 @@ names the encoding and the line.
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 from peer.errors import Invalid
@@ -60,10 +61,12 @@ def plain_bytes(content: bytes, name: str) -> bytes:
     return content.removeprefix(_MARK).replace(b"\r\n", b"\n").replace(b"\r", b"\n")
 
 
-def line_break_warnings(secret: str, what: str) -> list[str]:
-    """A warning for a password or other secret of several lines, which nobody can type at a prompt."""
+def secret_warnings(secret: str, what: str) -> list[str]:
+    """A warning for a password or other secret that probably has more in it than was meant."""
     if "\n" in secret:
         return [
             f"{what} has a line break, which counts as part of it; if you meant only the first line, remove the rest"
         ]
+    if re.match(r"(export )?[A-Z_]*(SECRET|PASSWORD|KEY)[A-Z_]* *= *[^=]", secret):
+        return [f"{what} begins with a name and =, which count as part of it; give the value alone"]
     return []

@@ -11,7 +11,7 @@ from peer.accounts.mail.outbox import MailTransport
 from peer.accounts.mail.smtp import Smtp
 from peer.accounts.mail.texts import Mail
 from peer.alerts.receivers import Receiver, addresses_in
-from peer.base.textfile import line_break_warnings, read_text
+from peer.base.textfile import read_text, secret_warnings
 from peer.errors import Invalid, StartupError
 from peer.runtime.settings import SMTP_LOG, PeerConfig
 from peer.status.timeline.journal import ADMIN, INFO, MAIL, Journal
@@ -45,7 +45,7 @@ def carrier_of(config: PeerConfig, journal: Journal | None) -> MailTransport | N
     try:
         if file is not None and not password:
             password = read_text(file).strip()
-            for warning in line_break_warnings(password, f"the password in {file}"):
+            for warning in secret_warnings(password, f"the password in {file}"):
                 log.warning("%s", warning)
         return Smtp(config.smtp, password, config.mail_from, own_host=own_host)
     except (OSError, Invalid) as error:

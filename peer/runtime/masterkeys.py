@@ -6,6 +6,7 @@ The keys must not be on the disk with the data: a stolen disk would then contain
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import shlex
 import subprocess
@@ -16,6 +17,8 @@ from peer.accounts.mail.hook import environment
 from peer.errors import AtollError, Invalid, StartupError
 from peer.objects.encryption.masters import Masters, masters_in, read_masters
 from peer.runtime.settings import PeerConfig, is_initialised
+
+log = logging.getLogger(__name__)
 
 VARIABLE: Final = "ATOLL_ENCRYPTION_KEY"
 COMMAND_S: Final = 30.0
@@ -55,6 +58,7 @@ def masters_of(config: PeerConfig) -> Masters:
     try:
         return Masters(_read(config), source, every_s=every_s)
     except AtollError as error:
+        log.warning("this peer starts without master keys: %s", error)
         return Masters((), source, every_s=every_s, problem=str(error))
 
 

@@ -45,6 +45,28 @@ class Option(NamedTuple):
         """The seconds, bytes or count in a text. Raises Invalid."""
         return (parse_time if self.metavar == "TIME" else parse_size)(given, self.flag)
 
+    def warnings(self, given: str) -> list[str]:
+        """About a value that is valid, but probably not what was meant."""
+        typed, is_small_number = f"{self.flag} {given}", re.fullmatch(r"[1-9][0-9]{0,3}", given)
+        if is_small_number and self.metavar == "TIME" and self.default.endswith("d"):
+            return [f"{typed}: a number alone means seconds; for days give {given}d"]
+        if is_small_number and self.flag == "--capacity":
+            return [f"{typed}: a number alone means bytes; give a unit, as in {given}GB"]
+        if self.metavar == "FILE" and given.lower() in (
+            "off",
+            "on",
+            "none",
+            "no",
+            "yes",
+            "false",
+            "true",
+            "stdout",
+        ):
+            return [f"{typed}: this names a file; to go without one, leave the option out"]
+        if self.metavar in ("NAME", "ZONE") and re.search(r"[$%][{(A-Za-z]", given):
+            return [f"{typed}: variables are not expanded; write the name out"]
+        return minutes_warnings(given, self.flag) if self.metavar == "TIME" else []
+
 
 def declare(default: T, option: Option, *, in_repr: bool = True) -> T:
     return field(default=default, repr=in_repr, metadata={Option: option})

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from peer.base.textfile import line_break_warnings, read_text, text_of
+from peer.base.textfile import read_text, secret_warnings, text_of
 from peer.errors import Invalid
 from tools.clikit.config_file import ConfigFile
 from tools.clikit.rules import excludes
@@ -242,5 +242,5 @@ def read_secret(name: str) -> str:
 
 def to_be_set(secret: str, what: str = "the password") -> str:
     """Return a secret that is about to be set, after a warning if it has several lines."""
-    warn(line_break_warnings(secret, what))
+    warn(secret_warnings(secret, what))
     return secret

@@ -82,6 +82,15 @@ def test_a_provisioning_file_gets_each_warning_once_with_its_place(atoll: Atoll,
         assert f"key {name}: for = {MINUTES}" in of_key
 
 
+def test_a_public_prefix_that_is_typed_as_a_path_gets_a_warning(atoll: Atoll, name: str) -> None:
+    (atoll.home / "store.toml").write_text(f'[buckets.{name}]\npublic = "/site/*"')
+    assert "begin with '/site/*'" in warnings(atoll, "apply", "store.toml")[0]
+    assert (
+        f"begin with '{name}/site/'"
+        in warnings(atoll, "bucket", "policy", name, "--public", f"{name}/site/")[-1]
+    )
+
+
 @pytest.mark.parametrize("command", ["bucket cors {}", "bucket setting {} cors"])
 def test_cors_rules_may_be_a_bare_list_and_origins_that_never_match_are_named(
     atoll: Atoll, name: str, cluster: ClusterWorld, command: str

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from peer.base.textfile import secret_warnings
 from peer.bucketsettings.cors import CorsRule
 from peer.errors import AtollError, Invalid
 from peer.recovery.export import Export
@@ -53,6 +54,37 @@ def test_a_peer_warns_of_its_times_and_passwords(tmp_path: Path, monkeypatch: py
     said = atoll(*peer, "--first-user", "ann", "--first-user-password-file", "two").err
     assert "--first-user-password-file has a line break" in said and "second" not in said
     assert started[-1].first_user_password == "first\nsecond"
+
+
+@pytest.mark.parametrize(
+    ("option", "doubtful", "cause", "plain"),
+    [
+        ("--session-life", "30", "means seconds", "30s"),
+        ("--capacity", "500", "means bytes", "500000000000"),
+        ("--access-log", "Off", "names a file", "office.log"),
+        ("--zone", "%H", "not expanded", "rack-1"),
+        ("--name", "${HOSTNAME}", "not expanded", "nas"),
+    ],
+)
+def test_a_peer_warns_of_a_value_that_is_probably_not_meant(
+    option, doubtful, cause, plain, tmp_path, monkeypatch
+):
+    atoll = Atoll(tmp_path, monkeypatch)
+    started_peers(monkeypatch)
+    assert cause in atoll("peer", "--data", "new", "--found", option, doubtful).err
+    assert "warning" not in atoll("peer", "--data", "new", "--found", option, plain, "--drain", "30").err
+
+
+def test_a_secret_that_is_a_line_of_an_environment_file_gets_a_warning() -> None:
+    for line in ("SECRET=abc", "export AWS_SECRET_ACCESS_KEY=abc", "PASSWORD = abc"):
+        (warning,) = secret_warnings(line, "the secret")
+        assert "give the value alone" in warning and "abc" not in warning
+    assert not any(secret_warnings(secret, "the secret") for secret in ("AKEY==", "a=b", "correct horse"))
+
+
+def test_a_peer_that_starts_without_its_master_keys_logs_the_cause(tmp_path, caplog) -> None:
+    masterkeys.masters_of(PeerConfig(data=tmp_path, encryption_key_file=tmp_path / "gone"))
+    assert "without master keys: --encryption-key-file" in caplog.text
 
 
 def test_a_mail_password_of_several_lines_is_reported(

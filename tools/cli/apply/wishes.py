@@ -24,7 +24,7 @@ from peer.accounts.principal import ROOT
 from peer.accounts.schema import TENANT_FIELDS, USER_FIELDS, Limits, checked
 from peer.accounts.signin.passwords import check_password
 from peer.api.arguments import decode
-from peer.base.textfile import line_break_warnings
+from peer.base.textfile import secret_warnings
 from peer.bucketsettings.table import checked_title
 from peer.client.methods.people import Grant
 from peer.errors import Invalid
@@ -35,6 +35,7 @@ from tools.cli.admin.providers import set_provider
 from tools.cli.apply import providers, settings
 from tools.cli.apply.tables import Table, error_context, heading, read_toml, suggestion, type_name
 from tools.cli.data import bucket_settings, buckets
+from tools.cli.data.bucket_settings import prefix_warnings
 from tools.clikit.config_file import option_keys
 
 TENANTS, USERS, BUCKETS, KEYS = "tenants", "users", "buckets", "keys"
@@ -278,10 +279,11 @@ def _entries(file: Path) -> list[Entry]:
                 with error_context(f"{file}: {heading(kind, name)}"):
                     table = Table(kind, name, given, [*options, *others], file.absolute().parent)
                     entry = read(name, table, _split_names(table.options(options)))
-                    of_secret = line_break_warnings(
+                    of_secret = secret_warnings(
                         entry.secret or "", "the password" if kind == USERS else "the secret"
                     )
-                    entry = replace(entry, warnings=(*table.time_warnings(options), *of_secret))
+                    of_public = prefix_warnings(name, table.values.get("public"))
+                    entry = replace(entry, warnings=(*table.time_warnings(options), *of_secret, *of_public))
                     decode({"bytes": entry.values.get("max_bytes")}, Limits, "quota")
                     first = entries.setdefault((kind, _name_key(kind, entry.name)), entry)
                     if first is not entry:

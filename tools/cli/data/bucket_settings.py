@@ -188,7 +188,7 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
     text = policy_in(json.dumps(document), f"--set {source}").text
     _set_setting(profile, name, "policy", None if remove else {"policy": text})
     emit_done()
-    for warning in policy_warnings(former, {"policy": text}):
+    for warning in (*policy_warnings(former, {"policy": text}), *prefix_warnings(name, public)):
         note(f"warning: {warning}")
     if public is not None:
         what = f"objects of {name} whose keys begin with {public}" if public else f"all objects of {name}"
@@ -512,6 +512,15 @@ def public_policy(name: str, prefix: str | None) -> Json:
         "Version": "2012-10-17",
         "Statement": [read | {"Resource": f"arn:aws:s3:::{name}/{prefix or ''}*"}],
     }
+
+
+def prefix_warnings(name: str, prefix: object) -> list[str]:
+    """A warning for a public prefix that was typed as a path, which object names hardly ever begin with."""
+    if isinstance(prefix, str) and prefix.startswith(("/", "./", f"{name}/")):
+        return [
+            f"only objects whose names begin with {prefix!r} are public; a prefix usually looks like site/"
+        ]
+    return []
 
 
 @bucket.command("set")

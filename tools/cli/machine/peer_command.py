@@ -16,7 +16,7 @@ from peer.base.addresses import redacted
 from peer.base.imports import import_server
 from peer.base.system import exists, is_file
 from peer.runtime import settings
-from peer.runtime.option import Option, minutes_warnings
+from peer.runtime.option import Option
 from tools.cli.machine.mistakes import refuse_or_warn, refuse_wrong_directories, warn_of_unread_settings
 from tools.clikit.common_options import Folder, current, lists, read_secret, to_be_set, warn
 from tools.clikit.exits import USAGE
@@ -187,8 +187,7 @@ class Given:
             if value == "":
                 raise click.UsageError(f"{option.flag} is empty; give a value, or leave it out")
             given[field] = option.value(value) if option.unit else value
-            if option.metavar == "TIME":
-                warn(minutes_warnings(value, option.flag))
+            warn(option.warnings(str(value)))
             self.sources[field] = _source(name)
         for field, variable in reversed(settings.SECRETS.items()):  # the order in which stdin is read
             file = options.get(_parameter(field))
