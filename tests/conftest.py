@@ -6,7 +6,11 @@ import asyncio
 import gc
 import itertools
 import os
+import platform
 import shutil
+import sqlite3
+import sys
+import sysconfig
 import tarfile
 from collections import Counter
 from collections.abc import Generator, Iterator
@@ -152,6 +156,21 @@ def pytest_sessionfinish(session: pytest.Session) -> Generator[None, None, None]
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
 
+def _python_build() -> str:
+    """Which Python runs Atoll. One without profile-guided optimization (PGO) is slower than those of distributions."""
+    flags = " ".join(sysconfig.get_config_var(name) or "" for name in ("CONFIG_ARGS", "PY_CFLAGS_NODIST"))
+    if "--enable-optimizations" in flags or "-fprofile-use" in flags:
+        build = "built with PGO"
+    elif sys.base_prefix == "/usr" and "deb_system" in sysconfig.get_scheme_names():
+        # Its sysconfig describes the separate build of the shared library, which the program does not use.
+        build = "Debian's package, which is built with PGO on x86-64 and ARM64"
+    else:
+        build = "built without PGO"
+    return (
+        f"Python {platform.python_version()} in {sys.base_prefix}, {build}; SQLite {sqlite3.sqlite_version}"
+    )
+
+
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Print the figures that tests recorded with `record_property`, and last what was skipped and why."""
     measured = [
@@ -162,6 +181,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     ]
     if measured:
         terminalreporter.section("figures")
+        terminalreporter.write_line(_python_build())
     for report in measured:
         terminalreporter.write_line(report.nodeid)
         for name, value in report.user_properties:

@@ -22,17 +22,18 @@ pytestmark = pytest.mark.figures
 OBJECTS, REQUESTS = few(50, 2000), few(10, 200)
 SETTLE_S, IDLE_S = few(1, 180), few(2, 120)
 MAX_PEERS_PER_CORE = 24
-RINGS = {"usual": (), "small": ("--partition-power", "8")}
+SMALL_RING = ("--partition-power", "8")
 """Two cores cannot take 40 peers through a change of the usual ring. At rest its size hardly matters."""
 Record = Callable[[str, object], None]
 
 
-def rest(net: Internet, account: Account, disks: int, record: Record) -> resting.Cost:
+def rest(net: Internet, store: str, account: Account, disks: int, record: Record) -> resting.Cost:
     resting.fill(account, OBJECTS)
     time.sleep(SETTLE_S)  # until the work that follows a start and writes has ended
     cost = resting.cost(net, disks, IDLE_S)
     for name, value in cost._asdict().items():
-        record(f"each idle disk: {name}", round(value, 1))
+        record(f"{store}, each idle disk: {name}", round(value, 1))
+    record(f"{store}, each idle disk: PSS in MiB", proc_sum(net.pids(), "smaps_rollup", "Pss") // disks >> 10)
     return cost
 
 
@@ -47,16 +48,15 @@ def request_ms(net: Internet, idle_cpu_s: float, send: Callable[[int], object]) 
     return round(1000 * used_s / REQUESTS, 1)
 
 
-@pytest.mark.parametrize(
-    ("machines", "disks", "ring"), [(3, 2, "usual"), (3, 2, "small"), (6, 4, "small"), (12, 4, "small")]
-)
-def test_atoll(tmp_path: Path, record_property: Record, machines: int, disks: int, ring: str) -> None:
+@pytest.mark.parametrize(("machines", "disks"), [(3, 2), (6, 4), (12, 4)])
+def test_atoll(tmp_path: Path, record_property: Record, machines: int, disks: int) -> None:
     if machines * disks > MAX_PEERS_PER_CORE * os.cpu_count():
         pytest.skip("so many peers cannot start on so few cores")
-    with internet(machines, **resting.LAN) as net, resting.atoll(tmp_path, net, disks, RINGS[ring]) as world:
+    with internet(machines, **resting.LAN) as net, resting.atoll(tmp_path, net, disks, SMALL_RING) as world:
         account, peers = resting.account_of(world), machines * disks
-        idle_cpu_s = rest(net, account, peers, record_property).cpu_ms_per_s * peers / 1000
-        record_property("PSS for each disk, MiB", proc_sum(net.pids(), "smaps_rollup", "Pss") // peers >> 10)
+        idle_cpu_s = (
+            rest(net, "Atoll (small ring)", account, peers, record_property).cpu_ms_per_s * peers / 1000
+        )
         world.wait_healthy()
         with world.client(0) as client:
             client.remove_backup("usb")
@@ -71,11 +71,17 @@ def test_atoll(tmp_path: Path, record_property: Record, machines: int, disks: in
             record_property(f"{name}, CPU ms", request_ms(net, idle_cpu_s, send))
 
 
+def test_atoll_on_three_machines_with_two_disks(tmp_path: Path, record_property: Record) -> None:
+    with internet(**resting.LAN) as net, resting.atoll(tmp_path, net, 2) as world:
+        rest(net, "Atoll (4+2, backup, alerts)", resting.account_of(world), 6, record_property)
+        world.wait_healthy()
+
+
 def test_minio_on_three_machines_with_two_disks(tmp_path: Path, record_property: Record) -> None:
     with internet(**resting.LAN) as net, minio_in_homes(tmp_path, net, 2) as account:
-        rest(net, account, 6, record_property)
+        rest(net, "MinIO (defaults)", account, 6, record_property)
 
 
 def test_garage_on_three_machines_with_one_disk(tmp_path: Path, record_property: Record) -> None:
-    with internet(**resting.LAN) as net, garage_in_homes(tmp_path, net) as account:
-        rest(net, account, 3, record_property)
+    with internet(**resting.LAN) as net, garage_in_homes(tmp_path, net, settings="") as account:
+        rest(net, "Garage (defaults)", account, 3, record_property)

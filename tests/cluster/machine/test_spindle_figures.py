@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
+from http.client import HTTPException
 from pathlib import Path
 
 import pytest
@@ -14,10 +17,11 @@ from tests.support.backup.drills import Target
 from tests.support.cluster.throughput import wait_for
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import FEW
-from tests.support.effort import few
-from tests.support.importing.other_stores import minio
+from tests.support.effort import FULL, few
+from tests.support.importing.other_stores import GARAGE_SETTINGS, MINIO_SETTINGS, GarageNodes, minio
 from tests.support.s3.comparison import Account
 from tests.support.storage.spindles import BUCKET, Spindle, Work, nas, spindles, work_of
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.figures
 Figure = Callable[[str, object], None]
@@ -31,7 +35,12 @@ REQUESTS = {  # method, size, how many, how many at once
     "put 4 KiB, 32 at once": ("PUT", 4096, few(64, 640), 32),
     "get 3 MB, four at once, not cached": ("GET", PHOTO, few(8, 40), 4),
 }
-CUTS, PUTS_BEFORE_CUT, CUT_SIZES = few(1, 4), 10, (4096, 100_000, PHOTO)
+CUT_SIZES = (4096, 100_000, PHOTO) * 2 if FULL else (100_000,)
+"""The size of the objects in each cut."""
+PUTS_BEFORE_CUT, READ_S = 10, 10
+FILE_SYSTEMS = ("ext4", "xfs")
+Losses = dict[int, str]
+"""What a store answers in place of each lost object, by the object's number."""
 
 
 def send(account: Account, method: str, size: int, number: int, clients: int) -> None:
@@ -76,29 +85,64 @@ def put_and_cut_power(account: Account, disks: Sequence[Spindle], size: int, *, 
         disk.cut_power()
 
 
-def lost_puts(account: Account, size: int) -> dict[int, int]:
-    """The HTTP status of each object of `put_and_cut_power` that does not come back, by its number."""
-    replies = {
-        serial: account.send("GET", f"{BUCKET}/{size}-1/{serial}") for serial in range(PUTS_BEFORE_CUT)
-    }
-    return {serial: one.status for serial, one in replies.items() if one.body != content(size + serial, size)}
+def lost_puts(accounts: Sequence[Account], size: int) -> Losses:
+    """The objects of `put_and_cut_power` that none of these servers returns."""
+
+    def answer(account: Account, serial: int) -> str:
+        try:
+            reply = replace(account, timeout_s=READ_S).send("GET", f"{BUCKET}/{size}-1/{serial}")
+        except (OSError, HTTPException) as error:
+            return type(error).__name__
+        if reply.status != 200:
+            return str(reply.status)
+        return "intact" if reply.body == content(size + serial, size) else "wrong bytes"
+
+    lost = {}
+    for serial in range(PUTS_BEFORE_CUT):
+        answers = {answer(account, serial) for account in accounts}
+        if "intact" not in answers:
+            lost[serial] = " or ".join(sorted(answers)) or "no server starts"
+    return lost
 
 
-def minio_loses(home: Path, size: int, *, synced: bool = False) -> dict[int, int]:
+def minio_loses(store: str, home: Path, file_system: str, size: int, *, synced: bool = False) -> Losses:
     drives = [home / f"drive{number}" for number in range(4)]
-    with spindles(home / "drives", drives) as disks:
-        with minio(home / "minio", *drives) as root:
+    with spindles(home / "drives", drives, file_system) as disks:
+        with minio(home / "minio", *drives, **MINIO_SETTINGS[store]) as root:
             wait_for(lambda: root.send("PUT", BUCKET).status == 200, "MinIO makes a bucket")
             put_and_cut_power(root, disks, size, synced=synced)
         for disk in disks:
             disk.replug()
-        with minio(home / "minio", *drives) as root:
+        with minio(home / "minio", *drives, **MINIO_SETTINGS[store]) as root:
             wait_for(lambda: root.send("HEAD", BUCKET).status == 200, "MinIO has its bucket")
-            return lost_puts(root, size)
+            return lost_puts([root], size)
 
 
-def atoll_loses(home: Path, size: int) -> dict[int, int]:
-    with nas(home, *FEW, "--code", "2+2") as box:
+def garage_loses(store: str, home: Path, file_system: str, size: int, *, synced: bool = False) -> Losses:
+    """Reads through each node, because Garage would later repair an object that a single node has kept."""
+    drives = [home / f"drive{number}" for number in range(4)]
+    with spindles(home / "drives", drives, file_system) as disks, ExitStack() as running:
+        nodes = GarageNodes(running, home / "garage", GARAGE_SETTINGS[store], drives)
+        nodes.accounts[0].do("PUT", BUCKET)
+        wait_until(
+            lambda: all(one.send("HEAD", BUCKET).status == 200 for one in nodes.accounts),
+            "each node of Garage has the key and the bucket",
+        )
+        put_and_cut_power(nodes.accounts[0], disks, size, synced=synced)
+        for node in nodes.servers:
+            nodes.kill(node)
+        for node, disk in enumerate(disks):
+            disk.replug()
+            try:
+                nodes.start(node)
+            except AssertionError:  # without fsync, a cut can destroy a node's database
+                del nodes.servers[node]
+        nodes.wait_healthy()
+        return lost_puts([nodes.accounts[node] for node in nodes.servers], size)
+
+
+def atoll_loses(home: Path, file_system: str, size: int) -> Losses:
+    with nas(home, *FEW, "--code", "2+2", file_system=file_system) as box:
         (machine,) = box.world.machines
         box.world.wait_healthy()
         put_and_cut_power(box.account, box.disks, size)
@@ -107,16 +151,50 @@ def atoll_loses(home: Path, size: int) -> dict[int, int]:
             disk.replug()
         machine.start()
         box.world.wait_healthy()
-        return lost_puts(box.account, size)
+        return lost_puts([box.account], size)
 
 
-@pytest.mark.parametrize("size", CUT_SIZES)
-def test_power_cuts_beside_minio(tmp_path: Path, size: int, record_property: Figure) -> None:
-    """Goal: Atoll loses no acknowledged put, nor does MinIO after a sync. Prints what MinIO loses otherwise."""
-    assert not minio_loses(tmp_path / "control", size, synced=True)
-    for cut in range(CUTS):
-        record_property(f"MinIO loses in cut {cut}", minio_loses(tmp_path / f"minio{cut}", size))
-        assert not atoll_loses(tmp_path / f"atoll{cut}", size)
+def record_cuts(record: Figure, label: str, cuts: Sequence[Losses]) -> None:
+    last = PUTS_BEFORE_CUT - 1
+    earlier_intact = sum(set(lost) <= {last} for lost in cuts)
+    last_intact = sum(last not in lost for lost in cuts)
+    record(f"{label}: the first {last} objects were intact", f"{earlier_intact} of {len(cuts)} times")
+    record(f"{label}: the last object was intact", f"{last_intact} of {len(cuts)} times")
+    for size, lost in zip(CUT_SIZES, cuts, strict=True):
+        if lost:
+            record(f"{label}: lost objects of {size:,} bytes", lost)
+
+
+@pytest.mark.parametrize("file_system", FILE_SYSTEMS)
+def test_power_cuts_of_atoll(tmp_path: Path, file_system: str, record_property: Figure) -> None:
+    """Goal: Atoll loses no acknowledged put."""
+    cuts = [atoll_loses(tmp_path / str(cut), file_system, size) for cut, size in enumerate(CUT_SIZES)]
+    record_cuts(record_property, f"Atoll (defaults) on {file_system}", cuts)
+    assert not any(cuts)
+
+
+@pytest.mark.parametrize("file_system", FILE_SYSTEMS)
+@pytest.mark.parametrize(
+    ("loses", "settings"),
+    [(minio_loses, MINIO_SETTINGS), (garage_loses, GARAGE_SETTINGS)],
+    ids=["minio", "garage"],
+)
+def test_power_cuts_of_other_stores(
+    tmp_path: Path,
+    loses: Callable[..., Losses],
+    settings: Iterable[str],
+    file_system: str,
+    record_property: Figure,
+) -> None:
+    """Goal: even with its defaults, a store loses nothing if the disks are synced before the cut. Prints what it loses
+    otherwise, with each of its settings."""
+    for at, store in enumerate(settings):
+        cuts = [
+            loses(store, tmp_path / f"{at}-{cut}", file_system, size) for cut, size in enumerate(CUT_SIZES)
+        ]
+        record_cuts(record_property, f"{store} on {file_system}", cuts)
+    defaults, _ = settings
+    assert not loses(defaults, tmp_path / "control", file_system, CUT_SIZES[-1], synced=True)
 
 
 @pytest.mark.parametrize("code", ["2+2", "off"])

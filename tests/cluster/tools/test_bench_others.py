@@ -21,13 +21,21 @@ from tests.support.cluster.throughput import (
     LINGER_S,
     Servers,
     catch_up,
+    flush,
     in_turns,
     own_network,
     proc_sum,
 )
 from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
-from tests.support.importing.other_stores import VERSIONING, GarageNodes, minio_cluster, seaweedfs_cluster
+from tests.support.importing.other_stores import (
+    GARAGE_SETTINGS,
+    MINIO_SETTINGS,
+    VERSIONING,
+    GarageNodes,
+    minio_cluster,
+    seaweedfs_cluster,
+)
 from tests.support.released.earlier import BEFORE_SERIALS, earlier_code, runs
 from tests.support.s3.comparison import Account
 from tools.lab.bench.bodies import Bodies
@@ -57,7 +65,7 @@ OBJECTS = {
     "s3-put-4k": "put 4 KiB",
     "s3-put-64m": "put 64 MiB, MB",
 }
-TURNS = few(1, 5)
+TURNS = few(1, 3)
 QUIET_CORES, QUIET_S = 0.05, few(1, 10)
 PAIRS = {"s3-get-4k": few(4, 36), "s3-head": few(4, 36), "s3-put-4k": few(4, 72)}
 """Reads come first, while both clusters hold the same. Puts vary most, by their checkpoints."""
@@ -79,8 +87,10 @@ def let_rest(stores: Mapping[str, Servers]) -> None:
             return
 
 
-def measure(stores: Mapping[str, Servers], runners: Mapping[str, Runner], name: str) -> list[Result]:
-    """A turn that prepares and warms up, then TURNS that count. Each begins with another store."""
+def measure(
+    stores: Mapping[str, Servers], runners: Mapping[str, Runner], name: str, directory: Path
+) -> list[Result]:
+    """A turn that prepares and warms up, then TURNS that count. Each begins with another store. All lie in `directory`."""
     workload, order = BY_NAME[name], list(stores)
     for runner in runners.values():
         turn(runner, name)
@@ -88,6 +98,7 @@ def measure(stores: Mapping[str, Servers], runners: Mapping[str, Runner], name: 
     rounds: dict[str, list[Round]] = {store: [] for store in stores}
     for _ in range(TURNS):
         for store in (order := [*order[1:], order[0]]):
+            flush(directory)
             before_s = stores[store].cpu_s()
             rounds[store].append(one := turn(runners[store], name))
             if workload.kind in ("parts", "put"):
@@ -143,36 +154,54 @@ def test_listings_and_ranges_beside_minio_and_seaweedfs(large_path: Path, record
         plan = Plan(seconds=0.6, deadline_s=300, verify=True)
         runners = {store: servers.runner(plan) for store, servers in stores.items()}
         for name, label in ROWS.items():
-            add(costs, label, (one.cpu_ms for one in measure(stores, runners, name)))
+            add(costs, label, (one.cpu_ms for one in measure(stores, runners, name, large_path)))
             if name == "s3-range-4k":
                 cold = [cold_range_kib(one, large_path / store) for store, one in stores.items()]
                 add(costs, "KiB that it reads from the disk, with a cold cache", cold)
                 for servers in stores.values():  # warms it again
                     servers.accounts[0].do("GET", f"{BUCKET}/{RANGED}")
         check_what_was_written(stores)
-    record_property("Atoll, MinIO, SeaweedFS: CPU ms for one request", "\n".join(costs))
+    record_property("Atoll, MinIO, SeaweedFS, with their defaults: CPU ms for one request", "\n".join(costs))
     record_property("load of the machine", os.getloadavg())
+
+
+@contextmanager
+def stores_in_each_setting(directory: Path) -> Iterator[dict[str, Servers]]:
+    """Three servers of each store with its defaults, and with its durable settings. SeaweedFS 4.18 has none: its S3
+    gateway ignores `fs.configure -fsync`."""
+    with ExitStack() as running:
+        world = running.enter_context(ClusterWorld(directory / "atoll", executed=True))
+        stores = {"Atoll (defaults)": Servers.of(world)}
+        for at, (store, environment) in enumerate(MINIO_SETTINGS.items()):
+            minio = running.enter_context(minio_cluster(directory / f"minio{at}", HOSTS, **environment))
+            stores[store] = Servers(*minio)
+        for at, (store, settings) in enumerate(GARAGE_SETTINGS.items()):
+            garage = GarageNodes(running, directory / f"garage{at}", settings)
+            stores[store] = Servers(garage.accounts[:3], [server.pid for server in garage.servers.values()])
+        weed = running.enter_context(seaweedfs_cluster(directory / "seaweedfs", 3, volume_mb=1024))
+        stores["SeaweedFS (defaults)"] = Servers(*weed)
+        yield stores
 
 
 def test_three_servers_beside_other_stores(large_path: Path, record_property: Figure) -> None:
     """Goal: all four return the objects that they were given. Prints their rates."""
     rates, by_cpu = [""], [""]
-    with own_network(*HOSTS), three_stores(large_path) as stores, ExitStack() as running:
-        garage = GarageNodes(running, large_path / "Garage")
-        stores["Garage"] = Servers(garage.accounts[:3], [server.pid for server in garage.servers.values()])
-        plan = Plan(seconds=0.6, deadline_s=300, verify=True)
-        runners = {store: servers.runner(plan) for store, servers in stores.items()}
+    with own_network(*HOSTS), stores_in_each_setting(large_path) as stores:
+        comparing = Plan(seconds=0.6, deadline_s=300, verify=True)
+        runners = {store: servers.runner(comparing) for store, servers in stores.items()}
         for name, label in OBJECTS.items():
             for runner in runners.values():
-                runner.plan = plan
-                turn(runner, name)
+                if BY_NAME[name].kind == "get":
+                    runner.plan = comparing
+                    turn(runner, name)
+                    flush(large_path)
                 # A client that compares is slow, which changes the servers' work.
                 runner.plan = Plan(seconds=1.0, deadline_s=300)
-            results, large = measure(stores, runners, name), BY_NAME[name].large
+            results, large = measure(stores, runners, name, large_path), BY_NAME[name].large
             add(rates, label, [one.mb_s if large else one.ops_s for one in results])
             add(by_cpu, label, [one.mb_per_cpu_s if large else one.ops_per_cpu_s for one in results])
-    record_property(f"{', '.join(stores)}: per second", "\n".join(rates))
-    record_property(f"{', '.join(stores)}: per CPU-second", "\n".join(by_cpu))
+    record_property(f"per second: {' | '.join(stores)}", "\n".join(rates))
+    record_property(f"per CPU-second: {' | '.join(stores)}", "\n".join(by_cpu))
     record_property("load of the machine", os.getloadavg())
 
 

@@ -31,7 +31,7 @@ from boto3.s3.transfer import TransferConfig
 from peer.client import Client
 from tests.support.backup.drills import Target
 from tests.support.cluster.machine_world import ACCESS, SECRET, MachineWorld
-from tests.support.cluster.throughput import BUCKET, LINGER_S, exact_cpu_s, store_through, wait_for
+from tests.support.cluster.throughput import BUCKET, LINGER_S, exact_cpu_s, flush, store_through, wait_for
 from tests.support.effort import few
 from tests.support.importing.other_stores import secure_minio
 from tests.support.s3.comparison import Account
@@ -175,9 +175,9 @@ def atoll(
 
 
 @contextmanager
-def minio(home: Path) -> Iterator[Store]:
+def minio(home: Path, **environment: str) -> Iterator[Store]:
     drives = [home / f"drive{number}" for number in range(DISKS)]
-    with secure_minio(home, *drives) as (root, pid):
+    with secure_minio(home, *drives, **environment) as (root, pid):
         wait_for(lambda: root.send("PUT", BUCKET).status == 200, "MinIO makes a bucket")
         store = Store(home, root, [pid], drives, home / "ca.pem")
         rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
@@ -208,6 +208,7 @@ def _writes(
 ) -> Iterator[None]:
     folder = f"new/{next(store.serial)}/"
     keys = [f"{folder}{number:04d}" for number in range(requests)]
+    flush(store.home)
     yield
     write(folder, keys)
     store.settle()
@@ -298,6 +299,10 @@ class Row(NamedTuple):
     requests: int
     """In one turn."""
 
+    @property
+    def writes(self) -> bool:
+        return self.steps in (puts, puts_in_parts, rclone_puts)
+
     def cost_ms(self, store: Store) -> float:
         """Of one request, in one turn."""
         before_s, after_s = (store.cpu_s() for _ in self.steps(store, self.size, self.requests))
@@ -328,7 +333,7 @@ def costs_ms(row: Row, stores: Sequence[Store], turns: int) -> list[float]:
     """Each store's median, after a turn that prepares and warms up. Each turn begins with another store."""
     for store in stores:
         row.cost_ms(store)
-    if row.steps not in (puts, puts_in_parts, rclone_puts):
+    if not row.writes:
         for store in stores:
             store.settle()
     costs: list[list[float]] = [[] for _ in stores]

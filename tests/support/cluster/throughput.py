@@ -142,6 +142,11 @@ def wait_for(holds: Callable[[], object], what: str) -> None:
     wait_until(lambda: holds() or time.sleep(POLL_S), what, 1200)
 
 
+def flush(directory: Path) -> None:
+    """Write dirty pages to disk. Otherwise a store that syncs would wait for the data of one that does not."""
+    subprocess.run(["sync", "--file-system", directory], check=True)
+
+
 def catch_up(world: ClusterWorld) -> None:
     now = datetime.now(UTC)
     wait_for(lambda: (claim_of(world) or now) > now, "the backup is complete")

@@ -24,6 +24,14 @@ from tests.support.waiting import wait_until
 
 START_S = 120
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+GARAGE_FSYNC = "metadata_fsync = true\ndata_fsync = true\n"
+MINIO_SETTINGS = {"MinIO (defaults)": {}, "MinIO (MINIO_FS_OSYNC=on)": {"MINIO_FS_OSYNC": "on"}}
+"""The default and the durable environment, by the label of their figures."""
+GARAGE_SETTINGS = {
+    "Garage (defaults)": "",
+    "Garage (fsync, 10 MiB blocks)": f'{GARAGE_FSYNC}block_size = "10MiB"\n',
+}
+"""The same for lines of garage.toml. Garage advises such blocks for large files on a fast network."""
 
 
 def _program(name: str) -> str:
@@ -75,15 +83,15 @@ def _minio_server(root: Account, *drives: str | Path) -> tuple[list[str | Path],
 
 
 @contextmanager
-def minio(home: Path, *drives: Path) -> Iterator[Account]:
-    """Start MinIO with these drives, by default `home`/drive; yield its root user."""
-    with minio_process(home, *drives) as (root, _):
+def minio(home: Path, *drives: Path, **more: str) -> Iterator[Account]:
+    """Start MinIO with these drives, by default `home`/drive, and `more` in its environment; yield its root user."""
+    with minio_process(home, *drives, **more) as (root, _):
         yield root
 
 
 @contextmanager
 def minio_process(home: Path, *drives: Path, **more: str) -> Iterator[tuple[Account, int]]:
-    """As `minio`, with `more` in its environment; also yield its pid."""
+    """As `minio`; also yield its pid."""
     root = Account(f"http://127.0.0.1:{free_base(1)}", "root", secrets.token_hex(16))
     command, environment = _minio_server(root, *(drives or [home / "drive"]))
     home.mkdir(parents=True, exist_ok=True)
@@ -93,7 +101,7 @@ def minio_process(home: Path, *drives: Path, **more: str) -> Iterator[tuple[Acco
 
 
 @contextmanager
-def secure_minio(home: Path, *drives: Path) -> Iterator[tuple[Account, int]]:
+def secure_minio(home: Path, *drives: Path, **more: str) -> Iterator[tuple[Account, int]]:
     """As `minio_process`, with TLS and a key for SSE-S3. The authority's certificate is `home`/ca.pem."""
     authority = new_authority()
     (certs := home / "certs").mkdir(parents=True)
@@ -104,7 +112,9 @@ def secure_minio(home: Path, *drives: Path) -> Iterator[tuple[Account, int]]:
     root = Account(f"https://127.0.0.1:{free_base(1)}", "root", secrets.token_hex(16), tls=tls)
     command, environment = _minio_server(root, "--certs-dir", certs, *drives)
     key = f"master:{base64.b64encode(secrets.token_bytes(32)).decode()}"
-    with _started(home, *command, **environment, MINIO_KMS_SECRET_KEY=key, MINIO_CI_CD="on") as server:
+    with _started(
+        home, *command, **environment, **more, MINIO_KMS_SECRET_KEY=key, MINIO_CI_CD="on"
+    ) as server:
         _wait(server, home, root)
         yield root, server.pid
 
@@ -128,13 +138,15 @@ class _Nodes:
 
 class MinioNodes(_Nodes):
     """A server with one drive at each address, with one parity fragment. MinIO takes no loopback addresses for that.
-    The servers end with `running`."""
+    The servers have `more` in their environment, and end with `running`."""
 
-    def __init__(self, running: ExitStack, home: Path, hosts: Sequence[str]) -> None:
-        secret = secrets.token_hex(16)
+    def __init__(self, running: ExitStack, home: Path, hosts: Sequence[str], **more: str) -> None:
+        secret, port = secrets.token_hex(16), free_base(1)
+        # With MINIO_CI_CD, drives may be mere directories.
+        self._more = {"MINIO_STORAGE_CLASS_STANDARD": "EC:1", "MINIO_CI_CD": "on", **more}
         self._running, self._homes = running, [home / host for host in hosts]
         self.accounts = [
-            Account(f"http://{host}:{9000 + at}", "root", secret) for at, host in enumerate(hosts)
+            Account(f"http://{host}:{port + at}", "root", secret) for at, host in enumerate(hosts)
         ]
         self.servers = {}
         for node, its in enumerate(self._homes):
@@ -145,9 +157,8 @@ class MinioNodes(_Nodes):
     def start(self, node: int) -> None:
         drives = [f"{root.url}{its}/drive" for root, its in zip(self.accounts, self._homes, strict=True)]
         command, environment = _minio_server(self.accounts[node], *drives)
-        more = {"MINIO_STORAGE_CLASS_STANDARD": "EC:1", "MINIO_CI_CD": "on"}  # drives may be mere directories
         self.servers[node] = self._running.enter_context(
-            _started(self._homes[node], *command, **environment, **more)
+            _started(self._homes[node], *command, **environment, **self._more)
         )
 
     def wait_healthy(self) -> None:
@@ -162,10 +173,10 @@ class MinioNodes(_Nodes):
 
 
 @contextmanager
-def minio_cluster(home: Path, hosts: Sequence[str]) -> Iterator[tuple[list[Account], list[int]]]:
+def minio_cluster(home: Path, hosts: Sequence[str], **more: str) -> Iterator[tuple[list[Account], list[int]]]:
     """Start `MinioNodes`; yield the root user of each, and their pids."""
     with ExitStack() as running:
-        nodes = MinioNodes(running, home, hosts)
+        nodes = MinioNodes(running, home, hosts, **more)
         yield nodes.accounts, [server.pid for server in nodes.servers.values()]
 
 
@@ -240,8 +251,8 @@ def garage(home: Path, database: str = "lmdb") -> Iterator[Account]:
 
 
 @contextmanager
-def garage_in_homes(directory: Path, net: Internet) -> Iterator[Account]:
-    """Start a node in each home, with a copy on each and fsync; yield a key at the first."""
+def garage_in_homes(directory: Path, net: Internet, settings: str = GARAGE_FSYNC) -> Iterator[Account]:
+    """Start a node in each home, with a copy on each; yield a key at the first."""
     secret, nodes = secrets.token_hex(32), []
     key = Account(
         f"http://{net.lan_address(0)}:3900", f"GK{secrets.token_hex(12)}", secrets.token_hex(32), "garage"
@@ -251,7 +262,7 @@ def garage_in_homes(directory: Path, net: Internet) -> Iterator[Account]:
             (home := directory / str(number)).mkdir(parents=True)
             (home / "garage.toml").write_text(
                 f'metadata_dir = "{home}/meta"\ndata_dir = "{home}/data"\nreplication_factor = {len(net.homes)}\n'
-                f'metadata_fsync = true\ndata_fsync = true\nrpc_secret = "{secret}"\nrpc_bind_addr = "0.0.0.0:3901"\n'
+                f'{settings}rpc_secret = "{secret}"\nrpc_bind_addr = "0.0.0.0:3901"\n'
                 f'rpc_public_addr = "{net.address(number)}:3901"\n'
                 '[s3_api]\ns3_region = "garage"\napi_bind_addr = "0.0.0.0:3900"\n'
             )
@@ -276,7 +287,7 @@ def garage_on_drives(home: Path, port: int, *drives: Path) -> Iterator[Account]:
     """Start a node on each drive, with three copies, and stop them cleanly. The first call is for filling them quickly;
     later ones find the data, and use fsync."""
     is_new, nodes = not home.exists(), []
-    fsync = "" if is_new else "metadata_fsync = true\ndata_fsync = true\n"
+    fsync = "" if is_new else GARAGE_FSYNC
     with ExitStack() as running:
         for number, drive in enumerate(drives):
             (its := home / str(number)).mkdir(parents=True, exist_ok=True)
@@ -305,17 +316,20 @@ def garage_on_drives(home: Path, port: int, *drives: Path) -> Iterator[Account]:
 
 
 class GarageNodes(_Nodes):
-    """Three nodes in three zones, with three copies and fsync, which a fourth can join. They end with `running`."""
+    """Nodes with three copies, each in its own zone: one on each of up to four `drives`, or else three in `home`, which a
+    fourth can join. They end with `running`."""
 
-    def __init__(self, running: ExitStack, home: Path) -> None:
-        self._running, self._home = running, home
+    def __init__(
+        self, running: ExitStack, home: Path, settings: str = GARAGE_FSYNC, drives: Sequence[Path] = ()
+    ) -> None:
+        self._running, self._home, self._settings, self._drives = running, home, settings, drives
         self._port, self._secret = free_base(2), secrets.token_hex(32)
         key = f"GK{secrets.token_hex(12)}", secrets.token_hex(32)
         self.accounts = [Account(f"http://127.0.0.1:{self._port + 2 * node}", *key) for node in range(4)]
         self.servers = {}
         self._addresses: dict[int, str] = {}  # ID@HOST:PORT
         self._layouts = 0
-        for node in range(3):
+        for node in range(len(drives) or 3):
             self._add(node)
         self._apply_layout()
         self._garage(0, "key", "import", "--yes", "-n", "bench", *key)
@@ -324,9 +338,10 @@ class GarageNodes(_Nodes):
     def start(self, node: int) -> None:
         (home := self._home / str(node)).mkdir(parents=True, exist_ok=True)
         api, rpc = (f"127.0.0.1:{self._port + 2 * node + step}" for step in range(2))
+        drive = self._drives[node] if self._drives else home
         (home / "garage.toml").write_text(
-            f'metadata_dir = "{home}/meta"\ndata_dir = "{home}/data"\nreplication_factor = 3\n'
-            f'metadata_fsync = true\ndata_fsync = true\nrpc_secret = "{self._secret}"\nrpc_bind_addr = "{rpc}"\n'
+            f'metadata_dir = "{drive}/meta"\ndata_dir = "{drive}/data"\nreplication_factor = 3\n'
+            f'{self._settings}rpc_secret = "{self._secret}"\nrpc_bind_addr = "{rpc}"\n'
             f'rpc_public_addr = "{rpc}"\nbootstrap_peers = {json.dumps(list(self._addresses.values()))}\n'
             f'[s3_api]\ns3_region = "{self.accounts[node].region}"\napi_bind_addr = "{api}"\n'
         )
@@ -380,7 +395,8 @@ def seaweedfs(home: Path) -> Iterator[Account]:
 def seaweedfs_cluster(
     home: Path, copies: int, volume_mb: int = 64
 ) -> Iterator[tuple[list[Account], list[int]]]:
-    """As `seaweedfs`, with a further volume server for each further copy; yield the key, and the pids of all servers."""
+    """As `seaweedfs`, with a further volume server and S3 gateway for each further copy. All use the one master and filer.
+    Yield the key at each gateway, and the pids of all servers."""
     port = free_base(2)
     key = Account(f"http://127.0.0.1:{port}", "root", secrets.token_hex(16))
     pair = {"accessKey": key.access, "secretKey": key.secret}
@@ -397,17 +413,26 @@ def seaweedfs_cluster(
             *(f"-{part}.localSocket={sockets}/{part}" for part in ("s3", "filer")),
         ))  # fmt: skip
         _wait(first, home, key)
-        pids = [first.pid]
+        keys, pids = [key], [first.pid]
         for number in range(1, copies):
             (its := home / f"volume{number}").mkdir()
-            own = port + len(ports) + 2 * number
+            own = port + len(ports) + 4 * (number - 1)
             pids.append(running.enter_context(_started(
                 its, _program("weed"), f"-logdir={its}", "volume", f"-dir={its}", "-ip=127.0.0.1", "-max=1000",
                 f"-port={own}", f"-port.grpc={own + 1}", f"-master=127.0.0.1:{port + 2}.{port + 3}",
             )).pid)  # fmt: skip
+            (its := home / f"gateway{number}").mkdir()
+            gateway = running.enter_context(_started(
+                its, _program("weed"), f"-logdir={its}", "s3", f"-config={home}/s3.json", "-ip.bind=127.0.0.1",
+                f"-port={own + 2}", f"-port.grpc={own + 3}", "-port.iceberg=0", f"-localSocket={sockets}/s3-{number}",
+                f"-filer=127.0.0.1:{port + 6}.{port + 7}",
+            ))  # fmt: skip
+            keys.append(replace(key, url=f"http://127.0.0.1:{own + 2}"))
+            pids.append(gateway.pid)
+            _wait(gateway, its, keys[-1])
         master = Account(f"http://127.0.0.1:{port + 2}", "", "")
         wait_until(
             lambda: master.send("GET", "dir/status", signed=False).body.count(b'"Url"') == copies,
             "all volume servers have joined", START_S,
         )  # fmt: skip
-        yield [key], pids
+        yield keys, pids
