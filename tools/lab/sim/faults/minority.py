@@ -100,7 +100,7 @@ class MinorityNemesis(Nemesis):
         self._has_outage = True
         await self.until(lambda: peer.has_requests, 2.0, every_s=0.002)
         await asyncio.sleep(self.short_s(0.1))
-        if peer.has_requests and self.judge.has_majorities([peer]):
+        if peer.has_requests and self.judge.has_majorities([peer]) and self.survives(peer):
             self.note(PAUSED, peer, f"for {pause_s} s")
             self.judge.pause(peer)
             peer.pause()
