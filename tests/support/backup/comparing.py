@@ -20,11 +20,17 @@ from peer.base.times import SECOND_US
 from tests.support.backup.copier_world import CopierWorld
 
 
+async def _no_buckets() -> AsyncIterator[Any]:
+    for bucket in ():
+        yield bucket
+
+
 class ComparedWorld(CopierWorld):
     def __init__(self, store: Store | None = None) -> None:
         super().__init__(store=store)
         self.options = DEFAULT
         self.require_writable = AsyncMock()
+        self.catalog = SimpleNamespace(areas=[], buckets=_no_buckets, wants=bool)
         self.cover = Cover(LAST_US)
         """At first all removals are covered."""
         self.witnesses: list[str] = []
@@ -68,10 +74,6 @@ class ComparedWorld(CopierWorld):
     async def compare(
         self, why: str = "daily", *, cautious_us: int | None = None, is_folder: bool = False
     ) -> Comparison:
-        async def no_buckets() -> AsyncIterator[Any]:
-            for bucket in ():
-                yield bucket
-
         async def each(items: list[Any], act: Any, at_once: int) -> None:
             for item in items:
                 await act(item)
@@ -85,7 +87,7 @@ class ComparedWorld(CopierWorld):
             require_writable=self.require_writable,
             read_marks=lambda: Marks.read(self.store),
             area=lambda _: self,
-            catalog=SimpleNamespace(areas=[], buckets=no_buckets, wants=bool),
+            catalog=self.catalog,
             backup=SimpleNamespace(name="offsite", keep_s=0, machine="nas" * is_folder),
         )
         backlog = SimpleNamespace(

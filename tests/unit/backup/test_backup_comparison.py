@@ -15,14 +15,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.backup.leader import comparison_listing, comparison_merge
-from peer.backup.leader.comparison import plan_due
+from peer.backup.leader.comparison import Comparison, plan_due
 from peer.backup.options import DEFAULT
 from peer.backup.records import LISTING_KEY, Progress
 from peer.backup.target import inventory, inventory_check, recordings
 from peer.backup.target.folders import folders_in
 from peer.backup.target.inventory import Line, lines_of
 from peer.backup.target.listings import Lister
-from peer.backup.target.names import folder_of
+from peer.backup.target.names import BUCKETS, folder_of
+from peer.backup.target.store import TargetError
 from peer.base.times import DAY_US
 from peer.errors import Corrupt
 from tests.support.backup.comparing import ComparedWorld
@@ -156,6 +157,67 @@ def test_a_listing_is_not_held_against_a_later_inventory() -> None:
         world.scan = overtaken
         await world.compare()
         assert [line.lost for line in await inventory_of(world)] == [False] * (len(KEYS) + 1)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(("areas", "found"), [((), 0), (("photos",), 0), (("docs",), 1)])
+def test_a_gap_in_the_journals_explains_differences_only_in_its_areas(
+    areas: tuple[str, ...], found: int
+) -> None:
+    """Goal: a loss in another area is still reported. A gap without areas is in all of them."""
+    run = Comparison.run
+
+    async def with_gap(comparison: Comparison) -> None:
+        comparison.expect_differences(frozenset(areas))
+        await run(comparison)
+
+    async def main() -> None:
+        await (world := ComparedWorld()).found()
+        for key in (b"kept", b"lost"):
+            await world.copy(b"data", key)
+        lose(world, b"lost")
+        with patch.object(Comparison, "run", with_gap):
+            assert (await world.compare()).check["found"] == found
+        assert await world.restored() == {b"kept": [b"data"], b"lost": [b"data"]}
+
+    asyncio.run(main())
+
+
+def test_the_settings_of_a_bucket_that_is_no_longer_backed_up_are_not_pruned() -> None:
+    async def main() -> None:
+        await (world := ComparedWorld()).found()
+        world.name, world.catalog.areas = BUCKETS, [BUCKETS]
+        world.catalog.wants = lambda bucket: bucket == "wanted"
+        for data in (b"old", b"new"):
+            for bucket in (b"wanted", b"dropped"):
+                await world.copy(data, bucket)
+        del world.keys[b"dropped"]
+        dropped, wanted = await world.folder(b"dropped"), await world.folder(b"wanted")
+        world.now_us += 3 * DAY_US // 2
+        await world.compare()
+        assert (await world.folder(b"dropped")).entries == dropped.entries
+        assert len((await world.folder(b"wanted")).entries) < len(wanted.entries)
+
+    asyncio.run(main())
+
+
+def test_a_check_fails_if_the_target_refuses_to_send_a_content() -> None:
+    """Goal: only archived contents may stay unread in a check that ends without findings."""
+
+    async def main() -> None:
+        await (world := ComparedWorld()).found()
+        await world.copy(b"data")
+        get = world.store.get
+
+        def refusing(name: str) -> AsyncIterator[bytes]:
+            if "_content_" in name:
+                raise TargetError("reading is not allowed", "forbidden")
+            return get(name)
+
+        with patch.object(world.store, "get", refusing), pytest.raises(TargetError, match="not allowed"):
+            await world.compare("check")
+        assert (await world.compare("check")).check["read_keys"] == 1
 
     asyncio.run(main())
 

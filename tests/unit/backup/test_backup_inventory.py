@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from peer.backup.leader import comparison_listing
 from peer.backup.leader.inventory_writer import InventoryWriter
 from peer.backup.options import DEFAULT
-from peer.backup.target import inventory_check, recordings
+from peer.backup.target import inventory, inventory_check, recordings
 from peer.backup.target.folders import folders_in
 from peer.backup.target.inventory import INVENTORIES, list_inventories
 from peer.backup.target.inventory_check import InventoryCheck, Loss
@@ -283,6 +283,21 @@ def test_the_inventory_before_stands_in_for_a_damaged_one(damage: str) -> None:
         await world.take()
         assert await world.lacking() == {"photos/a@/"} and name in world.findings[0]
         assert name not in files and first in files
+
+    asyncio.run(main())
+
+
+def test_an_inventory_is_not_replaced_while_the_target_fails_to_send_it() -> None:
+    """Goal: an outage does not pass for damage. The next inventory would begin anew, and hide all earlier losses."""
+
+    async def main() -> None:
+        await (world := InventorySim()).play([("put", b"a"), ("take", b"")])
+        world.lose(b"a")
+        with patch.object(inventory, "read", side_effect=TargetError("it does not answer", "unreachable")):
+            for step in (world.take, world.losses):
+                with pytest.raises(TargetError, match="does not answer"):
+                    await step()
+        assert await world.lacking() == {"photos/a@/"}
 
     asyncio.run(main())
 

@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from peer.backup.leader import events
-from peer.backup.leader.target_monitor import TargetMonitor
+from peer.backup.leader.target_monitor import MAX_FORMER_TARGETS, TargetMonitor, span_of_exchanges
 from peer.backup.options import DEFAULT
 from peer.backup.records import Progress
 from peer.backup.target.claims import read_claims
@@ -40,3 +40,15 @@ def test_no_claim_stays_on_a_target_that_was_exchanged_meanwhile(noticed_by: str
     assert (asyncio.run(read_claims(world.store)) is None) == is_exchanged
     reported = [type(call.args[0]) for call in dispatch.await_args_list]
     assert reported == ([events.TargetRolledBack] if is_exchanged else [])
+
+
+@pytest.mark.parametrize(
+    ("exchanges", "span"), [(MAX_FORMER_TARGETS - 1, []), (MAX_FORMER_TARGETS, [10, 20])]
+)
+def test_an_interruption_is_unverified_if_its_exchange_may_be_forgotten(
+    exchanges: int, span: list[int]
+) -> None:
+    """Goal: once the list of former targets is full, an interruption before all of them may have had an exchange too."""
+    former_targets = [[f"disk {number}", 100 + number, []] for number in range(exchanges)]
+    stored = Progress(more={"former_targets": former_targets, "interruptions": [[10, 20], [200, 210]]})
+    assert span_of_exchanges(stored, kept_since_us=0) == span
