@@ -178,6 +178,19 @@ def test_a_page_cache_miss_does_not_count_as_corruption(opened: Opener) -> None:
     assert files.stats["corrupt"] == 0
 
 
+def test_a_second_close_closes_no_descriptor(opened: Opener, monkeypatch: pytest.MonkeyPatch) -> None:
+    """By then, their numbers may belong to other files."""
+    files = opened()
+    name, extent = store(files, 100)
+    assert files.read(extent, name, Buffer(256 * KIB)) == 100
+    files.close()
+    closed: list[int] = []
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "close", closed.append)
+        files.close()
+    assert not closed
+
+
 def test_append_many_stores_all_items_with_one_sync(opened: Opener) -> None:
     """`append_many` returns a result for each item and syncs all of them at once."""
     files = opened()

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from peer.storage import sqlite_shrinking
-from peer.storage.ballast import Ballast
+from peer.storage.ballast import Ballast, Unlimited
 from peer.storage.sqlite import SqliteRows
 from peer.storage.sqlite_connections import SqliteOptions, Writer
 from tests.support.faults.loop_disks import Shelf, cut_off
@@ -110,6 +110,56 @@ def test_a_file_that_a_crash_kept_from_shrinking_shrinks_after_the_start(tmp_pat
             await tidy_until(rows, lambda: (mount / "atoll.db").stat().st_size < MIB)
 
         run(mount, body, space=Ballast(mount / "ballast", MIB))
+
+
+class SmallDisk(Unlimited):
+    def __init__(self, *, roomy: bool) -> None:
+        self.roomy = roomy
+
+    def measure(self) -> int:
+        return 16 * MIB
+
+
+def create_emptied(directory: Path) -> Path:
+    with closing(Writer(path := create(directory, 100, earlier=False), SqliteOptions())) as writer:
+        writer.write([[("side", number, None) for number in range(100)]])
+    return path
+
+
+def test_on_a_full_disk_the_log_keeps_its_space_after_shrinking(tmp_path: Path) -> None:
+    """Later deletions need that space."""
+    path = create_emptied(tmp_path)
+
+    async def body(rows: SqliteRows) -> None:
+        await tidy_until(rows, lambda: path.stat().st_size < MIB)
+        rows.tidy()
+        await tidy_until(rows, lambda: not rows._tidy)  # the writer has finished its last step
+        assert (tmp_path / "atoll.db-wal").stat().st_size
+
+    run(tmp_path, body, space=SmallDisk(roomy=False))
+
+
+def test_a_failed_copy_of_the_log_after_shrinking_is_not_repeated(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A second sync may succeed although the first one has lost pages, which only the log still has."""
+    path = create_emptied(tmp_path)
+    size = path.stat().st_size
+    reasons: list[str] = []
+
+    def fail(writer: Writer) -> None:
+        error = sqlite3.OperationalError("disk I/O error")
+        error.sqlite_errorcode = sqlite3.SQLITE_IOERR_FSYNC
+        raise error
+
+    async def body(rows: SqliteRows) -> None:
+        monkeypatch.setattr(Writer, "finish_checkpoint", fail)
+        await tidy_until(rows, lambda: not rows._thread.is_alive())
+        assert "checkpoint" in reasons[0]
+        assert (tmp_path / "atoll.db-wal").stat().st_size
+        assert path.stat().st_size == size, "a copy of the log would have shrunk the file"
+
+    run(tmp_path, body, space=SmallDisk(roomy=True), fatal=reasons.append)
 
 
 def test_damage_that_only_a_rebuild_meets_stops_no_commit(

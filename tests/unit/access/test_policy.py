@@ -22,6 +22,8 @@ from peer.access.policy import (
     check_actions,
     names_in,
 )
+from peer.access.public import public_of
+from peer.access.rules import POLICY
 from peer.s3.routes import BUCKET, OBJECT, SERVICE
 
 ANN, HER_TENANT = "t1/ann", "t1"
@@ -99,6 +101,13 @@ def test_a_statement_applies_only_if_its_condition_holds(
     found = policy({"Condition": condition})
     assert judge(found, **fits) == ALLOW  # type: ignore[arg-type]
     assert judge(found, **fails) is None  # type: ignore[arg-type]
+
+
+def test_keys_that_a_star_in_the_name_of_the_bucket_opens_are_shown_as_public() -> None:
+    opening = {"Principal": "*", "Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::b*/a"}
+    assert judge(policy(opening), resource="box/private/a") == ALLOW
+    public = public_of({POLICY: json.dumps({"Statement": [opening]})}, "box")
+    assert public is not None and public.read == ["*/a", "a"]
 
 
 def test_a_policy_limited_to_a_narrow_source_network_is_not_public() -> None:

@@ -310,6 +310,21 @@ def test_an_editors_upload_is_aborted_once_it_is_idle(monkeypatch: pytest.Monkey
     simulate(scenario, ENABLED)
 
 
+def test_an_editors_new_upload_stays_although_it_has_no_part(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: until the first part arrives, UPKEEP-6 counts from the beginning of the upload."""
+    monkeypatch.setattr(upkeep, "ABANDONED_S", 100)
+
+    async def scenario(cluster: UpkeepPeers) -> None:
+        monkeypatch.setattr(callers, "payer", lambda: b"maker-id")
+        await cluster.b.multipart.begin("bucket", b"new", content_type="")
+        for uploads in (1, 0):
+            await asyncio.sleep(0.6 * upkeep.ABANDONED_S)
+            await cluster.run()
+            assert len(await cluster.keys(UPLOAD)) == uploads
+
+    simulate(scenario, ENABLED)
+
+
 # --- what crashed gateways left
 
 
@@ -468,6 +483,33 @@ def test_a_pass_resumes_at_its_stored_position_after_a_restart() -> None:
         assert again._at.done == "bucket-4"
         await complete(again)
         assert cluster.make(0)._at.done == ""
+
+    simulate(scenario)
+
+
+def test_an_object_that_a_resumed_pass_skipped_still_expires(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: a pass that resumes within a bucket does not know when the earlier rows are due, so the next one reads them."""
+    monkeypatch.setattr(upkeep, "ROWS_PER_PAGE", 1)
+
+    async def scenario(cluster: UpkeepPeers) -> None:
+        await cluster.set_rules({"expire": {"days": 2}})
+        await cluster.put(b"key")
+        await cluster.run()
+        (number,) = (number for number, one in enumerate(cluster.upkeep) if one.detail["rows"])
+        one = cluster.make(number)
+        one.start()
+        while not one.detail["rows"]:
+            await one.step()
+        await one._save_position()
+
+        peer = cluster.stores[number].peer
+        again = upkeep.Upkeep(peer.replica, peer.rows, cluster.all[number], pass_every_s=DAY_S, day_s=DAY_S)
+        assert again._at.row
+        for _ in range(5):  # without `start`, which would read everything
+            while await again.step():
+                pass
+            await asyncio.sleep(DAY_S)
+        assert await cluster.keys() == []
 
     simulate(scenario)
 

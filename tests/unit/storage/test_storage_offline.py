@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from blake3 import blake3
 
+from peer.errors import Corrupt
 from peer.storage import sqlite_connections
 from peer.storage.offline import OfflineRows
 from peer.storage.sqlite_connections import PAGE_BYTES, SqliteOptions, Writer
@@ -82,6 +83,22 @@ def test_a_scan_ends_whatever_bytes_are_damaged(tmp_path: Path) -> None:
         with closing(OfflineRows(path)) as rows:
             for count, _ in enumerate(rows.scan("rows", b"", b"\xff")):
                 assert count < 1000
+
+
+def test_an_unreadable_number_of_the_last_commit_is_reported_as_damage(tmp_path: Path) -> None:
+    """Goal: callers that compare the age of databases get Corrupt, and no value."""
+    path = tmp_path / "atoll.db"
+    with closing(Writer(path, SqliteOptions(synchronous="OFF"))) as writer:
+        writer.write([[("rows", b"key", b"value")]])
+    with closing(sqlite3.connect(path)) as db:
+        (page,) = db.execute("select rootpage from sqlite_master where name = 'commits'").fetchone()
+    with path.open("r+b") as file:
+        file.seek((page - 1) * PAGE_BYTES)
+        file.write(b"\xff" * PAGE_BYTES)
+    with closing(OfflineRows(path)) as rows:
+        assert rows.get("rows", b"key") == b"value"
+        with pytest.raises(Corrupt, match="is not a readable database"):
+            _ = rows.sequence
 
 
 def test_a_locked_database_is_copied_again_if_its_log_starts_anew(

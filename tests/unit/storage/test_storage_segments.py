@@ -485,6 +485,21 @@ def test_a_segment_is_not_sealed_while_a_record_in_it_is_not_synced() -> None:
     assert not machine.operations()
 
 
+def test_a_segment_with_a_failed_write_is_sealed_and_punched() -> None:
+    """SEG-5: the seal waits for a write only until it fails."""
+    machine = Segments(LIMITS)
+    machine.space(1 << 30)
+    appended(machine, 100)
+    extent = machine.allocate(100)
+    machine.seal_open()
+    assert not machine.operations()
+    machine.failed(extent)
+    assert machine.operations() == [Seal(extent.segment, extent.end)]
+    machine.sealed(extent.segment)
+    (punch,) = (op for op in machine.operations(flush=True) if isinstance(op, Punch))
+    assert punch.extents == (extent,)
+
+
 RECORDS = [Extent(1, offset, 100) for offset in range(0, 3 * 4096, 4096)]
 
 
