@@ -58,6 +58,7 @@ MAX_SHARDS = 1024
 STALE_DELETING_US = 15_000_000
 CACHE_SIZE = 10_000
 GATE_CONCURRENCY = 16
+MAX_CLOSINGS = 4
 MAX_CHANGES = 64
 """How many consecutive changes of a bucket's settings a request waits for."""
 MAX_LISTED = 1000
@@ -471,8 +472,7 @@ class Buckets:
     async def _decide(self, marked: Bucket) -> Bucket | None:
         """Close the gates of a bucket that is marked DELETING. If it is empty, delete it and return None; otherwise
         reopen and return it. If another peer has decided first, its decision holds."""
-        await self._set_gates(marked, CLOSED, marked.generation + 1)
-        empty = await self._is_empty(marked, BEHIND - (marked.generation + 1))
+        empty = await self._is_empty_once_closed(marked)
         reopened = replace(marked, state=ACTIVE, deleting_us=0, generation=marked.generation + 2)
         wanted = None if empty else reopened.encode()
         result = await self._registers.change(self._row(marked.name), judges.replace(marked.encode(), wanted))
@@ -487,6 +487,19 @@ class Buckets:
             raise Unavailable(f"bucket {marked.name!r} is being deleted; try again in a moment")
         await self._set_gates(decided, OPEN, decided.generation)
         return decided
+
+    async def _is_empty_once_closed(self, marked: Bucket) -> bool:
+        """Close the gates, and look for versions. An owner that has missed the closing of one gate refuses to list any of
+        its shards. Closing the gates again repairs it."""
+        closed, tries = marked.generation + 1, 0
+        while True:
+            await self._set_gates(marked, CLOSED, closed)
+            try:
+                return await self._is_empty(marked, BEHIND - closed)
+            except GateRefused as refused:
+                tries += 1
+                if refused.generation >= closed or tries == MAX_CLOSINGS:
+                    raise
 
     async def _has_versions(self, bucket: Bucket) -> bool:
         """Check for versions while the gates are open. False is not final, because clients can still write."""

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import nullcontext
+
 import pytest
 
 from peer.errors import NotFound, UnknownOutcome
@@ -10,6 +13,7 @@ from peer.objects.heads import INLINE
 from peer.objects.listing import list_objects
 from peer.objects.store import Objects
 from peer.replication.chunks.rows import decode_reference
+from peer.replication.keys import GATE
 from peer.replication.messages import ACCEPT
 from peer.replication.registers.gates import GateRefused
 from tests.support.objects.world import MANIFESTED, Body, objects_of, put, whole
@@ -140,3 +144,31 @@ class Told:
 
     def failed(self, attempt: bytes, back: bytes, names: bytes, kind: int) -> None:
         self.failed_attempts.append(attempt)
+
+
+@pytest.mark.parametrize("missed", ["opening", "closing"])
+def test_a_bucket_is_listed_and_deleted_although_two_owners_missed_different_gates(missed: str) -> None:
+    """Goal: a majority has each gate, but an owner with one outdated gate refuses to list any of its shards."""
+
+    async def scenario(world: SimPeers, *stores: Store) -> None:
+        objects, others = objects_of(stores[0]), [store.peer for store in stores[1:]]
+        registers, missing = objects._replica.registers, others[:] if missed == "opening" else []
+        change, one_at_a_time = registers.change, asyncio.Lock()
+
+        async def change_with_losses(key, judge, **options):
+            async with one_at_a_time:
+                with world.lost(ACCEPT, to=missing.pop()) if key[0] == GATE and missing else nullcontext():
+                    return await change(key, judge, **options)
+
+        def first_page(known):
+            return objects._replica.scans.page(known.objects(POWER), b"", b"", 10, known.generation)
+
+        registers.change = change_with_losses
+        await objects.buckets.create("bucket", 2)
+        assert not (await objects._writes.in_bucket("bucket", first_page)).entries
+        await asyncio.sleep(1)
+        missing += others if missed == "closing" else []
+        await objects.buckets.delete("bucket")
+        assert (await objects.buckets.list())[0] == []
+
+    simulate_stores(scenario)
