@@ -161,7 +161,9 @@ class Copies:
         """Build the digests of these partitions. On return only the last one is sure to be ready, as the others may
         have been dropped meanwhile."""
         for partition in partitions:
-            await dataset.digests.make_ready(partition, self._env, self._rows)
+            # After a change of seats, reading `dataset.digests` drops some, even one that was just built.
+            while not dataset.digests.ready(partition):
+                await dataset.digests.make_ready(partition, self._env, self._rows)
 
     # --- this peer answers
 
