@@ -31,6 +31,7 @@ from peer.replication.chunks import put as chunk_put
 from peer.replication.chunks.store import SMALL_BYTES
 from peer.replication.healing import chunksync
 from ring.hashing import partition_of
+from ring.members import LEAVING
 from tools.lab.sim import limits
 from tools.lab.sim.cluster.belief import Belief
 from tools.lab.sim.cluster.first_ring import PARTITION_POWER, REPLICAS
@@ -286,9 +287,15 @@ class ObjectWorld(ObjectRun):
         await self.cluster.until_serving(SERVING_S)
         await asyncio.sleep(6.0)  # longer than any deadline and any delayed message
         if self.options.schedule is None and _drawn(f"last move {self.seed}") < self.options.moving:
+            # A leaving peer waits until the garbage among its fragments is collected, which would then take five minutes.
+            await self.nemesis.until(self._none_is_leaving, JOIN_S)
             await move_with_real_periods(self, self._delete_during_a_move)
         await self._check_the_end()
         end_watchers(watchers)
+
+    def _none_is_leaving(self) -> bool:
+        epoch = self.cluster.newest()
+        return epoch is not None and all(member.state != LEAVING for member in epoch.members)
 
     async def _delete_during_a_move(self) -> None:
         cluster = self.cluster
