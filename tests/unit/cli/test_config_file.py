@@ -180,7 +180,7 @@ def test_a_new_server_refuses_and_a_member_warns(serve: Server, text: str, said:
     assert refused.code == 2 and said in refused.err and not serve.started
     disk = serve.add_member()
     warned = serve(SERVE + text)
-    assert warned.code == 0 and warned.err.count("warning: ") == 1 and said in warned.err
+    assert warned.code == 0 and warned.err.count(said) == 1 and warned.err.startswith("warning: ")
     machine, reread, _ = serve.started
     assert machine.paths == reread() == (disk,)
 
