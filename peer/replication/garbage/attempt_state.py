@@ -218,9 +218,11 @@ class AttemptStates:
             elif pair[1] in over:
                 self.counts["open"] += 1
                 verdicts[pair] = False
+        # All these attempts are over, so one identity change serves all of a key. More would hold up its clients.
+        decide = partial(self._decide, settling={})
         for start in range(0, len(asked), CONCURRENCY):
             batch = asked[start : start + CONCURRENCY]
-            verdicts.update(zip(batch, await self._gather(self._decide, batch), strict=True))
+            verdicts.update(zip(batch, await self._gather(decide, batch), strict=True))
         self.counts["undecided"] += sum(1 for verdict in verdicts.values() if verdict is None)
         return [verdicts[pair] for pair in pairs]
 
@@ -256,7 +258,7 @@ class AttemptStates:
                         over[attempt] = state == OVER
         return over, tuple(sorted(names[peer] or peer for peer in silent))
 
-    async def _decide(self, pair: Pair) -> bool | None:
+    async def _decide(self, pair: Pair, settling: dict[bytes, asyncio.Task[Current]]) -> bool | None:
         """Whether an attempt that is over is dead: no row names it after an identity change of the head (STATE-2). None if
         a row cannot be read or settled now, or the shard has no gate."""
         back, attempt = pair
@@ -265,7 +267,9 @@ class AttemptStates:
             gate = await self._gate(back)
             if gate is None:
                 return None
-            current = await self._settle(first, gate)
+            if first not in settling:
+                settling[first] = self._env.spawn(self._settle(first, gate), "identity change")
+            current = await settling[first]
             named = self._named_in(first, current.payload, attempt) or await self._named_elsewhere(pair, gate)
         except AtollError:
             return None

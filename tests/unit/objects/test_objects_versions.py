@@ -413,6 +413,29 @@ def test_garbage_collection_finds_the_history_row_that_names_an_attempt() -> Non
     simulate(scenario)
 
 
+def test_the_collector_takes_one_turn_at_a_key_for_all_its_attempts() -> None:
+    """Goal: a busy key leaves many attempts to check, and each identity change makes its clients wait."""
+
+    async def run(world: SimPeers, *stores: Store) -> None:
+        it = Versioned(stores)
+        await it.begin()
+        versions = [await it.put(it.a, LARGE) for _ in range(4)]
+        heads = [(await it.a.find("bucket", KEY, version=version)).head for version in versions]
+        await it.a.delete("bucket", KEY, version=versions[1])
+        row = (await it.history(it.a)).row
+        states = Collected(stores[2], walks=False, naming=NAMING).attempts
+        with patch.object(states, "_settle", wraps=states._settle) as settle:
+            assert await states.are_dead([(row, head.attempt) for head in heads]) == [
+                False,
+                True,
+                False,
+                False,
+            ]
+        assert settle.call_count == 1
+
+    simulate_stores(run)
+
+
 def test_a_null_version_that_returns_to_the_head_is_not_found_dead() -> None:
     """Goal (VERSION-8): the collector has read the head, and is late in reading history. Meanwhile the null version becomes
     current again, gets other tags, and is tidied by upkeep. The collector must still find it."""
