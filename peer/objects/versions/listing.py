@@ -133,10 +133,13 @@ class VersionLister:
         below = _cursor_place(after, unmerged) if after else None
         if below is not None and column is not None:
             rows, column = [], prefix + column_of(below, False)
+        if head is not None and column is not None:
+            # Skip the rows that are newer than the head. A page that ended among them would not list it as the latest.
+            column = max(column, prefix + column_of(head.place, False))
         while True:
             read_to = NONE if column is None else column_of(unescaped(column)[1], False)
-            rows += [version for version in unmerged if version.place > read_to]
-            unmerged = [version for version in unmerged if version.place <= read_to]
+            rows += [version for version in unmerged if version.place >= read_to]
+            unmerged = [version for version in unmerged if version.place < read_to]
             if below is not None:
                 rows = [version for version in rows if version.place < below]
             rows.sort(key=_place, reverse=True)

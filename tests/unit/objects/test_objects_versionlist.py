@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass, field
 
 import pytest
@@ -14,7 +15,7 @@ from peer.objects.heads import ENABLED, INLINE, NEVER, NULL, SUSPENDED, Head, Un
 from peer.objects.listing import list_objects
 from peer.objects.store import Objects
 from peer.objects.versions.history import column_of
-from peer.objects.versions.listing import Listed
+from peer.objects.versions.listing import Listed, VersionLister
 from peer.objects.writes import MAX_TIDYING
 from peer.replication.messages import SCAN
 from peer.replication.registers import scan
@@ -399,3 +400,25 @@ def test_a_removed_marker_does_not_make_an_old_null_version_the_latest(limit: in
         assert latest == [True, False, False]
 
     simulate(scenario, NEVER)
+
+
+def test_a_late_page_does_not_end_before_the_version_that_it_found_current() -> None:
+    """Goal: newer versions arrive after the head was read, and the time for the page is over. If that page had no entry,
+    the next one would list the version as an old one, and the listing would have no latest version."""
+
+    async def scenario(world: SimPeers, it: Versioned) -> None:
+        await it.put(it.a, b"old")
+        version = await it.put(it.a, b"current")
+        head, known = (await it.a.find("bucket", KEY)).head, await it.a.buckets.find("bucket")
+
+        async def read_head_slowly(*_: object) -> Head:
+            for _ in range(8):
+                await it.put(it.b, b"newer")
+            await asyncio.sleep(60)
+            return head
+
+        lister = VersionLister(it.a._replica, known, read_head_slowly, prefix=KEY, delimiter=b"", limit=2)
+        page = await lister.of_key(KEY, "")
+        assert [(entry.head.version, entry.latest) for entry in page.entries[:1]] == [(version, True)]
+
+    simulate(scenario)
