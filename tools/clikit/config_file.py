@@ -271,21 +271,21 @@ def _hint(entry: _Entry, owner: click.Command, own: list[str], known: Collection
     subcommand or option of `owner`."""
     name = _key(entry.key.lower()).strip("_").removeprefix("atoll_")  # also written as --name or ATOLL_NAME
     if isinstance(entry.value, dict):
-        if name not in known and (command := _closest([name], _subcommand_names(owner), 0.8)):
+        if name not in known and (command := closest([name], _subcommand_names(owner), 0.8)):
             return f"; did you mean {command}?"
         inner = [_key(key.lower()) for key in entry.value]
         guesses = [*(f"{name}_{key}" for key in inner), name, *inner]  # [serve.tls] cert: tls_cert
     else:
         with_table = "_".join([*entry.table[-1:], entry.key])  # [encryption] key_file: encryption_key_file
         guesses = [_key(with_table.lower()), name]
-    if option := _closest(guesses, known, 1.0) or _closest(guesses, known, 0.8):
+    if option := closest(guesses, known, 1.0) or closest(guesses, known, 0.8):
         form = " = ..." if _is_table(entry.value) else ""
         return f"; did you mean {option.replace('_', '-')}{form} in [{'.'.join(own)}]?"
-    other = _closest([name], [*option_keys(owner), *_subcommand_names(owner)], 0.7)
+    other = closest([name], [*option_keys(owner), *_subcommand_names(owner)], 0.7)
     return f"; did you mean {other.replace('_', '-')}?" if other and other != name else ""
 
 
-def _closest(guesses: Iterable[str], names: Collection[str], min_similarity: float) -> str:
+def closest(guesses: Iterable[str], names: Collection[str], min_similarity: float) -> str:
     """The name that is most like the first guess that is like any; "" if none is."""
     from difflib import get_close_matches
 

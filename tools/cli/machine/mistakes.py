@@ -6,14 +6,13 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable, Iterator
-from difflib import get_close_matches
 from pathlib import Path
 
 import click
 
 from peer.runtime import settings
 from tools.clikit.common_options import current, warn
-from tools.clikit.config_file import option_keys, unread_by_server
+from tools.clikit.config_file import closest, option_keys, unread_by_server
 
 _NOT_A_NAME = {
     # A comma; a separator at the end, before the next path's /, ~/ or ./; or a quote or bracket at the start.
@@ -62,7 +61,7 @@ def _misnamed_variables(command: click.Command, root: click.Command) -> Iterator
     read = {*meant.values(), "ATOLL_SECRET_KEY", *(option.envvar for option in root.params)}
     for variable in sorted(os.environ.keys() - read):
         prefix, _, name = variable.upper().replace("-", "_").partition("_")
-        if prefix == "ATOLL" and os.environ[variable] and (near := get_close_matches(name, meant, 1, 0.8)):
-            is_opposite = meant[near[0]] != f"ATOLL_{near[0]}"
+        if prefix == "ATOLL" and os.environ[variable] and (near := closest([name], meant, 0.8)):
+            is_opposite = meant[near] != f"ATOLL_{near}"
             advice = ", with the opposite value" if is_opposite else ""
-            yield f"the variable {variable} is not read; did you mean {meant[near[0]]}{advice}?"
+            yield f"the variable {variable} is not read; did you mean {meant[near]}{advice}?"
