@@ -14,6 +14,7 @@ from peer.errors import Unavailable
 from peer.objects.events import WRITE_S, Announcement, place_in_row
 from peer.objects.notifications import RULES, stored
 from peer.replication.ballot import counter_of
+from peer.replication.messages import SCAN, SEEK
 from peer.replication.registers.turns import MAX_WAIT_S
 from tests.support.replication.coder_world import BUCKET
 from tests.support.replication.repairing import Repairing, simulate
@@ -75,6 +76,25 @@ def test_a_request_outlasts_a_pause(work, code, others):
         await pause_at_each_step(cluster, partial(work, cluster), 6.0, 4 if others == "all are paused" else 1)
 
     simulate(scenario, 4, code)
+
+
+@pytest.mark.parametrize("disk_s", [0.9, 2.0, 6.0])
+def test_a_listing_that_waits_for_slow_disks_outlasts_a_pause(disk_s):
+    """When the peer resumes, its timers may run before the answers that arrived meanwhile."""
+
+    async def scenario(cluster: Repairing) -> None:
+        await cluster.on(cluster.peers[0], partial(put, cluster))
+        cluster.cluster.network.rule = lambda _, __, kind: disk_s if kind in (SCAN, SEEK) else DELAY_S
+        peer = cluster.peers[0]
+        for step in range(1, 36):
+            request = asyncio.create_task(peer.request(partial(listing, cluster, cluster.store(peer)), 60.0))
+            await asyncio.sleep(step * STEP_S)
+            peer.pause()
+            await asyncio.sleep(2.5)
+            peer.resume()
+            await request
+
+    simulate(scenario, 4, None)
 
 
 def test_a_late_event_is_announced_again(monkeypatch):

@@ -565,7 +565,7 @@ class Scans:
             round_.future.add_done_callback(check)
         timer = self._env.call_later(timeout_s, lambda: None if ended.done() else ended.set_result(False))
         try:
-            return bool(await ended)
+            return bool(await ended) or enough()  # after a pause, the timer may run before the answers
         finally:
             timer.cancel()
 
