@@ -21,7 +21,7 @@ class Availability:
         self._struck: Sequence[SimPeer] = ()
         self._struck_until_s: dict[SimPeer, float] = {}
         self._paused: SimPeer | None = None
-        self._no_majority_s = -math.inf
+        self._no_majority_s = self._one_machine_s = -math.inf
         self._outside_ring_s: dict[SimPeer, float] = {}
 
     def strike(self, peers: Sequence[SimPeer]) -> None:
@@ -41,6 +41,14 @@ class Availability:
         owner_sets = {*epoch.table.all_owners, *(epoch.previous or epoch.table).all_owners}
         return all(2 * len(up.intersection(owners)) > len(owners) for owners in owner_sets)
 
+    def _has_two_machines(self, without: Sequence[SimPeer]) -> bool:
+        """Whether the other owners of each partition are on two machines, as an upload may need."""
+        epoch, away = self._cluster.epoch, {peer.id for peer in without}
+        zones = {member.id: member.zone for member in epoch.everybody}
+        return all(
+            len({zones[owner] for owner in set(owners) - away}) > 1 for owners in set(epoch.table.all_owners)
+        )
+
     async def watch(self) -> None:
         """A change of the ring can give a struck machine the majority of a partition. Nothing is promised then.
 
@@ -53,6 +61,8 @@ class Availability:
             away = self._struck if self._paused is None else [self._paused]
             if away and not self.has_majorities(away):
                 self._no_majority_s = self._cluster.loop.time()
+            if away and not self._has_two_machines(away):
+                self._one_machine_s = self._cluster.loop.time()
             await asyncio.sleep(LOOK_EVERY_S)
 
     def check(self, peer: SimPeer, begun_s: float, error: AtollError | None) -> None:
@@ -64,6 +74,8 @@ class Availability:
         if has_left or begun_s <= excused_until_s + LOOK_EVERY_S:
             return
         if peer is self._paused and (isinstance(error, Gone) or str(error).startswith(AFTER_A_STALL)):
+            return
+        if str(error).startswith("too few machines") and begun_s <= self._one_machine_s + LOOK_EVERY_S:
             return
         cluster.story.safeguards["served during an outage"] += bool(self._struck) and error is None
         is_failure = error is not None and (error.status >= 500 or error.code == "ConditionalRequestConflict")
