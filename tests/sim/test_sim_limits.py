@@ -64,6 +64,12 @@ def test_about_half_of_the_seeds_have_small_limits_and_half_of_those_are_crowded
     assert 15 < sum(world.is_crowded for world in worlds) < 35
 
 
+def test_a_run_in_which_no_request_may_fail_keeps_the_limits_that_could_starve_one() -> None:
+    for minority in (False, True):
+        worlds = [World(seed, Options(minority=minority, small=1.0)) for seed in range(10)]
+        assert any(limit.can_starve for world in worlds for limit in world.limits) is not minority
+
+
 @pytest.mark.parametrize("limits", ["small", "real"])
 def test_the_report_names_the_limits_that_were_never_reached(limits: str) -> None:
     result = CliRunner().invoke(sim, f"--seeds 2 --jobs 1 --operations 40 --limits {limits}".split())

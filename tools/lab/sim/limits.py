@@ -58,6 +58,8 @@ class Limit:
     backlog: tuple[type, str, Callable[..., Sized]] | None = None
     """If a method takes a slice of a collection, which `Watched` cannot see: (class, method, its arguments -> that
     collection)."""
+    can_starve: bool = False
+    """Whether a tiny value can make requests fail. A run with `minority` then keeps the real one."""
 
     def __post_init__(self) -> None:
         assert max(self.tiny) < getattr(self.module, self.constant), f"{self.name} is smaller already"
@@ -81,7 +83,7 @@ REGISTER_LIMITS = (
     *_of(indexing, "ROWS_PER_STEP SHARDS_PER_STEP"),
     *_of(merging, "SETTLES_AT_ONCE", (1, 2)),
     *_of(meta, "_PAGE"),
-    *_of(promises, "ENTRIES_KEPT"),
+    Limit(promises, "ENTRIES_KEPT", can_starve=True),  # concurrent changes evict each other's promises
     *_of(reconcile, "LIST_MOST", (1, 2, 5)),
     Limit(reconcile, "FETCH_KEYS_MOST", (1, 2, 5), (reconcile.Copies, "rows", lambda *given: given[-1])),
     *_of(reconcile, "LIST_BYTES_MOST", (150, 300)),  # at least one key must fit
@@ -183,11 +185,14 @@ class Watched(int):
     __hash__ = int.__hash__
 
 
-def draw(rng: random.Random, share: float, limits: tuple[Limit, ...]) -> dict[Limit, int]:
+def draw(
+    rng: random.Random, share: float, limits: tuple[Limit, ...], minority: bool = False
+) -> dict[Limit, int]:
     """The limits that are tiny in one run, with their values. Only `share` of the runs have any."""
     if rng.random() >= share:
         return {}
-    return {limit: rng.choice(limit.tiny) for limit in limits if rng.random() < TINY}
+    drawn = {limit: rng.choice(limit.tiny) for limit in limits if rng.random() < TINY}
+    return {limit: value for limit, value in drawn.items() if not (minority and limit.can_starve)}
 
 
 def shrunk(values: dict[Limit, int], reached: Counter[str], story: Story) -> ExitStack:

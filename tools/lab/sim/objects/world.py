@@ -151,7 +151,7 @@ class ObjectWorld(ObjectRun):
         is_judged = cluster.coding or cluster.disks > 1 or cluster.network.lines
         self.margins = Margins(cluster) if is_judged and len(cluster.peers) >= REPLICAS else None
         small = options.small if options.schedule is None else 0.0
-        self.limits = limits.draw(self.stream("limits"), small, limits.LIMITS)
+        self.limits = limits.draw(self.stream("limits"), small, limits.LIMITS, options.minority)
         self.is_crowded = bool(self.limits) and _drawn(f"crowd {seed}") < CROWDED
         self.cluster.evict_after_s = _evict_after_s(seed, options)
         self.cluster.on_removed = self._on_removed

@@ -74,7 +74,7 @@ class World(Run):
         if options.schedule is None and seed % 3 == 1:
             self.cluster.level = SEEKS_LEVEL - 1
         small = options.small if options.schedule is None else 0.0
-        self.limits = limits.draw(self.stream("limits"), small, limits.REGISTER_LIMITS)
+        self.limits = limits.draw(self.stream("limits"), small, limits.REGISTER_LIMITS, options.minority)
         self.is_crowded = bool(self.limits) and self.stream("crowd").random() < CROWDED
         self.limits |= options.fixed_limits
         habits = replace(options.habits, keys=CROWD, hot=0.1) if self.is_crowded else options.habits
