@@ -282,9 +282,8 @@ class Announcement:
             try:
                 await self._registers.change(queue + place, lambda _: Assign(event.encode()))
             except UnknownOutcome as error:
-                raise Unavailable(
-                    f"nothing changed, because its event could not be stored: {error}"
-                ) from error
+                log.info("the event of a change may not have been stored: %s", error)
+                raise Unavailable("nothing changed, because its event was not stored; try again") from error
             self._event, self._row = event, queue + place
             if self._env.now() <= began_s + WRITE_S:  # EVENT-4
                 return place
