@@ -106,6 +106,8 @@ PART_LISTS = Field[bytes]("part_lists", By.SAME_BYTES)
 """The names of the chunks that hold a long list of parts."""
 KEY_NUMBER = Field[int]("key", By.NONE)
 """On a part: the number of the bucket key that encrypts it."""
+HISTORY = Field[bytes]("history", By.NONE)
+"""On an upload: the value of the object's head when its completion began, `without_payload`."""
 
 # --- from deletions, renames, rewinds and restores
 

@@ -96,20 +96,28 @@ def names_operation(value: bytes, op_id: bytes, since: bytes = b"") -> bool | No
     """Whether `op_id` is in the value's history; None if it may have been there and was dropped, as only OP_IDS_KEPT
     are kept.
 
-    `since` is an operation that was chosen before `op_id` was first proposed. If the history still has `since`, it also
-    has all later operations, so the result is not None.
+    `since` is a value that was chosen before `op_id` was first proposed, or only the id of its operation. If the history
+    reaches back to it, the result is not None.
     """
     ids = _history(value)
     if op_id in ids:
         return True
-    return None if len(ids) >= OP_IDS_KEPT and since not in ids else False
+    is_whole = len(ids) < OP_IDS_KEPT or (
+        since in ids if len(since) == OP_ID_BYTES else reaches_back_to(value, since)
+    )
+    return False if is_whole else None
 
 
 def reaches_back_to(value: bytes, base: bytes) -> bool:
-    """Whether the history of `value` would still name an operation that was made on top of `base`. `base` need not have
-    been chosen: two of its operations in a row show that nothing later was dropped. A single one might have been retried."""
-    ids = _history(value)
-    return len(ids) < OP_IDS_KEPT or not set(pairwise(ids)).isdisjoint(pairwise(_history(base)))
+    """Whether the history of `value` would still name an operation that was made on top of `base`, which need not have been
+    chosen. It does if the two oldest ids of one history stand in a row in the other. A single id, or a pair elsewhere, may
+    be of late repetitions, which enter a history anew."""
+    ids, earlier = _history(value), _history(base)
+    return len(ids) < OP_IDS_KEPT or _ends_within(ids, earlier) or _ends_within(earlier, ids)
+
+
+def _ends_within(full: list[bytes], other: list[bytes]) -> bool:
+    return tuple(full[OP_IDS_KEPT - 2 :]) in pairwise(other)
 
 
 def last_operations(value: bytes) -> bytes:

@@ -4,10 +4,9 @@
    A client sends one operation to a coordinator, and perhaps repeats it through a second one. Others write the same key.
    The promises hold for every value that a majority can show, at the time of the answer and ever after:
    - "Done" is true. So is an answer that means "nothing changed": no accept of that request is ever chosen.
-   - A coordinator that retries does not apply the operation twice, unless two operations in a row before it were both
-     made a second time. That could mislead `reaches_back_to`, and the model leaves it out.
+   - A coordinator that retries does not apply the operation twice.
    - Nor does a second coordinator, while the history has the id. With `follows` it does not afterwards either, unless
-     the id was purged, or the operation that `follows` names was itself made a second time.
+     the id was purged.
    - A value that `agreed_by_most` returns without a repair is the newest chosen one (REG-5).
 
    Faults: messages are lost, late or repeated; coordinators stop at any point; owners lack room.
@@ -22,7 +21,8 @@
    - The judge decides at random. That covers Keep, which takes the path of a refusal, and a gate with newer settings.
    - A read sees all owners at one instant. A refusal that a restart could undo (not `for_good`) counts as silence.
    - Of `bases`, only the first and the last are kept. The purge takes a tombstone that all owners hold as its floor.
-   - Other writers do not retry, and repeat only one operation late. */
+   - Other writers do not retry, and repeat only one operation late. If two in a row were each made twice, and stood
+     at the very end of a history, they could mislead `reaches_back_to`. */
 
 #include "rules.h"
 
@@ -47,13 +47,14 @@ mtype:rule = {
     REG_3_GIVE_UP,   /* With an accept in doubt, a failure is UnknownOutcome (_handle_failure). */
     REG_3_OWN_ID,    /* A retry looks for its own id, because its accept may have been chosen (_includes_change). */
     REG_3_HISTORY,   /* A full history may have dropped the id, so its absence proves nothing (names_operation)... */
-    REG_3_PAIR,      /* ...unless two ids of the base remain in a row. One may be a repetition (reaches_back_to). */
+    REG_3_PAIR,      /* ...unless it shares its last two ids with the base. One may be a repetition (reaches_back_to). */
     REG_3_SUPERSEDE, /* A minority may hold the accept until a higher ballot is chosen (_attempt, _look_for_outcome). */
     REG_3_FULL,      /* Full disks may prevent that. Then the answer is neither Full nor a refusal (_decide). */
     REG_3_SHUT_OUT,  /* Only a refusal by every owner ends the doubt, since one copy can still be chosen (shut_out). */
     REG_4,           /* A coordinator that finds the id of a repeated operation changes nothing. */
     REG_4_IN_DOUBT,  /* It also looks while in doubt: a retry may meet an older accept of the other coordinator. */
-    REG_4_FOLLOWS,   /* If a full history has neither the id nor `follows`, the answer is Forgotten. */
+    REG_4_FOLLOWS,   /* If a full history lacks the id and does not reach back to `follows`, the answer is Forgotten. */
+    REG_4_PAIR,      /* Here, too, a single id of `follows` proves nothing. */
     REG_5,           /* A value that a majority has accepted is the newest only while a majority has no higher ballot. */
     ACC_5,           /* An owner without room promises above the ballot, so that it refuses a repeated message, too. */
     FLOOR_4          /* The purge drops the history, so an accept at or below the floor has an unknown outcome. */
@@ -66,21 +67,23 @@ mtype:goal = { DONE_BY_RETRY, REFUSED_AFTER_DOUBT, TWICE_WITHOUT_FOLLOWS, TWICE_
 
 /* A history is a number with one hexadecimal digit for each id. The last digit is the newest. */
 #define OP_ID   15  /* the client's operation */
-#define EARLIER 1   /* the newest operation before it, which `follows` names */
+#define EARLIER 1   /* the newest operation before it */
+#define FOLLOWS ((3 * 256 + 2 * 16 + EARLIER) % (1 << (4 * KEPT)))  /* the history at the start, which is full */
 #define ID(ids, i)       ((ids >> (4 * (i))) & 15)
 #define PAIR(ids, i)     ((ids >> (4 * (i))) & 255)
 #define NAMES(id)        (ID(best.ids, 0) == id || ID(best.ids, 1) == id || ID(best.ids, 2) == id)
-#define NAMES_PAIR(pair) (pair > 15 && (PAIR(best.ids, 0) == pair || PAIR(best.ids, 1) == pair))
 #define HISTORY_IS_FULL  (ID(best.ids, KEPT - 1) != 0)
-#define REACHES_BACK_TO(base) \
-    (NAMES_PAIR(PAIR(base, 0)) || NAMES_PAIR(PAIR(base, 1)) || !ON(REG_3_PAIR) && base != 0 && NAMES(ID(base, 0)))
+#define ENDS_WITHIN(full, other) \
+    (ID(full, KEPT - 1) != 0 && (PAIR(other, 0) == PAIR(full, KEPT - 2) || PAIR(other, 1) == PAIR(full, KEPT - 2)))
+#define REACHES_BACK_TO(base, pair_rule) \
+    (ENDS_WITHIN(best.ids, base) || ENDS_WITHIN(base, best.ids) || !ON(pair_rule) && base != 0 && NAMES(ID(base, 0)))
 
 typedef Row {
     byte ballot;
     short ids;
     bool tombstone;
     byte made_by;   /* ghost: the requests whose change went into this value, however long ago */
-    bool excused    /* ghost: the purge has dropped OP_ID, or EARLIER was made a second time */
+    bool purged     /* ghost: the purge has dropped OP_ID */
 };
 Row rows[3], blank;
 byte replaced[3], floors[3];  /* by owner: the ballot that its last accept replaced, and its purge floor */
@@ -103,7 +106,7 @@ byte floor, took, i;
 
 inline copy(to, from) {
     to.ballot = from.ballot; to.ids = from.ids; to.tombstone = from.tombstone;
-    to.made_by = from.made_by; to.excused = from.excused
+    to.made_by = from.made_by; to.purged = from.purged
 }
 
 /* Ends each step, and clears the variables of the attempt. */
@@ -159,15 +162,16 @@ inline identity() {
 /* _includes_change gives True (IS_APPLIED), None (TOO_SHORT) or False. */
 #define IS_APPLIED (ON(REG_3_OWN_ID) && best.ballot >= in_doubt && NAMES(OP_ID))
 #define TOO_SHORT  (ON(REG_3_HISTORY) && best.ballot >= in_doubt && !NAMES(OP_ID) && HISTORY_IS_FULL && \
-                    !(REACHES_BACK_TO(first_base) && REACHES_BACK_TO(last_base)))
+                    !(REACHES_BACK_TO(first_base, REG_3_PAIR) && REACHES_BACK_TO(last_base, REG_3_PAIR)))
 #define LOOKS_FOR_REPEAT (REQUESTS > 1 && (ON(REG_4_IN_DOUBT) || in_doubt == NONE))
-#define IS_FORGOTTEN     (LOOKS_FOR_REPEAT && ON(REG_4_FOLLOWS) && has_follows && HISTORY_IS_FULL && !NAMES(EARLIER))
+#define IS_FORGOTTEN     (LOOKS_FOR_REPEAT && ON(REG_4_FOLLOWS) && has_follows && HISTORY_IS_FULL && \
+                          !REACHES_BACK_TO(FOLLOWS, REG_4_PAIR))
 /* Enough owners may have answered "no room". Without ACC-5 they could still have stored a repetition of the message. */
 #define MAY_BE_SHUT_OUT  (FULL && (ON(ACC_5) -> 3 - took : 3) >= (ON(REG_3_SHUT_OUT) -> 3 : 2))
 #define FORGET_BASES     last_sent = NONE; first_base = 0; last_base = 0
 
 #define A_RETRY_COUNTS_ONCE  (!HAS(best.made_by, me))
-#define A_REPEAT_COUNTS_ONCE (best.made_by == 0 || !NAMES(OP_ID) && (!has_follows || best.excused))
+#define A_REPEAT_COUNTS_ONCE (best.made_by == 0 || !NAMES(OP_ID) && (!has_follows || best.purged))
 
 /* One request: _Change.run. */
 proctype Change(byte me) {
@@ -204,7 +208,7 @@ proctype Change(byte me) {
         /* _decide: the judge never sees a value that includes the operation, with the exceptions named above. */
         assert(A_RETRY_COUNTS_ONCE);
         assert(A_REPEAT_COUNTS_ONCE);
-        REACHED(TWICE_WITHOUT_FOLLOWS, best.made_by != 0 && !best.excused);
+        REACHED(TWICE_WITHOUT_FOLLOWS, best.made_by != 0 && !best.purged);
         REACHED(TWICE_AFTER_PURGE, best.made_by != 0 && best.ballot == NONE);
         if
         :: goto refuse
@@ -252,7 +256,7 @@ proctype Others() {
         ask_majority();
         if
         :: wrap(next_id); next_id++
-        :: HISTORY_IS_FULL && !NAMES(EARLIER) && !best.excused -> wrap(EARLIER); best.excused = true  /* a late repeat */
+        :: HISTORY_IS_FULL && !NAMES(EARLIER) -> wrap(EARLIER)  /* a late repeat */
         :: !chosen  /* a read repair */
         fi;
         accept();
@@ -264,18 +268,18 @@ proctype Others() {
         select (i : 0 .. 2);
         floors[i] = agreed_floor;
         WHEN(rows[i].ballot == agreed_floor, rows[i].ballot = NONE; rows[i].ids = 0);
-        WHEN(rows[i].ballot == NONE, rows[i].excused = rows[i].made_by != 0);
+        WHEN(rows[i].ballot == NONE, rows[i].purged = rows[i].made_by != 0);
         check_promises()
     }
     od
 }
 
-/* The key starts with a full history. `follows` matters only if there is a second request. */
+/* `follows` matters only if there is a second request. */
 init {
     atomic {
         for (i : 0 .. 2) {
             rows[i].ballot = 1;
-            rows[i].ids = (3 * 256 + 2 * 16 + EARLIER) % (1 << (4 * KEPT))
+            rows[i].ids = FOLLOWS
         }
         WHEN(REQUESTS > 1, EITHER(has_follows = true, skip); run Change(2));
         run Change(1);

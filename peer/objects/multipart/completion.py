@@ -77,11 +77,11 @@ UploadSeal = Callable[[UploadRecord, Sequence[Part]], Sealed]
 
 
 class _Snapshot(NamedTuple):
-    """What a completion reads before it changes anything. `follows`: the newest operation of the object's head."""
+    """What a completion reads before it changes anything. `head`: the value of the object's head."""
 
     known: Bucket
     record: UploadRecord
-    follows: bytes
+    head: bytes
     parts: dict[int, PartRecord]
 
 
@@ -109,7 +109,7 @@ class Claim:
         self._clock = writes.replica.registers.clock
         self._bucket = bucket
         self._rows = rows
-        self._follows = snapshot.follows
+        self._head = snapshot.head
         self.record = snapshot.record
         """The row as this request last wrote it; until then, as it was read."""
         self._renewed_s = self._env.now()
@@ -146,7 +146,7 @@ class Claim:
             now = self._clock.next()
             begins = record.state == OPEN
             if begins:
-                claimed = record._replace(state=COMPLETING, renewed=now, tried=now, follows=self._follows)
+                claimed = record.following(self._head)._replace(state=COMPLETING, renewed=now, tried=now)
             else:
                 claimed = record._replace(renewed=now)
             if await rows.swap(record, claimed):
@@ -187,7 +187,7 @@ class Claim:
         head = await _read_head(self._writes.replica, rows)
         if head.names(_cancellation_id(rows.upload, self.record.tried)):
             raise Cancelled()  # moving `follows` past a cancellation could hide it (COMPLETE-2)
-        moved = self.record._replace(follows=head.newest, renewed=self._clock.next())
+        moved = self.record.following(head.value)._replace(renewed=self._clock.next())
         if not await rows.swap(self.record, moved):
             self._others_joined = True
             return False
@@ -280,7 +280,7 @@ class Completion:
             record = await rows.read()
             if record is None:
                 return None
-            return _Snapshot(known, record, follows=(await head).newest, parts=await parts)
+            return _Snapshot(known, record, head=(await head).value, parts=await parts)
         finally:
             head.cancel()
             parts.cancel()
@@ -409,7 +409,7 @@ class Completion:
                     head,
                     conditions=self.conditions,
                     operation=_completion_id(self.upload, claim.record.tried),
-                    follows=claim.record.follows,
+                    follows=claim.record.since,
                     unless=_cancellation_id(self.upload, claim.record.tried),
                 )
                 try:

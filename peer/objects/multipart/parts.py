@@ -31,6 +31,7 @@ from peer.replication.keys import escaped, prefix_end
 from peer.replication.registers import judges
 from peer.replication.registers.coordinator import Assign
 from peer.replication.replica import Replica
+from peer.replication.value import newest_operation, without_payload
 
 OPEN, COMPLETING = 1, 2
 MAX_PARTS = 10_000
@@ -62,6 +63,17 @@ class UploadRecord(NamedTuple):
         """The user whose quota is charged: `user`, unless a share authorized the upload (PEOPLE-6)."""
         payer = fields.USER.of(self.more)
         return self.user if payer is None else payer
+
+    def following(self, head: bytes) -> UploadRecord:
+        """This record, for a completion that begins while the object's head has the value `head`."""
+        more = fields.HISTORY.into(self.more, without_payload(head))
+        return self._replace(follows=newest_operation(head), more=more)
+
+    @property
+    def since(self) -> bytes:
+        """What the completion follows, for `names_operation`. Peers up to 0.34.0 update only the field `follows`."""
+        history = fields.HISTORY.of(self.more) or b""
+        return history if newest_operation(history) == self.follows else self.follows
 
     def encode(self) -> bytes:
         return bytes(_pack((1, *self)))

@@ -117,9 +117,7 @@ class Current(NamedTuple):
         return newest_operation(self.value)
 
     def names(self, operation: bytes, since: bytes = b"") -> bool | None:
-        """Whether an operation is in the value's history; None if the history is full and may have dropped it. `since`
-        is an operation chosen before this one was first tried: while the history has it, the result is not None. Valid
-        only in what a judge receives."""
+        """`names_operation` for this value. Valid only in what a judge receives."""
         return names_operation(self.value, operation, since)
 
 
@@ -186,8 +184,8 @@ class Registers:
         ballots used are above `above`. `budget_s` limits the retries, and the wait behind changes that fail (WAITING-1).
         Waking the owners' disks, fetching a newer epoch or lifting a fence may take longer.
 
-        `follows` guards against making a repeated change twice. It is the operation that was the newest (b"": none)
-        before `operation` was first tried. If the history is full and has neither of the two, Forgotten is raised.
+        `follows` guards against making a repeated change twice. It is a value that was chosen before `operation` was first
+        tried (see `names_operation`). If the history may have dropped `operation` since, Forgotten is raised.
         With `follows` None, `judge` is called whenever the history lacks `operation`.
 
         Raises Unavailable, ReadOnly, GateRefused or Full (nothing changed), or UnknownOutcome (503; the change may be

@@ -14,12 +14,14 @@ import pytest
 
 from peer.base.etag import etag_of
 from peer.errors import AtollError, Conflict, Invalid, NotFound
-from peer.objects import pages
+from peer.objects import fields, pages
 from peer.objects.commit import Cancelled
 from peer.objects.conditions import Conditions
 from peer.objects.heads import CHUNKS, ENABLED, PIECES, Head
 from peer.objects.multipart.completion import RENEW_S, Claim, Completion, cancel
 from peer.objects.multipart.parts import OPEN, UploadRows, upload_in
+from peer.replication.registers.coordinator import Forgotten
+from peer.replication.value import OP_IDS_KEPT
 from tests.support.objects.uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import Store, simulate_stores
@@ -270,6 +272,53 @@ def test_a_completion_whose_gateway_died_is_finished_by_another(versioned: bool,
         assert isinstance(await error_of(it.b.multipart.parts(BUCKET, KEY, it.upload)), NotFound)
 
     simulate(scenario, versioned=versioned)
+
+
+@pytest.mark.parametrize(("earlier", "repeated"), [(1, 1), (2, 2), (20, 1), (20, 3)])
+def test_late_repeats_of_other_writes_do_not_let_a_completion_happen_twice(
+    earlier: int, repeated: int
+) -> None:
+    """The gateway dies after the completion. When the history has dropped it, the writes just before it come again."""
+
+    async def scenario(it: Uploading) -> None:
+        part = await it.put(1, CONTENT)
+        await _write(it, range(earlier))
+        it.a.multipart._end = _dies  # type: ignore[method-assign]
+        await it.complete(part)
+        await _write(it, range(100, 100 + OP_IDS_KEPT))
+        await _write(it, range(earlier - repeated, earlier))
+        assert type(await error_of(it.complete(part, by=it.b))) is Forgotten
+        assert await it.read() == b"%08d" % (earlier - 1)
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("claimed_by", ["this version", "0.34.0", "0.34.0, after this version"])
+def test_another_gateway_makes_the_object_of_a_dead_completion_after_a_few_writes(claimed_by: str) -> None:
+    async def scenario(it: Uploading) -> None:
+        part = await it.put(1, CONTENT)
+        await _write(it, range(20))
+        await _claims_and_dies(it)
+        rows = UploadRows(
+            it.a._writes.replica, await it.a.buckets.find(BUCKET), KEY, upload_in(it.upload), None
+        )
+        record = await rows.read()
+        if claimed_by == "0.34.0":
+            assert await rows.swap(record, record._replace(more=None))
+        elif claimed_by == "0.34.0, after this version":
+            await _write(it, range(20, 40))
+            assert await rows.swap(record, record._replace(follows=b"%08d" % 39))
+        await _write(it, range(100, 110))
+        head = await it.complete(part, by=it.b)
+        assert await it.read() == CONTENT and fields.HISTORY.of(head.more) is None
+
+    simulate(scenario)
+
+
+async def _write(it: Uploading, numbers: range) -> None:
+    """Put the key once for each number, which is both its content and its operation id."""
+    for text in (b"%08d" % number for number in numbers):
+        await it.b.put(BUCKET, KEY, Body(text), size=8, content_type="x/y", operation=text)
 
 
 async def _dies(rows: Any) -> None:

@@ -270,11 +270,12 @@ def test_a_history_that_reaches_back_names_the_change_if_it_was_made(before, unc
     assert reaches_back_to(lost, base) or after > OP_IDS_KEPT - 2
 
 
-def test_a_retried_operation_does_not_make_a_history_look_complete():
+@pytest.mark.parametrize("retried", [[b"retried!"], [b"the old ", b"retried!"]])
+def test_retried_operations_do_not_make_a_history_look_complete(retried):
     base = value = wrap(b"", wrap(b"", b"", b"the old "), b"retried!")
-    for number in range(OP_IDS_KEPT):
-        value = wrap(b"", value, b"%08d" % number)
-    assert not reaches_back_to(wrap(b"", value, b"retried!"), base)
+    for operation in [*(b"%08d" % number for number in range(OP_IDS_KEPT)), *retried]:
+        value = wrap(b"", value, operation)
+    assert not reaches_back_to(value, base)
 
 
 def test_cancelled_requests_do_not_prolong_the_wait_without_a_majority():
