@@ -96,3 +96,26 @@ def test_only_the_webdav_locks_of_the_new_bucket_forbid_a_change(method, locked,
             assert dav.ask("LOCK", "box/", lockinfo()).status == 200
         answer = dav.ask(method, "box/a", lockinfo() if method == "LOCK" else b"", at=1, key=key)
         assert answer.status == (423 if locked == "new" else 201)
+
+
+@pytest.mark.parametrize("locked", ["former", "new"])
+@pytest.mark.parametrize(("path", "depth"), [("box/", "0"), ("box/", "1"), ("box/a", "0")])
+def test_a_webdav_listing_shows_only_the_locks_of_the_new_bucket(path, depth, locked):
+    with closing(InsideDav(peers=3)) as dav:
+        if locked == "former":
+            assert dav.ask("LOCK", "box/", lockinfo()).status == 200
+        assert dav.ask("GET", "box/a", at=1).status == 404
+        dav.run(dav.objects.buckets.delete("box"))
+        dav.bucket("box")
+        assert dav.ask("PUT", "box/a", b"text").status == 201
+        if locked == "new":
+            assert dav.ask("LOCK", "box/", lockinfo()).status == 200
+        answer = dav.ask("PROPFIND", path, at=1, depth=depth)
+        assert (answer.status, b"activelock" in answer.body) == (207, locked == "new")
+
+
+def test_a_deleted_bucket_is_no_drive_at_a_peer_that_has_cached_it():
+    with closing(InsideDav(peers=3)) as dav:
+        assert dav.ask("PROPFIND", "box/", at=1, depth="0").status == 207
+        dav.run(dav.objects.buckets.delete("box"))
+        assert dav.ask("PROPFIND", "box/", at=1, depth="0").status == 404

@@ -50,11 +50,11 @@ async def drives(call: Call) -> AsyncIterator[Bucket]:
                 yield bucket
 
 
-async def drive(call: Call, name: str) -> Bucket:
-    """A bucket that the sender may know of, perhaps from the cache. Raises Denied or NotFound."""
+async def drive(call: Call, name: str, *, fresh: bool = False) -> Bucket:
+    """A bucket that the sender may know of; from the cache, unless `fresh`. Raises Denied or NotFound."""
     with separate_permits():
         await _permit(call, Action.DescribeBucket, name)
-        return (await call.context.gate.reach(call.principal, name, call))[0]
+        return (await call.context.gate.reach(call.principal, name, call, fresh=fresh))[0]
 
 
 async def file_at(call: Call, bucket: str, key: bytes) -> Head | None:
@@ -88,7 +88,7 @@ async def has_folder(call: Call, bucket: str, prefix: bytes) -> bool:
         with suppress(Denied):
             if prefix and await anext(listed(call, bucket, prefix, limit=1), None) is not None:
                 return True
-        await drive(call, bucket)
+        await drive(call, bucket, fresh=not prefix)  # elsewhere, the listing has checked the cached record
         return not prefix or await has_entrance(call, bucket, prefix)
     return False
 
