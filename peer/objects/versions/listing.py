@@ -127,9 +127,7 @@ class VersionLister:
         rows, latest, column = await self._newest(
             key, head, 2 if few else page.left + 2, need_latest=bool(after)
         )
-        # The head and the null version are merged in by place: the null version's row always comes first.
-        unmerged = [version for version in rows if version is head or version.is_null]
-        rows = [version for version in rows if version not in unmerged]
+        rows, unmerged = _split_unordered(rows, head)
         below = _cursor_place(after, unmerged) if after else None
         if below is not None and column is not None:
             rows, column = [], prefix + column_of(below, False)
@@ -138,11 +136,7 @@ class VersionLister:
             column = max(column, prefix + column_of(head.place, False))
         while True:
             read_to = NONE if column is None else column_of(unescaped(column)[1], False)
-            rows += [version for version in unmerged if version.place >= read_to]
-            unmerged = [version for version in unmerged if version.place < read_to]
-            if below is not None:
-                rows = [version for version in rows if version.place < below]
-            rows.sort(key=_place, reverse=True)
+            rows, unmerged = _merge(rows, unmerged, read_to, below)
             latest = latest or (rows[0] if rows else None)
             if not self._add(key, rows, latest) or column is None or key < page.behind:
                 return
@@ -190,6 +184,24 @@ class VersionLister:
         generation = self._known.generation
         scan = await self._scans.page(self._history, start, end, limit, generation, shard=shard)
         return [(unescaped(column)[0], Head.decode(payload)) for column, payload in scan.entries], scan.bound
+
+
+def _split_unordered(versions: list[Head], head: Head | None) -> tuple[list[Head], list[Head]]:
+    """Return the versions whose rows are read in order, and the others: the head, and the null version, whose row always
+    comes first."""
+    unordered = [version for version in versions if version is head or version.is_null]
+    return [version for version in versions if version not in unordered], unordered
+
+
+def _merge(
+    rows: list[Head], unmerged: list[Head], read_to: bytes, below: bytes | None
+) -> tuple[list[Head], list[Head]]:
+    """Return the versions to list once history is read down to the place `read_to`, newest first and only those under
+    `below`, and those of `unmerged` that come later."""
+    due = rows + [version for version in unmerged if version.place >= read_to]
+    listed = [version for version in due if below is None or version.place < below]
+    later = [version for version in unmerged if version.place < read_to]
+    return sorted(listed, key=_place, reverse=True), later
 
 
 def _cursor_place(after: str, unmerged: list[Head]) -> bytes | None:
