@@ -107,7 +107,7 @@ PART_LISTS = Field[bytes]("part_lists", By.SAME_BYTES)
 KEY_NUMBER = Field[int]("key", By.NONE)
 """On a part: the number of the bucket key that encrypts it."""
 HISTORY = Field[bytes]("history", By.NONE)
-"""On an upload: the value of the object's head when its completion began, `without_payload`."""
+"""On an upload: the value of the object's head before its completion was first proposed, `without_payload`."""
 
 # --- from deletions, renames, rewinds and restores
 

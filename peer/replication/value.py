@@ -96,28 +96,31 @@ def names_operation(value: bytes, op_id: bytes, since: bytes = b"") -> bool | No
     """Whether `op_id` is in the value's history; None if it may have been there and was dropped, as only OP_IDS_KEPT
     are kept.
 
-    `since` is a value that was chosen before `op_id` was first proposed, or only the id of its operation. If the history
-    reaches back to it, the result is not None.
+    `since` is a value that was chosen before `op_id` was first proposed. If the history ends with two or more of its newest
+    ids, nothing later was dropped, so the result is not None. `since` may also be just the id of that value's operation.
+    That is weaker, because a late repetition enters a history anew.
     """
     ids = _history(value)
     if op_id in ids:
         return True
-    is_whole = len(ids) < OP_IDS_KEPT or (
-        since in ids if len(since) == OP_ID_BYTES else reaches_back_to(value, since)
-    )
-    return False if is_whole else None
+    if len(ids) < OP_IDS_KEPT:
+        return False
+    if len(since) == OP_ID_BYTES:  # a value with an id is longer
+        return False if since in ids else None
+    earlier = _history(since)
+    return False if any(ids[-kept:] == earlier[:kept] for kept in range(2, OP_IDS_KEPT + 1)) else None
 
 
 def reaches_back_to(value: bytes, base: bytes) -> bool:
     """Whether the history of `value` would still name an operation that was made on top of `base`, which need not have been
-    chosen. It does if the two oldest ids of one history stand in a row in the other. A single id, or a pair elsewhere, may
-    be of late repetitions, which enter a history anew."""
+    chosen. It does if the two oldest ids of a full history stand in a row in the other. A single id would not do: it may be
+    of a late repetition. Only two such repetitions in a row can mislead this."""
     ids, earlier = _history(value), _history(base)
     return len(ids) < OP_IDS_KEPT or _ends_within(ids, earlier) or _ends_within(earlier, ids)
 
 
-def _ends_within(full: list[bytes], other: list[bytes]) -> bool:
-    return tuple(full[OP_IDS_KEPT - 2 :]) in pairwise(other)
+def _ends_within(ids: list[bytes], other: list[bytes]) -> bool:
+    return len(ids) == OP_IDS_KEPT and tuple(ids[-2:]) in pairwise(other)
 
 
 def last_operations(value: bytes) -> bytes:

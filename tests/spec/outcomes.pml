@@ -21,8 +21,8 @@
    - The judge decides at random. That covers Keep, which takes the path of a refusal, and a gate with newer settings.
    - A read sees all owners at one instant. A refusal that a restart could undo (not `for_good`) counts as silence.
    - Of `bases`, only the first and the last are kept. The purge takes a tombstone that all owners hold as its floor.
-   - Other writers do not retry, and repeat only one operation late. If two in a row were each made twice, and stood
-     at the very end of a history, they could mislead `reaches_back_to`. */
+   - Other writers do not retry, and repeat only one operation late. The promises rest on that: two in a row that
+     were each made twice could forge the pair of ids that REG_3_PAIR and REG_4_PAIR look for. */
 
 #include "rules.h"
 
@@ -53,8 +53,8 @@ mtype:rule = {
     REG_3_SHUT_OUT,  /* Only a refusal by every owner ends the doubt, since one copy can still be chosen (shut_out). */
     REG_4,           /* A coordinator that finds the id of a repeated operation changes nothing. */
     REG_4_IN_DOUBT,  /* It also looks while in doubt: a retry may meet an older accept of the other coordinator. */
-    REG_4_FOLLOWS,   /* If a full history lacks the id and does not reach back to `follows`, the answer is Forgotten. */
-    REG_4_PAIR,      /* Here, too, a single id of `follows` proves nothing. */
+    REG_4_FOLLOWS,   /* If a full history lacks the id and does not end with `follows`, the answer is Forgotten. */
+    REG_4_PAIR,      /* Here, too, a single id of `follows` proves nothing (names_operation). */
     REG_5,           /* A value that a majority has accepted is the newest only while a majority has no higher ballot. */
     ACC_5,           /* An owner without room promises above the ballot, so that it refuses a repeated message, too. */
     FLOOR_4          /* The purge drops the history, so an accept at or below the floor has an unknown outcome. */
@@ -75,8 +75,10 @@ mtype:goal = { DONE_BY_RETRY, REFUSED_AFTER_DOUBT, TWICE_WITHOUT_FOLLOWS, TWICE_
 #define HISTORY_IS_FULL  (ID(best.ids, KEPT - 1) != 0)
 #define ENDS_WITHIN(full, other) \
     (ID(full, KEPT - 1) != 0 && (PAIR(other, 0) == PAIR(full, KEPT - 2) || PAIR(other, 1) == PAIR(full, KEPT - 2)))
-#define REACHES_BACK_TO(base, pair_rule) \
-    (ENDS_WITHIN(best.ids, base) || ENDS_WITHIN(base, best.ids) || !ON(pair_rule) && base != 0 && NAMES(ID(base, 0)))
+#define REACHES_BACK_TO(base) \
+    (ENDS_WITHIN(best.ids, base) || ENDS_WITHIN(base, best.ids) || !ON(REG_3_PAIR) && base != 0 && NAMES(ID(base, 0)))
+#define ENDS_WITH_FOLLOWS \
+    (best.ids == FOLLOWS || PAIR(best.ids, KEPT - 2) == PAIR(FOLLOWS, 0) || !ON(REG_4_PAIR) && NAMES(EARLIER))
 
 typedef Row {
     byte ballot;
@@ -162,10 +164,9 @@ inline identity() {
 /* _includes_change gives True (IS_APPLIED), None (TOO_SHORT) or False. */
 #define IS_APPLIED (ON(REG_3_OWN_ID) && best.ballot >= in_doubt && NAMES(OP_ID))
 #define TOO_SHORT  (ON(REG_3_HISTORY) && best.ballot >= in_doubt && !NAMES(OP_ID) && HISTORY_IS_FULL && \
-                    !(REACHES_BACK_TO(first_base, REG_3_PAIR) && REACHES_BACK_TO(last_base, REG_3_PAIR)))
+                    !(REACHES_BACK_TO(first_base) && REACHES_BACK_TO(last_base)))
 #define LOOKS_FOR_REPEAT (REQUESTS > 1 && (ON(REG_4_IN_DOUBT) || in_doubt == NONE))
-#define IS_FORGOTTEN     (LOOKS_FOR_REPEAT && ON(REG_4_FOLLOWS) && has_follows && HISTORY_IS_FULL && \
-                          !REACHES_BACK_TO(FOLLOWS, REG_4_PAIR))
+#define IS_FORGOTTEN     (LOOKS_FOR_REPEAT && ON(REG_4_FOLLOWS) && has_follows && HISTORY_IS_FULL && !ENDS_WITH_FOLLOWS)
 /* Enough owners may have answered "no room". Without ACC-5 they could still have stored a repetition of the message. */
 #define MAY_BE_SHUT_OUT  (FULL && (ON(ACC_5) -> 3 - took : 3) >= (ON(REG_3_SHUT_OUT) -> 3 : 2))
 #define FORGET_BASES     last_sent = NONE; first_base = 0; last_base = 0

@@ -88,7 +88,7 @@ async def has_folder(call: Call, bucket: str, prefix: bytes) -> bool:
         with suppress(Denied):
             if prefix and await anext(listed(call, bucket, prefix, limit=1), None) is not None:
                 return True
-        await drive(call, bucket, fresh=not prefix)  # elsewhere, the listing has checked the cached record
+        await drive(call, bucket, fresh=not prefix)  # at the top, no listing has checked the cached record
         return not prefix or await has_entrance(call, bucket, prefix)
     return False
 

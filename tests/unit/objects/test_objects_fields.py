@@ -45,7 +45,7 @@ DECIDED: dict[Field[Any], tuple[object, tuple[bool, bool], bool]] = {
     fields.BY_HOLDER: (True, ANYWHERE, False),
     fields.PLACEHOLDER: (60, ANYWHERE, False),
     fields.ASIDE: ((b"k", "v"), ANYWHERE, False),
-    fields.HISTORY: (b"ids", ANYWHERE, False),
+    fields.HISTORY: (b"ids", NOT_AS_IT_IS, False),
 }
 RELEASED_FIELDS = list(DECIDED)[:20]
 RELEASED_HEAD = bytes.fromhex(

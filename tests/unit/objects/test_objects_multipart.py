@@ -308,7 +308,7 @@ def test_another_gateway_makes_the_object_of_a_dead_completion_after_a_few_write
         elif claimed_by == "0.34.0, after this version":
             await _write(it, range(20, 40))
             assert await rows.swap(record, record._replace(follows=b"%08d" % 39))
-        await _write(it, range(100, 110))
+        await _write(it, range(100, 100 + OP_IDS_KEPT - 2))
         head = await it.complete(part, by=it.b)
         assert await it.read() == CONTENT and fields.HISTORY.of(head.more) is None
 

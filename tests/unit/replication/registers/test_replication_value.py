@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -47,7 +49,29 @@ def test_a_value_remembers_its_last_sixteen_operations(changes: list[tuple[bytes
     if unheard not in history:
         assert names_operation(value, unheard) is (False if len(history) < OP_IDS_KEPT else None)
         assert names_operation(value, unheard, since=history[-1]) is False
-        assert names_operation(value, unheard, since=b"forgotten") in (False, None)
+        assert names_operation(value, unheard, since=b"dropped!") in (False, None)
+
+
+def _after(value: bytes, numbers: Iterable[int]) -> bytes:
+    for number in numbers:
+        value = wrap(b"", value, b"%08d" % number)
+    return value
+
+
+@given(st.integers(0, 20), st.integers(0, 20))
+def test_an_operation_is_certainly_absent_while_two_ids_of_the_earlier_value_remain(earlier, later) -> None:
+    since = _after(b"", range(earlier))
+    is_certain = earlier + later < OP_IDS_KEPT or later <= OP_IDS_KEPT - 2
+    found = names_operation(_after(since, range(100, 100 + later)), b"unheard!", since)
+    assert found is (False if is_certain else None)
+
+
+@pytest.mark.parametrize("repeated", [[15], [0, 1], [6, 7], [0, 15], [15, 14]])
+def test_late_repetitions_do_not_hide_that_an_operation_was_dropped(repeated: list[int]) -> None:
+    since = _after(b"", range(OP_IDS_KEPT))
+    dropped = _after(since, [99, *range(100, 100 + OP_IDS_KEPT), *repeated])
+    for later in range(OP_IDS_KEPT):
+        assert names_operation(_after(dropped, range(200, 200 + later)), b"%08d" % 99, since) is None
 
 
 @given(st.integers(0, 20), st.integers(0, 40), st.integers(0, 40))
