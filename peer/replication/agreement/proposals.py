@@ -39,8 +39,8 @@ from peer.replication import messages
 from peer.replication.agreement.epochs import Epochs, tag_of
 from peer.replication.ballot import NONE, BallotClock
 from peer.replication.env import Env
-from peer.replication.messages import Stale
-from peer.replication.quorum import Poll, Round, Send
+from peer.replication.messages import EpochPrepareOk, Stale
+from peer.replication.quorum import Owners, Poll, Round, Send
 from ring.changes import joint_of, same_owners
 from ring.epoch import Epoch
 
@@ -80,6 +80,22 @@ class _Plan:
         self.joint = joint  # in two steps
         self.fence = False  # complete another proposer's change in one step
         self.dead: set[bytes] = set()  # accepted values that can no longer be decided
+
+
+class _FenceRound(Poll[EpochPrepareOk]):
+    """Asks all members for a fence. The fenced ones refuse requests meanwhile, so it stops waiting after a refusal, or
+    once a member holds rows and a majority of the voters has answered (as EPOCH-2 needs)."""
+
+    def __init__(self, env: Env, send: Send, base: Epoch, ballot: bytes) -> None:
+        members = [member.id for member in base.members]
+        super().__init__(env, send, messages.EpochPrepare(tag_of(base), ballot, True), members, ROUND_S)
+        self._voters = Owners(base.voters())
+
+    def _settle(self) -> None:
+        super()._settle()
+        holds = any(reply.holds_rows for _, reply in self.oks)
+        if self.refusals or (holds and self._voters.majority({member for member, _ in self.oks})):
+            self._finish(False)
 
 
 class Proposals:
@@ -164,10 +180,15 @@ class Proposals:
         tag = tag_of(base)
         voters = set(base.voters())
         majority = len(voters) // 2 + 1
-        asked = [member.id for member in base.members] if fence else sorted(voters)
-        need = len(asked) if fence else majority
-        prepare = Round(self._env, self._send, messages.EpochPrepare(tag, ballot, fence), need, ROUND_S)
-        enough = await prepare.start(asked)
+        prepare: Round[EpochPrepareOk]
+        if fence:
+            prepare = _FenceRound(self._env, self._send, base, ballot)
+            enough = await prepare.run()
+        else:
+            prepare = Round(
+                self._env, self._send, messages.EpochPrepare(tag, ballot, False), majority, ROUND_S
+            )
+            enough = await prepare.start(sorted(voters))
         newer = prepare.refused(Stale)
         if newer and newer[0].tag > tag:
             # Another change won, and its announcement did not reach this peer.
@@ -182,7 +203,7 @@ class Proposals:
         if fence and (holds or not enough):
             heard = {member for member, _ in prepare.oks}
             if len(accepted) + len(voters - heard) < majority:
-                await self._release(asked, tag, ballot)
+                await self._release(base, ballot, heard)
             if holds and value:
                 plan.dead.add(value)
             if self._epochs.tag > tag:
@@ -203,11 +224,13 @@ class Proposals:
         await self._announce(base, Epoch.decode(value))
         return NONE
 
-    async def _release(self, members: list[str], tag: int, ballot: bytes) -> None:
-        """Ask members to release the fence that this ballot has raised (EPOCH-2). Members that do not get the message
-        stay fenced until the next epoch (`lift_fence`)."""
-        release = Round(self._env, self._send, messages.EpochRelease(tag, ballot), len(members), ROUND_S)
-        await release.start(members)
+    async def _release(self, base: Epoch, ballot: bytes, heard: set[str]) -> None:
+        """Ask all members to release the fence that this ballot has raised (EPOCH-2), and wait for those that were `heard`.
+        Members that do not get the message stay fenced until the next epoch (`lift_fence`)."""
+        message = messages.EpochRelease(tag_of(base), ballot)
+        silent = [member.id for member in base.members if member.id not in heard]
+        Poll(self._env, self._send, message, silent, ROUND_S).run()
+        await Poll(self._env, self._send, message, sorted(heard), ROUND_S).run()
 
     async def _announce(self, base: Epoch, epoch: Epoch) -> None:
         """Install a decided epoch here, and send it to every other member of `base` or `epoch`. Wait up to TELL_S for

@@ -14,7 +14,7 @@ import pytest
 from peer.errors import AtollError, StartupError, Unavailable, UnknownOutcome
 from peer.replication.agreement import epochs as epochs_module
 from peer.replication.agreement.epochs import tag_of
-from peer.replication.agreement.proposals import RingRefused, renumbered
+from peer.replication.agreement.proposals import ROUND_S, RingRefused, renumbered
 from peer.replication.ballot import NONE
 from peer.replication.keys import OBJECT, Space
 from peer.replication.messages import (
@@ -365,6 +365,21 @@ def test_a_join_into_a_ring_with_rows_is_joint_and_leaves_no_fence(holding: int)
         await c.put(b"w")
         assert await a.get() == b"w"
         assert world.now - start_s < 1.0
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("fault", ["cut off", "killed"])
+def test_a_member_that_is_down_does_not_prolong_the_fence_of_a_proposer_without_rows(fault: str) -> None:
+    """Goal: the proposer learns from the others that the ring holds rows, and goes on without waiting for the last."""
+
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        await b.plant(b"v", world.ballot())
+        world.silence(c) if fault == "cut off" else c.crash()
+        change = asyncio.ensure_future(a.replica.change_ring(partial(joined, member=member(9))))
+        await asyncio.sleep(ROUND_S / 2)
+        assert not a.replica.epochs.fenced and a.replica.epoch.kind == "joint"
+        await change
 
     simulate(scenario)
 
