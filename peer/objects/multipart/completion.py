@@ -12,6 +12,8 @@ COMPLETE-2  An upload is aborted during its completion only after the completion
     about a completion's change of the head refuses if it finds that operation.
 COMPLETE-3  The parts are read before the upload's row is claimed, and their chunks get references meanwhile. An ended
     upload loses its parts only after its row, so a claim that succeeds shows that none was missing for that reason.
+COMPLETE-4  If the head's history may have dropped a completion, nobody can tell whether it happened. Then the upload is
+    removed, because no later request could complete it either.
 
 A peer that works at a completion renews the upload's row every RENEW_S. If no peer has done so for STALE_S, parts and an
 abort are accepted again. If a peer was still at work, its client gets an error. So clocks do not decide what is stored.
@@ -23,13 +25,14 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import pairwise
 from typing import Final, NamedTuple, TypeVar
 
 from blake3 import blake3
 
 from peer.base.etag import etag_of_parts
-from peer.errors import AtollError, Corrupt, Invalid, Unavailable, UnknownOutcome
+from peer.errors import AtollError, Corrupt, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.objects import fields
 from peer.objects.callers import as_system
 from peer.objects.commit import Cancelled, CommitResult, HeadChange
@@ -56,6 +59,7 @@ from peer.objects.writes import Writes
 from peer.replication.ballot import counter_of
 from peer.replication.env import Env
 from peer.replication.registers.coordinator import Assign, Current, Forgotten, Keep
+from peer.replication.registers.turns import busy_key
 from peer.replication.replica import Replica
 
 RENEW_S: Final = 20.0
@@ -185,7 +189,7 @@ class Claim:
         """
         rows = self._rows(known)
         head = await _read_head(self._writes.replica, rows)
-        if head.names(_cancellation_id(rows.upload, self.record.tried)):
+        if head.names(_cancellation_id(rows.upload, self.record.tried)) and await rows.read() == self.record:
             raise Cancelled()  # moving `follows` past a cancellation could hide it (COMPLETE-2)
         moved = self.record.following(head.value)._replace(renewed=self._clock.next())
         if not await rows.swap(self.record, moved):
@@ -205,6 +209,15 @@ class Claim:
         if record is not None and self._is_same_completion(record):
             await rows.swap(record, record._replace(state=OPEN))
         return record is not None
+
+    async def give_up(self, known: Bucket) -> None:
+        """Remove the upload, and prevent its completion (COMPLETE-4). In the other order, a request could reopen it."""
+        rows = self._rows(known)
+        while (record := await rows.read()) is not None and self._is_same_completion(record):
+            await rows.swap(record, None)
+        await cancel(self._writes.replica, rows, self.record)
+        if record is None:
+            await rows.drop_parts()
 
     def _is_same_completion(self, record: UploadRecord) -> bool:
         return record.state == COMPLETING and record.tried == self.record.tried
@@ -245,6 +258,9 @@ class Completion:
             if not upload_exists:
                 return await self.writes.in_bucket(self.bucket, self._find_result)
             raise Unavailable("another peer took the completion over; try again") from None
+        except Forgotten:
+            await self.follow_up(self._claim.give_up)
+            return await self.writes.in_bucket(self.bucket, partial(self._find_result, absent=_given_up))
         except UnknownOutcome:
             raise
         except AtollError as error:
@@ -261,11 +277,11 @@ class Completion:
         with as_system():
             return await self.writes.in_bucket(self.bucket, act)
 
-    async def _find_result(self, known: Bucket) -> Head:
+    async def _find_result(self, known: Bucket, absent: Callable[[], NotFound] = no_such_upload) -> Head:
         """Return the object that another request has created from the upload."""
         made = await made_by(self.writes, known, self.key, self.upload)
         if made is None:
-            raise no_such_upload()
+            raise absent()
         return made
 
     def _rows(self, known: Bucket) -> UploadRows:
@@ -415,10 +431,12 @@ class Completion:
                 try:
                     return await self.writes.commit(self.bucket, self.key, change, attempts, known)
                 except Forgotten:
-                    if not claim.is_exclusive or replica.env.awake.now() >= turn.until_s:
+                    if not (
+                        claim.is_exclusive and await self.writes.in_bucket(self.bucket, claim.follow_newest)
+                    ):
                         raise
-                    if not await self.writes.in_bucket(self.bucket, claim.follow_newest):
-                        raise
+                    if replica.env.awake.now() >= turn.until_s:
+                        raise busy_key() from None
 
     def _compresses(self, known: Bucket) -> bool:
         return self.uploads.compresses(known, needs_key=bool(envelope_in(self._claim.record.more)))
@@ -469,6 +487,14 @@ class Completion:
         chunks = [listed[at : at + size] for at in range(0, len(listed), size)]
         names = [await self.uploads.store(chunk, attempt, back) for chunk in chunks]
         return fields.PART_LISTS.into(None, b"".join(names))
+
+
+def _given_up() -> NotFound:
+    return NotFound(
+        "the upload has ended: its key changed so often since an earlier try to complete it that the outcome is unknown;"
+        " read the key, and upload the file again if necessary",
+        code="NoSuchUpload",
+    )
 
 
 def _check_chunk_count(chunks: int, chunk_bytes: int) -> None:

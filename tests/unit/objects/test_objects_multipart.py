@@ -21,6 +21,7 @@ from peer.objects.heads import CHUNKS, ENABLED, PIECES, Head
 from peer.objects.multipart.completion import RENEW_S, Claim, Completion, cancel
 from peer.objects.multipart.parts import OPEN, UploadRows, upload_in
 from peer.replication.registers.coordinator import Forgotten
+from peer.replication.registers.turns import MAX_WAIT_S
 from peer.replication.value import OP_IDS_KEPT
 from tests.support.objects.uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
 from tests.support.objects.world import Body
@@ -287,7 +288,7 @@ def test_late_repeats_of_other_writes_do_not_let_a_completion_happen_twice(
         await it.complete(part)
         await _write(it, range(100, 100 + OP_IDS_KEPT))
         await _write(it, range(earlier - repeated, earlier))
-        assert type(await error_of(it.complete(part, by=it.b))) is Forgotten
+        assert (await error_of(it.complete(part, by=it.b))).code == "NoSuchUpload"
         assert await it.read() == b"%08d" % (earlier - 1)
 
     simulate(scenario)
@@ -299,9 +300,7 @@ def test_another_gateway_makes_the_object_of_a_dead_completion_after_a_few_write
         part = await it.put(1, CONTENT)
         await _write(it, range(20))
         await _claims_and_dies(it)
-        rows = UploadRows(
-            it.a._writes.replica, await it.a.buckets.find(BUCKET), KEY, upload_in(it.upload), None
-        )
+        rows = await _rows_of(it)
         record = await rows.read()
         if claimed_by == "0.34.0":
             assert await rows.swap(record, record._replace(more=None))
@@ -313,6 +312,49 @@ def test_another_gateway_makes_the_object_of_a_dead_completion_after_a_few_write
         assert await it.read() == CONTENT and fields.HISTORY.of(head.more) is None
 
     simulate(scenario)
+
+
+@pytest.mark.parametrize("was_made", [False, True])
+def test_a_completion_that_the_history_may_have_dropped_gets_a_final_answer(was_made: bool) -> None:
+    """Goal: the retry gets the version that was made, or an error that clients do not retry. The upload is gone."""
+
+    async def scenario(it: Uploading) -> None:
+        part = await it.put(1, CONTENT)
+        await _write(it, range(20))
+        rest = await _claims_and_dies(it)
+        made = await rest() if was_made else None
+        await _write(it, range(100, 120))
+        if made is not None:
+            assert (await it.complete(part, by=it.b)).version == made.version
+        else:
+            error = await error_of(it.complete(part, by=it.b))
+            assert error.code == "NoSuchUpload" and "upload the file again" in str(error)
+            assert isinstance(await error_of(rest()), AtollError)
+        assert await it.read() == b"%08d" % 119
+        rows = await _rows_of(it)
+        assert await rows.read() is None and await rows.parts(0, 1) == ([], False)
+
+    simulate(scenario, versioned=True)
+
+
+def test_a_completion_that_a_busy_key_starves_can_be_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(it: Uploading) -> None:
+        async def overtaken(*_: object) -> None:
+            await asyncio.sleep(MAX_WAIT_S / 2)
+            raise Forgotten("many other changes came first")
+
+        part = await it.put(1, CONTENT)
+        monkeypatch.setattr(it.a._writes, "commit", overtaken)
+        assert (await error_of(it.complete(part))).code == "SlowDown"
+        await _write(it, range(20))
+        await it.complete(part, by=it.b)
+        assert await it.read() == CONTENT
+
+    simulate(scenario)
+
+
+async def _rows_of(it: Uploading) -> UploadRows:
+    return it.a.multipart._rows(await it.a.buckets.find(BUCKET), KEY, upload_in(it.upload))
 
 
 async def _write(it: Uploading, numbers: range) -> None:
