@@ -147,7 +147,8 @@ class Buckets:
         """Read an active bucket from its register. A `tenant` of None matches any."""
         check_bucket_name(name)
         for _ in range(MAX_CHANGES):
-            bucket = await self._read(name)
+            if (bucket := await self._read(name)) is None:
+                self.forget(name)
             if bucket is not None and tenant not in (None, bucket.tenant):
                 bucket = None
             if bucket is not None and bucket.state == DELETING:

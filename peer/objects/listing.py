@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from peer.objects.callers import JUDGED
 from peer.objects.heads import DELETE_MARKER, Bucket, Head
-from peer.objects.pages import PageBuilder, settle_heads
+from peer.objects.pages import PageBuilder, first_key, settle_heads
 from peer.objects.store import Objects
 from peer.replication.registers.seek import FOLDER
 from peer.replication.replica import Replica
@@ -41,7 +41,7 @@ async def list_objects(
     async def page(known: Bucket) -> Listing:
         builder: PageBuilder[tuple[bytes, Head]] = PageBuilder(replica.env, prefix, delimiter, limit)
         space = known.objects(replica.epoch.partition_power)
-        start = builder.begin(after)
+        start = await first_key(replica, known, builder, after)
         if start is not None and delimiter and (lone := _lone_keys_below(prefix)):
             for key in lone:
                 head = await objects.current(known, key) if key >= start else None

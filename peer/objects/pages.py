@@ -17,6 +17,7 @@ from peer.objects.names import MAX_KEY_BYTES
 from peer.replication.env import Env
 from peer.replication.keys import prefix_end
 from peer.replication.registers.seek import View
+from peer.replication.replica import Replica
 from peer.replication.value import REMOVING
 
 MAX_LIMIT = 1000
@@ -137,6 +138,14 @@ class PageBuilder(Generic[E]):
             return None
         at = key.find(self._delimiter, len(self._prefix))
         return None if at < 0 else key[: at + len(self._delimiter)]
+
+
+async def first_key(replica: Replica, known: Bucket, page: PageBuilder[Any], after: bytes) -> bytes | None:
+    """`page.begin`. If the page needs no scan, one row is read, because only owners notice an outdated record."""
+    if (start := page.begin(after)) is None:
+        row = known.objects(replica.epoch.partition_power).row_key(b"")
+        await replica.registers.read(row, gate=known.generation)
+    return start
 
 
 async def settle_heads(

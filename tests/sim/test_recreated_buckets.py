@@ -114,8 +114,58 @@ def test_a_webdav_listing_shows_only_the_locks_of_the_new_bucket(path, depth, lo
         assert (answer.status, b"activelock" in answer.body) == (207, locked == "new")
 
 
-def test_a_deleted_bucket_is_no_drive_at_a_peer_that_has_cached_it():
+@pytest.mark.parametrize("method", ["PROPFIND", "LOCK"])
+def test_a_deleted_bucket_is_no_drive_at_a_peer_that_has_cached_it(method):
     with closing(InsideDav(peers=3)) as dav:
         assert dav.ask("PROPFIND", "box/", at=1, depth="0").status == 207
         dav.run(dav.objects.buckets.delete("box"))
-        assert dav.ask("PROPFIND", "box/", at=1, depth="0").status == 404
+        answer = dav.ask(method, "box/", lockinfo() if method == "LOCK" else b"", at=1, depth="0")
+        assert answer.status == 404
+
+
+@pytest.mark.parametrize("is_created_again", [False, True])
+def test_a_folder_is_shared_only_in_the_present_bucket(is_created_again):
+    with closing(InsideDav(peers=3)) as dav:
+        assert dav.ask("GET", "box/a", at=1).status == 404
+        dav.run(dav.objects.buckets.delete("box"))
+        present = [dav.bucket("box").id] if is_created_again else []
+        share = json.dumps({"bucket": "box", "prefix": "d/"}).encode()
+        answer = dav.ask("POST", "/v1/shares", share, at=1, content_type="application/json")
+        assert answer.status == (201 if is_created_again else 404)
+        assert [link.bucket_id for link in dav.run(dav.accounts.links.of(dav.ann.id))] == present
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "list-type=2&max-keys=0",
+        "list-type=2&prefix=a&start-after=b",
+        "versions&max-keys=0",
+        "uploads&max-uploads=0",
+    ],
+)
+def test_a_listing_that_needs_no_scan_notices_that_its_bucket_is_gone(query):
+    with closing(InsideDav(peers=3)) as dav:
+        dav.s3.ask("PUT", "/own")
+        assert dav.s3.ask("GET", f"/own?{query}").status == 200
+        dav.run(dav.contexts[1].objects.buckets.delete("own"))
+        assert dav.s3.ask("GET", f"/own?{query}").status == 404
+
+
+def test_a_cors_rule_of_the_former_bucket_allows_no_page_to_read_the_new_one():
+    rule = "<CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule>"
+    with closing(InsideDav(peers=3)) as dav:
+
+        def is_allowed() -> bool:
+            return (
+                "access-control-allow-origin"
+                in dav.s3.ask("GET", "/own", {"origin": "http://a.test"}).headers
+            )
+
+        dav.s3.ask("PUT", "/own")
+        dav.s3.ask("PUT", "/own?cors", body=f"<CORSConfiguration>{rule}</CORSConfiguration>".encode())
+        assert is_allowed()
+        other = dav.contexts[1].objects.buckets
+        dav.run(other.delete("own"))
+        dav.run(other.create("own", shards=1))
+        assert not is_allowed()

@@ -89,9 +89,9 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
                 "the file is encrypted with a key of its client (SSE-C), which Atoll does not keep, so nobody could open"
                 " it; share a copy that is stored without such a key"
             )
-    target = LinkTarget(
-        await permit.objects.buckets.find(spec.bucket), name, spec.key is None, spec.version or ""
-    )
+    is_folder = spec.key is None  # then nothing was read that would have shown an outdated record
+    bucket = await permit.objects.buckets.find(spec.bucket, fresh=is_folder)
+    target = LinkTarget(bucket, name, is_folder, spec.version or "")
     if target.bucket.tenant != call.principal.caller.tenant:
         raise Denied("what is shared with you cannot be passed on; ask its owner to share it")
     if spec.is_for_people:

@@ -45,7 +45,7 @@ from peer.objects.multipart.parts import (
     upload_in,
 )
 from peer.objects.names import check_key
-from peer.objects.pages import MAX_LIMIT, PageBuilder, Position
+from peer.objects.pages import MAX_LIMIT, PageBuilder, Position, first_key
 from peer.objects.upload import (
     Body,
     CustomerBody,
@@ -339,7 +339,7 @@ class Multipart:
         shows: Callable[[bytes], bool] | None,
     ) -> None:
         space = known.uploads(self._writes.power)
-        first = page.begin(after_key)
+        first = await first_key(self._replica, known, page, after_key)
         start = None if first is None else first_column(first)
         if after_upload and page.lists(after_key):
             start = escaped(after_key) + _place_of(after_upload) + b"\0"
@@ -395,8 +395,8 @@ class Multipart:
         `least_bytes`: the minimum size of every part but the last. `own` replaces the upload's user metadata. Without
         the SSE-C key `customer`, the parts' checksums are neither compared nor shown to `seal`.
 
-        After an error the upload stays. After UnknownOutcome the object may exist, and the upload refuses parts and
-        aborts for up to `completion.STALE_S`.
+        After an error the upload stays, except for COMPLETE-4. After UnknownOutcome the object may exist, and the upload
+        refuses parts and aborts for up to `completion.STALE_S`.
         """
         place = upload_in(upload)
         completion = Completion(

@@ -16,7 +16,7 @@ from operator import attrgetter
 
 from peer.errors import invalid_argument
 from peer.objects.heads import NEVER, NULL, Bucket, Head, place_in, version_at
-from peer.objects.pages import Current, PageBuilder, Position, settle_heads
+from peer.objects.pages import Current, PageBuilder, Position, first_key, settle_heads
 from peer.objects.versions.history import column_of
 from peer.replication.ballot import NONE
 from peer.replication.keys import Space, escaped, first_column, prefix_end, unescaped
@@ -56,7 +56,7 @@ class VersionLister:
         delimiter: bytes,
         limit: int,
     ) -> None:
-        self._env = replica.env
+        self._replica = replica
         self._scans = replica.scans
         self._known = known
         self._current = current
@@ -68,7 +68,7 @@ class VersionLister:
         """Return the page after this version of `after_key`, or after the whole key if `after_version` is "". If it is
         "null" and the null version is gone, the key is listed from its newest version."""
         page = self._page
-        start = page.begin(after_key)
+        start = await first_key(self._replica, self._known, page, after_key)
         if after_version and page.lists(after_key):
             await self._list_key(after_key, await self._current(self._known, after_key), after_version)
             start = page.resume(after_key)
@@ -85,7 +85,7 @@ class VersionLister:
         """List the next keys from `start` on. Return where to continue; None if the page ends."""
         page, known = self._page, self._known
         scan = await self._scan(self._heads, start, page.end)
-        settled = await settle_heads(self._env, scan.entries, known, self._current)
+        settled = await settle_heads(self._replica.env, scan.entries, known, self._current)
         witnesses = {key for key, payload in scan.entries if payload == FOLDER}
         heads = {
             key: settled[key] if key in settled else Head.decode(payload)

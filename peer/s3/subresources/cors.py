@@ -28,25 +28,18 @@ VARY = f"Origin, {REQUEST_HEADERS}, {REQUEST_METHOD}"
 # --- responses to browsers
 
 
-async def headers_for(
-    context: S3Context, bucket: str, headers: Headers, method: str, *, is_preflight: bool = False
-) -> dict[str, str]:
+async def headers_for(context: S3Context, bucket: str, headers: Headers, method: str) -> dict[str, str]:
     """Return the CORS headers of an answer; {} without an Origin or a bucket, if no rule of the bucket matches, or if
     the origin or the requested headers are not printable ASCII. Access-Control-Request-Method, if present, replaces
-    `method`. A preflight never uses cached rules. Raises NotFound or Unavailable."""
+    `method`. Raises NotFound or Unavailable."""
     origin, requested = headers.get("Origin", ""), headers.get(REQUEST_HEADERS, "")
     if not origin or not bucket or not _VISIBLE.fullmatch(origin + requested):
         return {}
     names = [name for part in requested.split(",") if (name := part.strip())]
     method = headers.get(REQUEST_METHOD, method)
-    for fresh in (True,) if is_preflight else (False, True):  # cached rules may be outdated
-        _, rights = await context.gate.look(bucket, fresh=fresh)
-        matching = (
-            entry for entry in load(rights.get(NAME, "[]")).rules if entry.fits(origin, method, names)
-        )
-        if (rule := next(matching, None)) is not None:
-            break
-    else:
+    _, rights = await context.gate.look(bucket, fresh=True)  # a cached rule may have been removed
+    rule = next((one for one in load(rights.get(NAME, "[]")).rules if one.fits(origin, method, names)), None)
+    if rule is None:
         return {}
     everybody = "*" in rule.origins
     cors_headers = {
@@ -68,7 +61,7 @@ async def preflight(context: S3Context, bucket: str, headers: Headers) -> web.Re
         raise S3Error(
             "BadRequest", f"Insufficient information. Origin and {REQUEST_METHOD} request headers needed."
         )
-    cors_headers = await headers_for(context, bucket, headers, "", is_preflight=True)
+    cors_headers = await headers_for(context, bucket, headers, "")
     if not cors_headers:
         raise S3Error("AccessForbidden")
     return web.Response(headers=cors_headers)
