@@ -60,6 +60,19 @@ def test_what_is_left_of_a_deleted_object_is_not_missing() -> None:
     simulate(scenario, 5, "3+2")
 
 
+def test_a_simulated_peer_still_counts_a_quarantined_fragment_after_a_restart() -> None:
+    async def scenario(cluster: Repairing) -> None:
+        (name,) = await cluster.fill(1)
+        for peer in cluster.peers[1:]:
+            cluster.rot(peer, name)
+        await cluster.run_pass(peer, "scrub")
+        await cluster.stop(peer)
+        await cluster.start(peer)
+        assert cluster.healing(peer).info()["damaged"] == 1
+
+    simulate(scenario)
+
+
 @pytest.mark.parametrize("code", ["2+1", pytest.param("off", marks=pytest.mark.slow)])
 def test_the_log_names_the_object_of_a_lost_chunk_once(code: str, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(cluster: Repairing) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -19,7 +20,7 @@ from peer.objects.references import NAMING
 from peer.objects.store import Objects
 from peer.replication.ballot import NONE
 from peer.replication.chunks.coordinator import Chunks
-from peer.replication.chunks.rows import named_extents
+from peer.replication.chunks.rows import BOTH, Tables, named_extents
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.garbage.attempts import Attempts
 from peer.replication.garbage.walk import WalkLimits
@@ -83,14 +84,21 @@ class Store:
         self.peer, self._margins = peer, margins
         self._timekeeper = Timekeeper(replica, rows) if options.compares_clocks else None
         self.adopting = is_adopting(rows)
-        named = list(named_extents(rows))
-        self.files = SimExtents(peer, [extent for _, extent in named])
+        damaged = Counter[Tables]()
+        named = [
+            extent
+            for kind in BOTH
+            for _, extent in named_extents(rows, partial(damaged.update, [kind]), kinds=[kind])
+        ]
+        self.files = SimExtents(peer, named)
         self.pool = BufferPool(16, name="client", chunk_bytes=4096)
         replica_pool = BufferPool(64, name="replica", chunk_bytes=4096)
         bulk = SimBulk(peer, replica_pool)
         hints = Hints(env, rows, 1 << 40)
         peer.hints = hints
         store = ChunkStore(env, rows, self.files, replica, replica_pool, hints)
+        for one in (store, store.fragments):
+            one.damaged = damaged[one.tables]  # as a real start counts them
         self.chunks = Chunks(env, replica, store, bulk, self.pool, replica_pool)
         self.pools = self.pool, replica_pool, *self.chunks.fragments.pools
         bulk.listen(store)
