@@ -120,7 +120,7 @@ def reaches_back_to(value: bytes, base: bytes) -> bool:
 
 
 def _ends_within(ids: list[bytes], other: list[bytes]) -> bool:
-    return len(ids) == OP_IDS_KEPT and tuple(ids[-2:]) in pairwise(other)
+    return len(ids) == OP_IDS_KEPT and (ids[-2], ids[-1]) in pairwise(other)
 
 
 def last_operations(value: bytes) -> bytes:
