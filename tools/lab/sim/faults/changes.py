@@ -182,12 +182,13 @@ class RingFaults(Striking):
 
     async def _let_go(self, peer: SimPeer, word: str, replace: bool = False) -> None:
         """Crash the peer, request its removal until the ring no longer contains it, and drop its machine from the
-        cluster. With `replace`, or after a failed request, a new machine takes its place. Any change that is not final
-        after PATIENCE_S is aborted. Meanwhile `wrong_disk` names the peer, so that no other machine is lost. `word` is
-        the event for the story."""
+        cluster. With `replace`, or after a failed request, a new machine takes its place. A change that is not final in
+        time is aborted. Meanwhile `wrong_disk` names the peer, so that no other machine is lost. `word` is the event for
+        the story."""
         self.wrong_disk = peer.name
         peer.crash()
         other: SimPeer | None = None
+        patience_s = PATIENCE_S
         while not peer.removed:
             if other is not None:
                 self._put_back(other)
@@ -199,8 +200,9 @@ class RingFaults(Striking):
                 self._put_back(other)  # it may have stopped during that request
                 if not (other.running or other.removed):
                     other.start()
-            await self._whole()
+            await self.until(lambda: self.cluster.whole, patience_s)
             if not self.cluster.whole:
+                patience_s += PATIENCE_S  # over slow lines, every try may need longer than the first had
                 await self.change(lambda base: aborted(base) if base.kind == "joint" else base)
             peer.removed = self.cluster.is_out(peer)
         if other is not None:
