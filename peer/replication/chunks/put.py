@@ -62,6 +62,7 @@ class Put:
         self._copy = copy  # a copy of the bytes, if they are sent in messages
         self._owners = owners = shared.owners_of(name)
         self._fallbacks: list[str] = []  # not asked yet
+        self._skipped: list[str] = []  # owners that seemed unreachable, and are the last resort
         self._quorum = shared.quorum(name)
         self._stored_on: dict[str, str] = {}  # member that has the chunk -> slot
         self._has_quorum = False
@@ -95,7 +96,7 @@ class Put:
         silent = {owner for owner in self._owners if owner != shared.me and shared.stragglers.avoided(owner)}
         self._begin(silent)
         timers: list[Cancellable] = []
-        if self._fallbacks:
+        if self._fallbacks or self._skipped:
             timers.append(Patience(shared.load, FALLBACK_S, self._pending.keys, self._replace_late))
             if not shared.ring.degraded.isdisjoint(self._owners):
                 timers.append(shared.env.call_later(DEGRADED_FALLBACK_S, self._replace_degraded))
@@ -149,6 +150,7 @@ class Put:
                 skipped.clear()
         for owner in self._owners:
             if owner in skipped:
+                self._skipped.append(owner)
                 self._answered(owner, Unavailable("it does not answer"))
             elif owner == shared.me and self._can_skip_own_copy(owner):
                 self._held_back = True
@@ -251,7 +253,7 @@ class Put:
         self._count(member, error)
         if self._receipt is not None:
             self._receipt.waits_for(self._pending)
-        if member in self._needs_buffer:
+        if member in self._needs_buffer and member not in self._pending:
             self._release_for(member)  # last, so that a fallback can take its place
 
     def _count(self, member: str, error: AtollError | None) -> None:
@@ -293,6 +295,8 @@ class Put:
         expected.pop(self._shared.me, None)
         if self._held_back and not self._quorum.is_met(expected):
             self._decide_own_copy(wanted=True)
+        if not self._quorum.is_met(self._stored_on | self._pending):
+            self._ask_skipped()
         if not self._quorum.is_met(self._stored_on | self._pending) and not self._future.done():
             self._future.set_result(False)
 
@@ -313,11 +317,10 @@ class Put:
     def _ask_fallback(self, slot: str, expected: Collection[str]) -> bool:
         """Try to ask a fallback for `slot`. It must be in a new zone if the `expected` members span too few."""
         candidates, quorum = self._fallbacks, self._quorum
-        has_bytes = self._copy or (self._lease is not None and self._lease.held)
         if not quorum.is_spread(expected):
             zones = quorum.counted_zones(expected)
             candidates = [member for member in candidates if quorum.zone_of[member] not in zones]
-        if not candidates or not has_bytes or self._cancelled:
+        if not candidates or not self._has_bytes or self._cancelled:
             return False
         member = min(candidates, key=partial(self._rank, slot))
         self._fallbacks.remove(member)
@@ -326,6 +329,19 @@ class Put:
         self._shared.counts["fallbacks"] += 1
         self._add_ref(member)
         return True
+
+    @property
+    def _has_bytes(self) -> bool:
+        return bool(self._copy) or (self._lease is not None and self._lease.held)
+
+    def _ask_skipped(self) -> None:
+        """Ask the owners that were skipped, now that no fallback can help. They may have recovered, or never have failed."""
+        while self._skipped and self._has_bytes and not self._future.done():
+            owner = self._skipped.pop()
+            self._failures = [failure for failure in self._failures if failure[0] != owner]
+            self._pending[owner] = owner
+            self._needs_buffer.add(owner)
+            self._add_ref(owner)
 
     def _rank(self, slot: str, fallback: str) -> tuple[bool, ...]:
         """The sort key of a fallback. Avoid a zone in which another fallback is being tried. The owner's zone keeps the
@@ -361,8 +377,8 @@ class Put:
         for slot in sorted(set(late.values())):
             expected = {*self._stored_on, *self._pending.keys() - late}
             is_covered = slot in self._stored_on.values() and self._quorum.is_spread(expected)
-            if not is_covered and not self._future.done():
-                self._ask_fallback(slot, expected)
+            if not is_covered and not self._future.done() and not self._ask_fallback(slot, expected):
+                self._ask_skipped()
 
     def _replace_degraded(self) -> None:
         degraded = self._shared.ring.degraded

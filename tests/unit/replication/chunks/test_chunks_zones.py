@@ -312,6 +312,35 @@ def test_owners_that_were_silent_are_tried_if_no_other_machine_can_stand_in() ->
     simulate_stores(scenario, 6, disks=2)
 
 
+@BYTES
+@pytest.mark.parametrize("put", [Store.put, put_in_window])
+@pytest.mark.parametrize("fault", ["cut off", "killed"])
+def test_an_owner_that_was_silent_is_tried_when_the_only_other_machine_fails(data, put, fault) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
+        a, b, c = machines(stores, data)
+        a[0].chunks._shared.stragglers.late(b[0].peer.id)
+        for store in (b[1], *c):
+            world.silence(store.peer) if fault == "cut off" else store.peer.crash()
+        await put(a[0], data)
+        assert b[0] in holders(stores, data)
+
+    simulate_stores(scenario, 6, disks=2)
+
+
+@BYTES
+def test_owners_that_were_all_silent_are_tried_if_one_fallback_is_too_few(data: bytes) -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
+        *owners, other = owners_first(stores, name_of(data))
+        for store in owners:
+            other.chunks._shared.stragglers.late(store.peer.id)
+        for store in owners[:2]:
+            store.peer.crash()
+        await other.put(data)
+        assert holders(stores, data) == {owners[2], other}
+
+    simulate_stores(scenario, 4)
+
+
 def test_a_fallback_keeps_the_only_copy_on_a_second_machine() -> None:
     async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, c = machines(stores, LARGE)
