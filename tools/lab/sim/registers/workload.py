@@ -98,6 +98,8 @@ class Workload:
         self._raising = False
         self._last_seen: dict[str, str] = {}
         self._values = 0
+        self.patience_s = 8.0
+        """How long a client waits for the answer to an operation, unless the caller says otherwise."""
 
     async def open_gates(self) -> None:
         """Raise every gate to the next generation, as the object layer does when it creates a bucket or changes its
@@ -175,7 +177,7 @@ class Workload:
         key: str,
         *,
         expect: str | None = None,
-        patience_s: float = 8.0,
+        patience_s: float | None = None,
         generation: int | None = None,
     ) -> Op:
         """Run one operation on one key through one peer, record it in the history, and return it. An AtollError becomes
@@ -203,7 +205,7 @@ class Workload:
             else:
                 judge = judge_of(kind, value or "", expect, self.rng.random() < SIDE_SHARE)
                 work = lambda: registers.change(row_key, judge, gate=gate)  # noqa: E731
-            current = await peer.request(work, patience_s)
+            current = await peer.request(work, patience_s or self.patience_s)
             if kind == linear.GET:
                 output = self._found(key, current, with_side)
                 outcome = linear.OK if output is not None else linear.ABSENT
