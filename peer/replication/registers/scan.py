@@ -240,6 +240,7 @@ class _Shard:
     owners: Owners
     order: list[str]  # the owners, in the order to ask them
     asked: int  # owners in `order` that were asked in the first round
+    answered: int = 0  # those of them that have answered
     has_failure: bool = False  # if set, the first round does not wait for an owner that may be frozen
     rows: ShardRows | None = None
     digests: list[ShardDigest] = field(default_factory=list)
@@ -271,7 +272,9 @@ class _Request:
         for shard, answer in zip(self.batch, self.round.reply.items, strict=True):
             if self.second:
                 shard.answers[self.member] = ShardRows.of(answer)
-            elif self.mode == DIGEST:
+                continue
+            shard.answered += 1
+            if self.mode == DIGEST:
                 shard.digests.append(ShardDigest.of(answer))
             elif shard.rows is None:  # otherwise another owner has answered first
                 shard.rows = ShardRows.of(answer)
@@ -432,7 +435,8 @@ class Scans:
                     hedges.setdefault((shard.order[shard.asked], request.mode), []).append(shard)
                     shard.asked += 1
         requests += self._ask_all(hedges, query)
-        await self._gather(requests, shards, lambda shard: shard.has_failure or self._is_complete(shard))
+        # A majority may have sent only digests, or only rows. The second round is then quicker than an owner that hangs.
+        await self._gather(requests, shards, lambda shard: shard.has_failure or shard.answered >= shard.need)
 
     async def _second_round(self, shards: list[_Shard], query: _Range) -> None:
         """Ask every owner of the doubtful shards for rows. If all answer, few differences need a read. So wait briefly

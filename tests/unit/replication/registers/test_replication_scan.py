@@ -400,6 +400,23 @@ def test_the_late_answer_of_a_slow_owner_is_used_if_no_other_is_left() -> None:
     simulate(scenario)
 
 
+@pytest.mark.parametrize("which", [1, 2, 3])
+def test_a_page_does_not_wait_for_a_hung_owner_once_a_slow_majority_has_answered(which: int) -> None:
+    """Goal: if all owners are late, the majority that answers may have sent only digests, or only rows. The page then asks
+    again, and does not wait for the owner that is alive but never answers."""
+    space = Space(SYSTEM, b"scanning", 16, POWER)
+
+    async def scenario(world: SimPeers, *peers: Peer) -> None:
+        await put(peers[0], b"key", space=space)
+        await asyncio.sleep(0.1)
+        with world.late(2 * HEDGE_S, SCAN), world.lost(SCAN, to=peers[which]):
+            begun_s = world.now
+            assert await listing(peers[0], space=space) == [b"key"]
+            assert world.now - begun_s < scan.SCAN_S
+
+    simulate(scenario, peers=4)
+
+
 def test_listings_are_complete_with_more_peers_than_replicas() -> None:
     """Goal (SCAN-3): in a ring with more peers than replicas, every peer returns complete listings."""
     space = Space(SYSTEM, b"scanning", 16, POWER)
