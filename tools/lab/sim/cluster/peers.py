@@ -414,9 +414,11 @@ class Cluster:
         self, most_s: float, excused: Callable[[SimPeer], bool] = lambda _: False
     ) -> bool:
         """After the faults, wait until the ring is final and all peers serve that are not `excused`. After `most_s`, add
-        a failure and return False."""
-        until_s = self.loop.time() + most_s
+        a failure and return False. Peers join one after another, so that time begins anew whenever the ring grows."""
+        largest, until_s = 0, self.loop.time() + most_s
         while True:
+            if (epoch := self.newest()) is not None and len(epoch.everybody) > largest:
+                largest, until_s = len(epoch.everybody), self.loop.time() + most_s
             expected = (peer for peer in self.peers if not excused(peer))
             down = [f"{peer.name} ({peer.refused or 'starting'})" for peer in expected if not peer.serving]
             if not down and self.whole:
@@ -424,7 +426,7 @@ class Cluster:
             await asyncio.sleep(0.1)
             if self.loop.time() > until_s:
                 late = ", ".join(down) or "the ring"
-                self.failures.append(f"not serving {most_s:.0f} s after the last fault: {late}")
+                self.failures.append(f"not serving {most_s:.0f} s after the last fault or join: {late}")
                 return False
 
     async def found(self) -> None:
