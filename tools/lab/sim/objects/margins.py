@@ -143,8 +143,9 @@ class Margins:
         return window
 
     def _note(self, peer: SimPeer, names: Iterable[bytes], attempt: bytes, epoch: Epoch) -> None:
-        """`epoch` was in force when the peer began to store these chunks."""
+        """`epoch` was in force when the peer began to store these chunks. A paused peer may have missed its end."""
         is_same = peer.replica is not None and peer.replica.epoch is epoch
+        is_same = is_same and self._cluster.epoch.order == epoch.order
         for name in names:
             self.acknowledged[name, attempt] = peer, peer.starts, self._cluster.loop.time()
             if attempt not in self._dead:
