@@ -79,6 +79,7 @@ class SimPeer(ReplicaMachine):
         self.member = replace(member(index), zone=zone)
         self.refused = ""
         self.eviction: Eviction | None = None
+        self.awaits_admission = False
         self.removed = False  # removed from the ring for good
         self.evicted = False  # removed automatically, while it was dead
         # It once ran on an old copy of its disk, so others may refuse it on the right one, too.
@@ -132,7 +133,9 @@ class SimPeer(ReplicaMachine):
             self.removed, self.evicted = True, not asked
             return self.stop("removed from the ring while it was away")
         while replica.epochs.current is None:
+            self.awaits_admission = True
             await self._join(env, replica)
+        self.awaits_admission = False
         try:
             await replica.confirm()
         except Amnesia as error:
