@@ -27,15 +27,18 @@ from peer.objects.callers import as_system
 from peer.objects.conditions import Conditions
 from peer.objects.lifecycle.rules import SETTING, Lifecycle
 from peer.objects.notifications import RULES, stored
+from peer.replication.chunks import coordinator
 from peer.replication.chunks import put as chunk_put
 from peer.replication.chunks.store import SMALL_BYTES
 from peer.replication.healing import chunksync
+from ring.code import LEAST_BYTES
 from ring.hashing import partition_of
 from ring.members import LEAVING
 from tools.lab.sim import limits
 from tools.lab.sim.cluster.belief import Belief
 from tools.lab.sim.cluster.first_ring import PARTITION_POWER, REPLICAS
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
+from tools.lab.sim.faults import codes
 from tools.lab.sim.faults.lagging import lag_in_turns
 from tools.lab.sim.faults.minority import MinorityNemesis
 from tools.lab.sim.faults.nemesis import CHUNK_FAULTS, CLOCK_FAULTS, FAULTS, Climate, Nemesis
@@ -249,12 +252,15 @@ class ObjectWorld(ObjectRun):
         small_bytes = (
             SMALL_BYTES * CHUNK_BYTES // DEFAULT_CHUNK_BYTES if self.cluster.network.lines else SMALL_BYTES
         )
+        # A read looks for the fragments of a former code only if the chunk is long enough to have been coded.
+        least_bytes = codes.LEAST_BYTES if self.cluster.coding else LEAST_BYTES
         many, sample = (2, 1) if self.options.samples_heads else (chunksync.MANY, chunksync.SAMPLE)
         with (
             as_system(),
             limits.shrunk(self.limits, self.reached, self.story),
             patch.object(os, "urandom", self.stream("encryption keys").randbytes),
             patch.object(chunk_put, "SMALL_BYTES", small_bytes),
+            patch.object(coordinator, "LEAST_BYTES", least_bytes),
             patch.multiple(chunksync, MANY=many, SAMPLE=sample),
         ):
             self.simulate(self._main())
