@@ -151,8 +151,9 @@ class World(Run):
         """
         if not await self.cluster.until_serving(HEAL_S, _is_shut_out):
             return
-        members = [peer for peer in self.cluster.members() if not _is_shut_out(peer)]
         await asyncio.sleep(6.0)  # longer than any deadline and any delayed message
+        # A removal that began during the faults may have ended meanwhile.
+        members = [peer for peer in self.cluster.members() if not _is_shut_out(peer)]
         for peer in members:
             for key in self.workload.keys:
                 op = await self.workload.operate("final", peer, linear.GET, key)
