@@ -18,6 +18,7 @@ from peer.replication.fragments.names import COPY
 from peer.replication.healing.coder import misplaced, worker
 from peer.replication.healing.coder.forms import form_of
 from peer.replication.messages import ADD_FRAGMENT_REFS, CODED, LOCATE
+from peer.replication.selection import SILENT_S
 from ring.changes import drained, removed
 from ring.epoch import Epoch
 from tests.support.effort import only
@@ -210,6 +211,22 @@ def test_a_paused_coder_only_counts_and_a_limited_one_keeps_its_pace() -> None:
         assert 3 * sum(one["data_bytes"] for one in told) == 2 * sum(one["moving_bytes"] for one in told) > 0
 
     coding(scenario)
+
+
+def test_fragments_of_a_code_that_was_switched_off_are_read_without_waiting_for_a_hung_owner() -> None:
+    async def scenario(c: Coding) -> None:
+        await c.set_code("2+1")
+        name = await c.put()
+        await c.in_form()
+        await c.pause()
+        await c.set_code("off")
+        reader, hung, _ = c.peers
+        hung.pause()
+        async with asyncio.timeout(SILENT_S / 2):
+            await c.on(reader, lambda store: store.chunks.load(name, CHUNK_BYTES))
+
+    with patch("peer.replication.chunks.coordinator.LEAST_BYTES", LEAST_BYTES):
+        coding(scenario)
 
 
 # --- races
