@@ -45,8 +45,9 @@ USERS = {
 FILES = ("s3tests/functional/test_s3.py", "s3tests/functional/test_headers.py")
 WITHOUT_KMS = "not sse-kms"
 """Leaves out the parameters that need a KMS, so that the other runs of their tests count."""
-DAY_S = 4
-"""How many seconds a day of lifecycle rules lasts."""
+DAY_S, PEERS_DAY_MS = 5, 4250
+"""How long a day of lifecycle rules lasts for the suite, and for the peers. These round an expiry up to midnight, which
+the suite does not allow for. So two of their days and a pass must end within two of its days, but five not within four."""
 FAILED, PASSED, SKIPPED = "failed", "passed", "skipped"
 """Results. If a test runs several times, the first one in this (alphabetical) order counts."""
 
@@ -205,8 +206,8 @@ def main() -> None:
         master = place / "master"
         master.write_text(secrets.token_hex(32))  # so all buckets are encrypted
         options = {
-            "ATOLL_LIFECYCLE_DAY": f"{DAY_S}s",
-            "ATOLL_UPKEEP_EVERY": "1s",
+            "ATOLL_LIFECYCLE_DAY": f"{PEERS_DAY_MS}ms",
+            "ATOLL_UPKEEP_EVERY": "500ms",
             "ATOLL_ENCRYPTION_KEY_FILE": str(master),
         }
         with (
