@@ -32,6 +32,8 @@ CHUNKS_PER_STEP = 64
 MAX_REFERENCES = 1_000
 """Limits the references to one chunk that owners compare in one message."""
 MAX_ORPHANS = 100_000
+EXTRA_DUE = 1_000
+"""A full queue still takes this many chunks that are due at once, because status reports a damaged one until it is gone."""
 MAX_OFFERED = 1_000
 """An owner with this many waiting hints is offered no further chunk."""
 RETRY_S = 30.0
@@ -107,7 +109,7 @@ class Orphans:
         due_s = self._env.now() + after_s
         queued_s = self._queued.get(chunk)
         if queued_s is None:
-            if len(self._queued) >= MAX_ORPHANS:
+            if len(self._queued) - (0 if after_s else EXTRA_DUE) >= MAX_ORPHANS:
                 self.counts["forgotten"] += 1  # the walk finds it
                 return
         elif after_s > 0.0 or due_s >= queued_s:

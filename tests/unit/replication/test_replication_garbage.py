@@ -241,9 +241,13 @@ def test_a_chunk_that_loses_its_last_reference_again_gets_a_new_grace_period() -
     simulate_stores(scenario, 1)
 
 
-def test_a_damaged_unreferenced_chunk_is_removed_without_a_grace_period() -> None:
+@pytest.mark.parametrize("room", [1, 0], ids=["queued", "the queue is full"])
+def test_a_damaged_unreferenced_chunk_is_removed_without_a_grace_period(
+    room: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: unreferenced chunks are kept for a while for readers. If one turns out to be damaged, it is removed at once and
     no longer counts as damage to repair."""
+    monkeypatch.setattr("peer.replication.garbage.orphans.MAX_ORPHANS", room)
 
     async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = collected(a, b, c, walks=False)
