@@ -123,7 +123,9 @@ class Put:
         if any(isinstance(error, Full) for _, error in self._failures):
             raise Full("too many owners of this chunk have a full disk; `atoll status` says how to make room")
         reasons = summary_of(self._failures)
-        if self._quorum.zones > 1 and len(set(self._stored_on.values())) >= self._quorum.slots:
+        failed = {member for member, _ in self._failures}
+        slots = {slot for member, slot in (self._stored_on | self._pending).items() if member not in failed}
+        if self._quorum.zones > 1 and len(slots) >= self._quorum.slots:
             raise Unavailable(f"too few machines stored the bytes ({reasons}); try again")
         raise Unavailable(f"no majority of the owners stored the bytes ({reasons}); try again")
 

@@ -122,6 +122,24 @@ def test_a_put_that_only_one_machine_has_stored_says_so_as_soon_as_it_knows(refu
     simulate_stores(scenario, 6, disks=2)
 
 
+def test_a_put_that_ends_before_the_only_machine_has_stored_it_names_the_same_cause() -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
+        first, second, _ = machines(stores, SMALL)  # the third machine is leaving
+        after = replace(ring_of(*(store.peer.member for store in first + second)), number=2)
+        joint = joint_of(stores[0].peer.replica.epoch, after)
+        await asyncio.gather(*(store.peer.replica.epochs.install(joint) for store in stores))
+        owners = stores[0].chunks.owners_of(name_of(SMALL))
+        a, b = (first, second) if all(store.peer.id in owners for store in first) else (second, first)
+        for store in a:
+            store.files.append_s = 0.5
+        for store in b:
+            store.peer.crash()
+        with pytest.raises(Unavailable, match="too few machines"):
+            await a[0].put(SMALL)
+
+    simulate_stores(scenario, 6, disks=2)
+
+
 def test_no_fallback_is_asked_on_the_only_machine_that_has_the_chunk() -> None:
     async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, c = machines(stores, SMALL)

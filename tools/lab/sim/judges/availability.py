@@ -60,16 +60,21 @@ class Availability:
             in_ring = {member.id for member in self._cluster.epoch.everybody}
             outside = (peer for peer in self._cluster.peers if peer.id not in in_ring)
             self._outside_ring_s |= dict.fromkeys(outside, self._cluster.loop.time())
-            away = self._struck if self._paused is None else [self._paused]
-            if away and not self.has_majorities(away):
-                self._no_majority_s = self._cluster.loop.time()
-            if away and not self._has_two_machines(away):
-                self._one_machine_s = self._cluster.loop.time()
+            self._look_at_outage()
             await asyncio.sleep(LOOK_EVERY_S)
+
+    def _look_at_outage(self) -> None:
+        away = self._struck if self._paused is None else [self._paused]
+        if away and not self.has_majorities(away):
+            self._no_majority_s = self._cluster.loop.time()
+        if away and not self._has_two_machines(away):
+            self._one_machine_s = self._cluster.loop.time()
 
     def check(self, peer: SimPeer, begun_s: float, error: AtollError | None) -> None:
         """Judge a request that has just ended. One that starves ends with an error, too: its client gives up."""
         cluster = self._cluster
+        if error is not None and error.status >= 500:  # the outage may have begun since the last look
+            self._look_at_outage()
         excused_until_s = max(self._no_majority_s, self._struck_until_s.get(peer, -math.inf))
         has_left = peer.replica is None or not peer.replica.is_member
         has_left |= begun_s <= self._outside_ring_s.get(peer, -math.inf)
