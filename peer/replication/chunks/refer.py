@@ -13,13 +13,16 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 
 from peer.replication import messages
+from peer.replication.chunks.patience import Patience
 from peer.replication.chunks.shared import Shared
-from peer.replication.chunks.timings import CALL_S
+from peer.replication.chunks.timings import CALL_S, FALLBACK_S
 from peer.replication.messages import Answer, Items
 from peer.replication.quorum import call
 
 MAX_NAMES = 256  # per message
 RETRY_S, MAX_RETRIES = 2.0, 15
+PER_NAME_S = 0.02
+"""After the first answer, the other owners get FALLBACK_S and this much for each chunk: two seeks of a hard disk."""
 
 
 class Refer:
@@ -34,9 +37,10 @@ class Refer:
         self._lacking: list[tuple[str, bytes]] = []  # (owner, chunk): references that were not added
         self._pending: dict[str, list[bytes]] = {}  # owner -> the chunks for which its answer is awaited
         self._future = shared.env.future()
+        self._patience: Patience | None = None
 
     async def run(self) -> list[bytes]:
-        """Return once a majority of each chunk's owners has the reference, or can no longer get it.
+        """Return once a majority of each chunk's owners has the reference, cannot get it, or needs an owner that is late.
         Owners believed dead are not asked. The result lists the chunks that have no such majority."""
         by_owner: dict[str, list[bytes]] = {}
         for name in self._quorums:
@@ -54,20 +58,35 @@ class Refer:
         return remaining
 
     def _answered(self, owner: str, names: Sequence[bytes], reply: Answer[Items[bool]] | None) -> None:
-        """Record an owner's answer. Once the result of `run` is known, set it and follow up on what owners lack."""
         for name, added in _added(names, reply):
             if added:
                 self._added_on[name].append(owner)
             else:
                 self._lacking.append((owner, name))
         del self._pending[owner]
+        if self._future.done() or not any(map(self._may_get_majority, self._short())):
+            self._finish()
+        elif self._patience is None and isinstance(reply, Items):
+            wait_s = FALLBACK_S + PER_NAME_S * len(self._quorums)
+            self._patience = Patience(self._shared.load, wait_s, self._pending.keys, self._give_up)
+
+    def _short(self) -> list[bytes]:
+        return [
+            name for name, quorum in self._quorums.items() if not quorum.is_possible(self._added_on[name])
+        ]
+
+    def _give_up(self) -> None:
+        """The caller stores the chunks again, and does not wait for these owners either."""
+        for owner in self._pending:
+            self._shared.stragglers.late(owner)
+        self._finish()
+
+    def _finish(self) -> None:
+        """Set the result of `run`, unless it is set, and follow up on what owners lack."""
+        if self._patience is not None:
+            self._patience.cancel()
         if not self._future.done():
-            short = [
-                name for name, quorum in self._quorums.items() if not quorum.is_possible(self._added_on[name])
-            ]
-            if any(map(self._may_get_majority, short)):
-                return
-            for name in short:
+            for name in (short := self._short()):
                 del self._quorums[name]
             self._future.set_result(short)
         lacking: dict[str, list[bytes]] = {}

@@ -14,7 +14,8 @@ from peer.replication.chunks.patience import MAX_LINGERING
 from peer.replication.chunks.put import MAX_FAR_MESSAGE_BYTES
 from peer.replication.chunks.refer import Refer
 from peer.replication.chunks.timings import FALLBACK_S, FLUSH_AFTER_S
-from peer.replication.messages import STORE_CHUNK
+from peer.replication.messages import ADD_REF, ADD_REFS, STORE_CHUNK
+from peer.replication.selection import AVOIDED
 from ring.changes import drained, joint_of
 from tests.support.replication.chunks import (
     BYTES,
@@ -491,5 +492,35 @@ def test_references_do_not_wait_for_a_frozen_owner_if_the_others_have_no_copy() 
         began_s, names = world.now, [name_of(SMALL)]
         assert await Refer(a.chunks._shared, names, b"attempt1", b"back").run() == names
         assert world.now - began_s < FALLBACK_S
+
+    simulate_stores(scenario)
+
+
+def test_references_do_not_wait_out_a_frozen_owner_if_another_lacks_the_chunk() -> None:
+    """Goal: the chunk is stored again soon. Meanwhile the request holds the turn at its key, and others wait."""
+
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
+        with world.lost(ADD_REF, STORE_CHUNK, to=b.peer):
+            await a.put(SMALL, b"earlier1")
+        world.silence(c.peer)
+        await asyncio.sleep(AVOIDED.most_s)
+        assert not b.holds(name_of(SMALL))
+        async with asyncio.timeout(2 * FALLBACK_S):
+            await a.chunks.refer_all([name_of(SMALL)], b"attempt1", b"back")
+        assert b.holds(name_of(SMALL))
+
+    simulate_stores(scenario)
+
+
+def test_many_references_wait_for_an_owner_with_a_slow_disk() -> None:
+    """Goal: while one owner is dead, a slow one does not cause all chunks to be read and stored again."""
+
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
+        chunks = [b"chunk %d" % number for number in range(200)]
+        for data in chunks:
+            await a.put(data, b"earlier1")
+        believe_dead(world, c)
+        with world.late(4.0, ADD_REFS, to=b.peer):
+            assert await Refer(a.chunks._shared, list(map(name_of, chunks)), b"attempt1", b"back").run() == []
 
     simulate_stores(scenario)
