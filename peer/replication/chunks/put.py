@@ -361,7 +361,7 @@ class Put:
         return self._shared.ring.may_be_alive(member) and member not in self._shared.stragglers
 
     def _replace_late(self) -> None:
-        """Replace late owners. If zones matter, check again later, because the fallbacks' zones may be silent too."""
+        """Replace late owners. If zones matter, keep checking, because the fallbacks' zones may fall silent too."""
         self._replace_pending()
         if self._quorum.zones > 1:
             self._shared.env.call_later(FALLBACK_S, self._replace_silent)
@@ -372,6 +372,8 @@ class Put:
         )
         if not self._quorum.is_spread({*self._stored_on, *moving}):
             self._replace_pending()
+        if not self._future.done():
+            self._shared.env.call_later(FALLBACK_S, self._replace_silent)
 
     def _replace_pending(self) -> None:
         """Ask a fallback for each slot that waits for an answer, if the slot is empty or a zone is missing."""

@@ -6,6 +6,7 @@ import asyncio
 import random
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
@@ -291,6 +292,20 @@ def test_a_fourth_machine_stands_in_when_two_are_silent() -> None:
             world.isolate(store.peer)
         await a[0].put(LARGE)
         assert holders(stores, LARGE) & set(d)
+
+    simulate_stores(scenario, 8, disks=2)
+
+
+def test_a_fourth_machine_stands_in_when_a_fallback_falls_silent_later() -> None:
+    """Goal: on a bad link, some other transfer may get through just before the put looks at its fallbacks."""
+
+    async def scenario(world: SimPeers, *stores: Store) -> None:
+        a, b, c, spare = machines(stores, LARGE)
+        for store in (*b, *c):
+            world.isolate(store.peer)
+            a[0].peer.env.call_later(1.9 * FALLBACK_S, partial(a[0].chunks._shared.heard.note, store.peer.id))
+        await a[0].put(LARGE)
+        assert holders(stores, LARGE) & set(spare)
 
     simulate_stores(scenario, 8, disks=2)
 
