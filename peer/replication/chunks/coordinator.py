@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 
 from peer.base.buffers import Buffer, BufferPool, Lease
@@ -48,6 +48,8 @@ from ring.levels import ADD_REFS_LEVEL, CODES_LEVEL
 
 REPAIR_S = 10.0
 MAX_REPAIRS = 256
+STORED_AT_ONCE = 4
+"""How many chunks a reference stores again at once. Each takes a buffer, but a commit makes its key wait meanwhile."""
 
 
 class Chunks:
@@ -216,13 +218,18 @@ class Chunks:
                 await self._refer_each(remaining, attempt, back)
         return None
 
-    async def _refer_each(self, names: Iterable[bytes], attempt: bytes, back: bytes) -> None:
-        for name in names:
+    async def _refer_each(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> None:
+        async def refer(name: bytes) -> None:
             try:
                 await Put(self._shared, name, attempt, back).run()
             except AtollError:
                 with await self.get(name) as lease:
                     await self._store(lease, name, attempt, back)
+
+        for start in range(0, len(names), STORED_AT_ONCE):
+            tasks = [self._env.spawn(refer(name), "chunk") for name in names[start : start + STORED_AT_ONCE]]
+            for error in filter(None, await asyncio.gather(*tasks, return_exceptions=True)):
+                raise error
 
     async def get(self, name: bytes, length: int = 0, wanted: range | None = None) -> Lease:
         """Return a lease on the verified chunk, or on its `wanted` bytes. `wanted` requires `length`, which also lets

@@ -539,3 +539,19 @@ def test_many_references_wait_for_an_owner_with_a_slow_disk() -> None:
             assert await Refer(a.chunks._shared, list(map(name_of, chunks)), b"attempt1", b"back").run() == []
 
     simulate_stores(scenario)
+
+
+def test_chunks_that_references_find_missing_are_stored_again_several_at_once() -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
+        chunks = [b"chunk %d" % number for number in range(8)]
+        with world.lost(ADD_REF, STORE_CHUNK, to=b.peer):
+            for data in chunks:
+                await a.put(data, b"earlier1")
+        believe_dead(world, c)
+        await asyncio.sleep(AVOIDED.most_s)
+        with world.late(0.2, ADD_REF, to=b.peer):
+            async with asyncio.timeout(0.25 * len(chunks)):
+                await a.chunks.refer_all(list(map(name_of, chunks)), b"attempt1", b"back")
+        assert all(b.holds(name_of(data)) for data in chunks)
+
+    simulate_stores(scenario)
