@@ -122,7 +122,8 @@ class RingFaults(Striking):
         peer = self.peer()
         if not self.may_lose() or not self._large or self._busy or not peer.serving:
             return
-        if not self.survives(peer):
+        voters = self.cluster.epoch.voters()  # only two, while one of three members is being replaced
+        if not self.survives(peer) or 2 * len(set(voters) - {peer.id}) <= len(voters):
             return
         self._busy = True
         self.note("peer replaced", peer, "dies for good; a new machine takes its place")
