@@ -208,7 +208,7 @@ class Chunks:
 
     async def refer_all(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> None:
         """Like `refer`, for many chunks. From format level 2 on, holders and then owners commit up to MAX_NAMES at once,
-        and only the remaining chunks are handled one by one. References that were added before an error stay."""
+        and only the remaining chunks need a request each. References that were added before an error stay."""
         await self._wake(names[:MAX_NAMES])
         if self._ring.epoch.format_level < ADD_REFS_LEVEL:
             return await self._refer_each(names, attempt, back)

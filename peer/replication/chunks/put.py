@@ -120,14 +120,20 @@ class Put:
                     Lingering(shared.load, STRAGGLE_S, self._pending.keys, self._cancel_stragglers)
                 if self._lease is not None and self._lease.held:
                     self._lease = self._lease.hand_on()  # kept for the stragglers until they are cancelled
+        raise self._error()
+
+    def _error(self) -> AtollError:
+        """Why this put has found no quorum."""
         if any(isinstance(error, Full) for _, error in self._failures):
-            raise Full("too many owners of this chunk have a full disk; `atoll status` says how to make room")
+            return Full(
+                "too many owners of this chunk have a full disk; `atoll status` says how to make room"
+            )
         reasons = summary_of(self._failures)
         failed = {member for member, _ in self._failures}
         slots = {slot for member, slot in (self._stored_on | self._pending).items() if member not in failed}
         if self._quorum.zones > 1 and len(slots) >= self._quorum.slots:
-            raise Unavailable(f"too few machines stored the bytes ({reasons}); try again")
-        raise Unavailable(f"no majority of the owners stored the bytes ({reasons}); try again")
+            return Unavailable(f"too few machines stored the bytes ({reasons}); try again")
+        return Unavailable(f"no majority of the owners stored the bytes ({reasons}); try again")
 
     def _missing_slots(self) -> int:
         return max(1, self._quorum.slots - len(set(self._stored_on.values())))

@@ -46,8 +46,9 @@ FILES = ("s3tests/functional/test_s3.py", "s3tests/functional/test_headers.py")
 WITHOUT_KMS = "not sse-kms"
 """Leaves out the parameters that need a KMS, so that the other runs of their tests count."""
 DAY_S, PEERS_DAY_MS = 5, 4250
-"""How long a day of lifecycle rules lasts for the suite, and for the peers. These round an expiry up to midnight, which
-the suite does not allow for. So two of their days and a pass must end within two of its days, but five not within four."""
+"""How long a day of lifecycle rules lasts for the suite, and for the peers. The peers' day is shorter, because they round
+an expiry up to midnight and the suite does not. A rule of one day must have acted when the suite looks after two of its
+days, and a rule of five days must not have acted after four."""
 FAILED, PASSED, SKIPPED = "failed", "passed", "skipped"
 """Results. If a test runs several times, the first one in this (alphabetical) order counts."""
 

@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from peer.errors import Full, Unavailable
+from peer.errors import AtollError, Full, Unavailable
 from peer.replication.chunks.patience import MAX_LINGERING
 from peer.replication.chunks.put import MAX_FAR_MESSAGE_BYTES
 from peer.replication.chunks.refer import Refer
@@ -553,5 +553,20 @@ def test_chunks_that_references_find_missing_are_stored_again_several_at_once() 
             async with asyncio.timeout(0.25 * len(chunks)):
                 await a.chunks.refer_all(list(map(name_of, chunks)), b"attempt1", b"back")
         assert all(b.holds(name_of(data)) for data in chunks)
+
+    simulate_stores(scenario)
+
+
+@pytest.mark.parametrize("lost_at", [0, 3, 5])
+def test_references_fail_if_one_of_several_chunks_cannot_be_stored_again(lost_at: int) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
+        chunks = [b"chunk %d" % number for number in range(6)]
+        with world.lost(ADD_REF, STORE_CHUNK, to=b.peer):
+            for data in chunks[:lost_at] + chunks[lost_at + 1 :]:
+                await a.put(data, b"earlier1")
+        believe_dead(world, c)
+        await asyncio.sleep(AVOIDED.most_s)
+        with pytest.raises(AtollError):
+            await a.chunks.refer_all(list(map(name_of, chunks)), b"attempt1", b"back")
 
     simulate_stores(scenario)
