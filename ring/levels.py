@@ -87,6 +87,10 @@ TAGS_LEVEL = XXH3_LEVEL = TOMBSTONES_LEVEL = _level(15, since="0.24.0", database
 """Chunks that are encrypted in blocks, each with a tag, and fragments whose sums are XXH3. Earlier software treats both
 as damaged. It also refuses a listing that asks for packed tombstones."""
 
+DIGEST_LEVEL = _level(16, since="0.35.0", database=18, wire=18)
+"""A digest in the history of a register (`peer.replication.value`). Earlier software mistakes it for an operation id, and
+then cannot tell the outcome of writes."""
+
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""
 

@@ -1,7 +1,9 @@
 """The value of a register, and how an owner stores it.
 
 - A **value** is `count u8 (bit 7: tombstone) | count x 8-byte operation ids, newest first | payload`. The ids let a
-  coordinator whose accept was not answered find out whether its change was chosen.
+  coordinator whose accept was not answered find out whether its change was chosen. They are the value's **history**.
+- From format level 16 on, a full history is followed by a **digest** of all ids that it has dropped, which counts as one
+  more id. Ids alone do not show how two histories are related, because a client's late repeat enters a history anew.
 - A **stored row** is `crc32 u32 | version u8 | ballot 20 | side id u64 | value`. The checksum also covers the key, so a
   row under the wrong key counts as damaged.
 - A **side row** holds the bytes of a small object: `crc32 u32 | bytes`, with a checksum as above. Without it, a read
@@ -12,9 +14,9 @@ from __future__ import annotations
 
 import struct
 import zlib
-from itertools import pairwise
 from typing import NamedTuple
 
+import mmh3
 import msgpack
 
 from peer.errors import Corrupt
@@ -22,6 +24,7 @@ from peer.replication.ballot import BALLOT_BYTES, NONE
 
 OP_ID_BYTES = 8
 OP_IDS_KEPT = 16
+_HISTORY_BYTES = OP_IDS_KEPT * OP_ID_BYTES
 _TOMBSTONE = 0x80
 NEVER_WRITTEN = bytes((_TOMBSTONE,))
 """A tombstone without history. An identity change stores it if a majority holds nothing."""
@@ -52,13 +55,13 @@ class Accepted(NamedTuple):
 NOTHING = Accepted(NONE, b"", 0)
 
 
-def wrap(payload: bytes | None, previous: bytes, op_id: bytes) -> bytes:
+def wrap(payload: bytes | None, previous: bytes, op_id: bytes, *, with_digest: bool = False) -> bytes:
     """Make a value with `payload`, or a tombstone if it is None. Its history is `op_id`, followed by the operation ids
     of the value `previous`, at most OP_IDS_KEPT in all."""
-    kept = previous[1 : 1 + (OP_IDS_KEPT - 1) * OP_ID_BYTES] if previous else b""
-    if previous:
-        kept = kept[: (previous[0] & 0x1F) * OP_ID_BYTES]
-    ids = op_id + kept
+    ids = op_id + without_payload(previous)[1:]
+    ids, dropped = ids[:_HISTORY_BYTES], ids[_HISTORY_BYTES:]
+    if with_digest and dropped:
+        ids += _hash(dropped)  # the oldest id, and the previous digest
     count = len(ids) // OP_ID_BYTES
     if payload is None:
         return bytes((count | _TOMBSTONE,)) + ids
@@ -108,41 +111,63 @@ def names_operation(value: bytes, op_id: bytes, since: bytes = b"") -> bool | No
     if len(since) == OP_ID_BYTES:  # a value with an id is longer
         return False if since in ids else None
     earlier = _history(since)
-    return False if any(ids[-kept:] == earlier[:kept] for kept in range(2, OP_IDS_KEPT + 1)) else None
+    overlaps = any(ids[-kept:] == earlier[:kept] for kept in range(2, OP_IDS_KEPT + 1))
+    return False if overlaps and _ends_within(value, since) else None
 
 
 def reaches_back_to(value: bytes, base: bytes) -> bool:
     """Whether the history of `value` would still name an operation that was made on top of `base`, which need not have been
-    chosen. It does if the two oldest ids of a full history stand in a row in the other. A single id would not do: it may be
-    of a late repetition. Only two such repetitions in a row can mislead this."""
-    ids, earlier = _history(value), _history(base)
-    return len(ids) < OP_IDS_KEPT or _ends_within(ids, earlier) or _ends_within(earlier, ids)
+    chosen."""
+    return len(_history(value)) < OP_IDS_KEPT or _ends_within(value, base) or _ends_within(base, value)
 
 
-def _ends_within(ids: list[bytes], other: list[bytes]) -> bool:
-    return len(ids) == OP_IDS_KEPT and (ids[-2], ids[-1]) in pairwise(other)
+def _ends_within(value: bytes, other: bytes) -> bool:
+    """Whether `value` has a full history, and the history of `other` also has its two oldest operations."""
+    if len(_history(value)) < OP_IDS_KEPT:
+        return False
+    with_digest = bool(_digest(value) or _digest(other))
+    oldest = _pair_at(value, OP_IDS_KEPT - 2, with_digest)
+    return any(_pair_at(other, at, with_digest) == oldest for at in range(OP_IDS_KEPT - 1))
 
 
-def last_operations(value: bytes) -> bytes:
-    """The ids of the two newest operations. One would not identify the value: a late repetition can enter a history anew."""
-    return b"".join(_history(value)[:2])
+def last_operations(value: bytes, *, with_digest: bool = False) -> bytes:
+    """The ids of the two newest operations, and optionally the digest of all earlier ones."""
+    return _pair_at(value, 0, with_digest)
 
 
 def without_payload(value: bytes) -> bytes:
     """The start of a value, which is all that the functions on its history read."""
-    return value[: 1 + len(_history(value)) * OP_ID_BYTES]
+    return value[: 1 + (value[0] & 0x1F) * OP_ID_BYTES] if value else b""
 
 
 def operations_since(value: bytes, last: bytes) -> list[bytes] | None:
     """The ids of the operations since a value with these `last_operations`; None if that is not in the history."""
-    ids = _history(value)
+    ids, with_digest = _history(value), len(last) > 2 * OP_ID_BYTES
     starts = range(min(len(ids) + 1, OP_IDS_KEPT - 1))
-    return next((ids[:at] for at in starts if b"".join(ids[at : at + 2]) == last), None)
+    return next((ids[:at] for at in starts if _pair_at(value, at, with_digest) == last), None)
+
+
+def _pair_at(value: bytes, at: int, with_digest: bool) -> bytes:
+    """Identify a position in the history by its two ids. If `with_digest`, or if the value has a digest, add the digest of
+    all earlier ids. Without that, two late repeats in a row could pass for the originals."""
+    ids, digest = _history(value), _digest(value)
+    if with_digest or digest:
+        for op_id in reversed(ids[at + 2 :]):
+            digest = _hash(op_id + digest)
+    return b"".join(ids[at : at + 2]) + digest
 
 
 def _history(value: bytes) -> list[bytes]:
-    count = (value[0] & 0x1F) if value else 0
-    return [value[1 + i * OP_ID_BYTES : 1 + (i + 1) * OP_ID_BYTES] for i in range(count)]
+    ids = without_payload(value)[1 : 1 + _HISTORY_BYTES]
+    return [ids[at : at + OP_ID_BYTES] for at in range(0, len(ids), OP_ID_BYTES)]
+
+
+def _digest(value: bytes) -> bytes:
+    return without_payload(value)[1 + _HISTORY_BYTES :]
+
+
+def _hash(data: bytes) -> bytes:
+    return (mmh3.mmh3_x64_128_uintdigest(data) >> 64).to_bytes(OP_ID_BYTES, "big")
 
 
 def encode_row(key: bytes, ballot: bytes, side_id: int, value: bytes) -> bytes:

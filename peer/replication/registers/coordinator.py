@@ -69,6 +69,7 @@ from peer.replication.value import (
     reaches_back_to,
     wrap,
 )
+from ring.levels import DIGEST_LEVEL
 
 BUDGET_S = 4.5
 """The time for a change or read, so that a client has its answer in 5 s. Waiting for the key (WAITING-1), for a congested
@@ -455,7 +456,8 @@ class _Change:
         if isinstance(action, Assign):
             if not self.in_doubt and (refusal := await self._full_disk_error(action.payload, ballot)):
                 raise refusal  # nothing changed: no accept of this change is in doubt (REG-3)
-            value = wrap(action.payload, best.value, self.op_id)
+            with_digest = self.shared.ring.epoch.format_level >= DIGEST_LEVEL
+            value = wrap(action.payload, best.value, self.op_id, with_digest=with_digest)
             if await self._accept(ballot, value, action.side, base=best.value):
                 return Current(ballot, action.payload, action.side, current.payload, done=True, value=value)
             return None

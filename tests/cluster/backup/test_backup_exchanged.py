@@ -275,25 +275,30 @@ def test_a_bucket_that_was_copied_half_is_filled_up(tmp_path: Path, monkeypatch:
 
 
 @slow
-def test_what_an_earlier_version_has_overlooked_is_copied(site: Site, tmp_path: Path) -> None:
+def test_what_an_earlier_version_has_overlooked_is_copied(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: after a downgrade, the stored identity is that of the former disk, or no longer vouches for it."""
     earlier = earlier_code(tmp_path / "earlier", BEFORE_IDENTITY_OF_TARGETS)
-    replace_code(site.world, 0, earlier)
-    site.exchange(other := site.half_copy())
-    site.run("backup", "status", "--wait")
-    assert len(list((site.disk / "docs").iterdir())) < 41
-    replace_code(site.world, 0, None)
-    site.assert_complete()
+    with drills.site(tmp_path / "site", code=earlier) as world:
+        replace_code(world, 0, None)
+        site = Site(world, drills.Target.folder(tmp_path), monkeypatch)
+        replace_code(site.world, 0, earlier)
+        site.exchange(other := site.half_copy())
+        site.run("backup", "status", "--wait")
+        assert len(list((site.disk / "docs").iterdir())) < 41
+        replace_code(site.world, 0, None)
+        site.assert_complete()
 
-    replace_code(site.world, 0, earlier)
-    site.exchange(other)
-    site.put(3)
-    site.run("backup", "status", "--wait")
-    assert site.world.stop(0) == 0
-    site.exchange(other)
-    site.world.code = None
-    site.world.restart(0)
-    site.assert_complete()
+        replace_code(site.world, 0, earlier)
+        site.exchange(other)
+        site.put(3)
+        site.run("backup", "status", "--wait")
+        assert site.world.stop(0) == 0
+        site.exchange(other)
+        site.world.code = None
+        site.world.restart(0)
+        site.assert_complete()
 
 
 @slow

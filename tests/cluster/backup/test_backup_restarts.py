@@ -19,7 +19,13 @@ from tests.support.backup import drills
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_SAVED_JOURNALS, BEFORE_SPARSE, earlier_code, replace_code
+from tests.support.released.earlier import (
+    BEFORE_SAVED_JOURNALS,
+    BEFORE_SPARSE,
+    earlier_code,
+    found_with,
+    replace_code,
+)
 from tests.support.waiting import wait_until
 from tools.cli.backup.text import details
 
@@ -91,7 +97,8 @@ def test_a_saved_journal_counts_only_if_nothing_was_committed_without_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, between: str
 ) -> None:
     with closing(ClusterWorld(tmp_path / "peers", 1, replicas=1)) as world:
-        world.start_all()
+        earlier = earlier_code(tmp_path / "earlier", BEFORE_SPARSE)
+        found_with(world, earlier)
         bucket = BackedUpBucket(world, tmp_path, monkeypatch)
         before = bucket.inventories()
         assert world.stop(0) == 0
@@ -103,7 +110,7 @@ def test_a_saved_journal_counts_only_if_nothing_was_committed_without_it(
             world.kill(0)
             file.write_bytes(saved)  # its removal was not durable
         elif between == "an earlier version":
-            world.code = earlier_code(tmp_path / "earlier", BEFORE_SPARSE)
+            world.code = earlier
             world.restart(0)
             bucket.change()
             assert world.stop(0) == 0
@@ -131,7 +138,7 @@ def test_a_return_to_a_snapshot_from_before_a_downgrade_is_compared(
     with (earlier / "peer/backup/leader/claim_task.py").open("a") as code:  # as during a long comparison
         code.write("ClaimTask._claim_finished_rounds = lambda _: asyncio.sleep(0)\n")
     with closing(ClusterWorld(tmp_path / "peers", 1, replicas=1)) as world:
-        world.start_all()
+        found_with(world, earlier)
         bucket = BackedUpBucket(world, tmp_path, monkeypatch)
         assert world.stop(0) == 0
         directory = world.place(0).directory
@@ -211,7 +218,7 @@ def test_a_cluster_with_a_peer_of_0_28_1_restarts(
                 world.wait_ready(peer)
             world.wait_all_alive()
 
-        world.start_all()
+        found_with(world, earlier)
         bucket = BackedUpBucket(world, tmp_path, monkeypatch)
         for old_peers in ([old], [old], [old, (old + 1) % 3]):
             before = bucket.inventories()

@@ -6,6 +6,7 @@ import json
 import re
 import shlex
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -257,12 +258,21 @@ def test_a_restore_of_an_earlier_target_does_not_take_over_the_present_one(drill
     assert files(drill.spare)["c"] == b"new"
 
 
+@pytest.fixture
+def sites() -> Iterator[ExitStack]:
+    with ExitStack() as stack:
+        yield stack
+
+
 @slow
 @pytest.mark.parametrize("earlier", ["command", "peer"])
-def test_a_restore_by_an_earlier_version_gets_warnings(drill: Drill, tmp_path: Path, earlier: str) -> None:
+def test_a_restore_by_an_earlier_version_gets_warnings(
+    drill: Drill, sites: ExitStack, tmp_path: Path, earlier: str
+) -> None:
     code = earlier_code(tmp_path / "earlier", BEFORE_SNAPSHOTS)
     if earlier == "peer":
-        replace_code(drill.spare, 0, code)
+        drill.spare = sites.enter_context(site(tmp_path / "earlier spare", code=code))
+        drill.atoll.use_real(drill.spare, 0)
         drill.restore()
         assert "before 0.25.0" in drill.check() and "before 0.25.0" in drill.restore(code=7)
         replace_code(drill.spare, 0, None)

@@ -15,13 +15,14 @@ was replaced by "second" with the secret GIVEN.
 tests/data/level-12.tar.xz is one disk with "kept/a" and "kept/tls". A policy denies the latter without s3:TlsVersion.
 
 `tests.support.released.move_fixture` makes level-13.tar.xz, and `tests.support.released.closed_fixture` level-14.tar.xz.
-`tests.support.released.tags_fixture` makes level-15.tar.xz.
+`tests.support.released.tags_fixture` makes level-15.tar.xz, and `tests.support.released.digest_fixture` level-16.tar.xz.
 """
 
 from __future__ import annotations
 
 import os
 import shutil
+import sqlite3
 from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
@@ -32,6 +33,7 @@ from botocore.exceptions import ClientError
 
 from peer.client import Client
 from peer.errors import Denied
+from peer.replication.value import OP_IDS_KEPT, decode_row
 from peer.storage.datadir import KEY_FILE
 from peer.storage.offline import OfflineSegments
 from peer.storage.records import sums_fit
@@ -42,6 +44,7 @@ from tests.support.cluster.world import PATIENCE_S
 from tests.support.released import (
     closed_fixture,
     content_fixture,
+    digest_fixture,
     key_fixture,
     level_fixture,
     move_fixture,
@@ -274,3 +277,17 @@ def test_disks_of_format_level_15_keep_their_tags_and_sums(tmp_path: Path) -> No
             for key, data in tags_fixture.OBJECTS.items():
                 assert client.get("kept", key).read() == data
                 assert client.get("kept", key, span=(65_600, 65_700)).read() == data[65_600:65_700]
+
+
+def test_a_disk_of_format_level_16_serves_and_changes_a_key_with_a_digest(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, disks=1, start=False) as world:
+        machine = world.machines[0]
+        shutil.unpack_archive(digest_fixture.FIXTURE, machine.disks[0])
+        with closing(sqlite3.connect(machine.disks[0] / "rows" / "atoll.db")) as database:
+            (head,) = [row for row in database.execute("select * from rows") if row[0].endswith(b"busy")]
+        assert decode_row(*head).value[0] == OP_IDS_KEPT + 1
+        machine.start().wait_ready()
+        with world.client() as client:
+            assert client.get("kept", "busy").read() == digest_fixture.CONTENTS[-1]
+            client.put("kept", "busy", b"new")
+            assert [(entry.key, entry.size) for entry in client.list("kept")] == [("busy", 3)]

@@ -107,8 +107,8 @@ class OnePeer:
 
 
 @contextmanager
-def peer_on(disk: Path, tmp_path: Path, *, earlier: bool) -> Iterator[OnePeer]:
-    code = earlier_code(tmp_path / "old", BEFORE_SPARSE) if earlier else None
+def peer_on(disk: Path, tmp_path: Path, *, earlier: str) -> Iterator[OnePeer]:
+    code = earlier_code(tmp_path / "old", earlier) if earlier else None
     world = ClusterWorld(tmp_path / "cluster", 1, replicas=1, environment=SOON, code=code)
     directory = world.place(0).directory
     directory.parent.mkdir(parents=True)
@@ -120,7 +120,7 @@ def peer_on(disk: Path, tmp_path: Path, *, earlier: bool) -> Iterator[OnePeer]:
 
 
 @contextmanager
-def one_peer(tmp_path: Path, file_system: str, *, earlier: bool = False) -> Iterator[OnePeer]:
+def one_peer(tmp_path: Path, file_system: str, *, earlier: str = "") -> Iterator[OnePeer]:
     with loop_disk(tmp_path, DISK, file_system) as disk, peer_on(disk, tmp_path, earlier=earlier) as peer:
         yield peer
 
@@ -286,7 +286,7 @@ def compaction(peer: OnePeer) -> dict[str, int]:
 
 
 def test_lost_space_comes_back_despite_crashes_and_deletions(tmp_path: Path) -> None:
-    with one_peer(tmp_path, "btrfs", earlier=True) as peer:
+    with one_peer(tmp_path, "btrfs", earlier=BEFORE_SPARSE) as peer:
         world, earlier, empty_bytes = peer.world, peer.world.code, used_bytes(peer.disk)
         lose_space(peer)
         assert peer.lost_bytes(empty_bytes) > 200 * MIB
@@ -308,7 +308,7 @@ def test_power_cuts_during_compaction_lose_nothing(tmp_path: Path) -> None:
     """Goal (COMPACT-1): there is no other copy, and the originals of moved records are being punched."""
     with (
         spindles(tmp_path / "spindles", [tmp_path / "disk"], "btrfs") as (disk,),
-        peer_on(disk.path, tmp_path, earlier=True) as peer,
+        peer_on(disk.path, tmp_path, earlier=BEFORE_SPARSE) as peer,
     ):
         peer.put_many(100_000, 40 * MIB)
         segment = peer.directory / "segments" / "00000001.seg"
@@ -344,7 +344,7 @@ def test_fragments_are_moved_too(tmp_path: Path) -> None:
 
 
 def test_damage_that_compaction_meets_is_found_without_a_read(tmp_path: Path) -> None:
-    with one_peer(tmp_path, "btrfs", earlier=True) as peer:
+    with one_peer(tmp_path, "btrfs", earlier=BEFORE_SPARSE) as peer:
         peer.put_many(MIB, 3 * MIB)
         peer.world.stop(0)
         with min((peer.directory / "segments").iterdir()).open("r+b") as segment:
@@ -359,7 +359,7 @@ def test_damage_that_compaction_meets_is_found_without_a_read(tmp_path: Path) ->
 
 
 def test_nothing_is_rewritten_under_a_snapshot(tmp_path: Path) -> None:
-    with one_peer(tmp_path, "btrfs", earlier=True) as peer:
+    with one_peer(tmp_path, "btrfs", earlier=BEFORE_SPARSE) as peer:
         empty_bytes = used_bytes(peer.disk)
         lose_space(peer)
         peer.world.stop(0)
@@ -374,7 +374,7 @@ def test_nothing_is_rewritten_under_a_snapshot(tmp_path: Path) -> None:
 
 
 def test_without_room_above_the_floor_the_remedy_of_status_frees_the_space(tmp_path: Path) -> None:
-    with one_peer(tmp_path, "btrfs", earlier=True) as peer:
+    with one_peer(tmp_path, "btrfs", earlier=BEFORE_SPARSE) as peer:
         empty_bytes = used_bytes(peer.disk)
         lose_space(peer)
         peer.world.stop(0)
@@ -467,13 +467,15 @@ def test_deleting_frees_space_after_a_copy_or_a_defragmentation(
 @pytest.mark.parametrize("is_alone", [True, False], ids=["alone", "shared"])
 def test_space_comes_back_that_no_punch_has_counted(tmp_path: Path, is_alone: bool) -> None:
     """Goal: as after deletions under 0.31. Beside other files, only the operator can know that space is missing."""
-    with one_peer(tmp_path, "btrfs") as peer:
+    with one_peer(tmp_path, "btrfs", earlier=BEFORE_KEPT) as peer:
+        earlier = peer.world.code
+        replace_code(peer.world, 0, None)
         if not is_alone:
             share_disk(peer)
         empty_bytes = used_bytes(peer.disk)
         peer.put_many(3 * MIB, 240 * MIB)
         copy_disk(peer, "cp")
-        replace_code(peer.world, 0, earlier_code(tmp_path / "old", BEFORE_KEPT))
+        replace_code(peer.world, 0, earlier)
         peer.delete_nine_tenths()
         assert peer.lost_bytes(empty_bytes) > 150 * MIB
         replace_code(peer.world, 0, None)

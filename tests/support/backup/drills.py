@@ -69,6 +69,7 @@ def site(
     brisk: bool = True,
     environment: dict[str, str] | None = None,
     tls: str = "",
+    code: Path | None = None,
 ) -> Iterator[ClusterWorld]:
     """A cluster with a master key of its own, which encrypts no bucket unless it is told to. At the end its directories
     are deleted, and the master key. `brisk`: its backups have shorter periods."""
@@ -76,7 +77,9 @@ def site(
     (home / "master").write_text(secrets.token_hex(32))
     environment = {"ATOLL_ENCRYPTION_KEY_FILE": str(home / "master")} | (environment or {})
     kind = _BriskWorld if brisk else ClusterWorld
-    with kind(home / "peers", peers, replicas=min(peers, 3), environment=environment, tls=tls) as world:
+    with kind(
+        home / "peers", peers, replicas=min(peers, 3), environment=environment, tls=tls, code=code
+    ) as world:
         with world.client() as client:
             client.encryption(new_buckets=False)
         yield world

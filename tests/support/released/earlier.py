@@ -60,6 +60,8 @@ BEFORE_KEPT = "baa8c336c66e673e8a471763e0b8f65b3462ddec"
 """Version 0.31.3, which does not notice when a punch frees nothing on btrfs."""
 BEFORE_REFUSED_RETURNS = "1c0b25eb4b8e14a76da581b4966f71a1ce95cbc1"
 """Version 0.33.1, whose seeds admit a peer under a new id even if it cannot finish joining."""
+BEFORE_DIGESTS = "188d9734794c974c0e4eb624e498c15ce785b5b1"
+"""Version 0.34.1, the last one of format level 15."""
 BEFORE_RELEASE = "ccb484d3d04211d1cbdab27499bd5e0459b2eca8"
 """A version before the first release. It heals data, but has no TLS, journals or views."""
 VERSION = re.compile(r'^__version__ = "([^"]+)"$', re.MULTILINE)
@@ -124,3 +126,12 @@ def replace_code(world: ClusterWorld, peer: int, code: Path | None) -> None:
     world.start(peer)
     world.wait_ready(peer)
     assert runs(world, peer, code)
+
+
+def found_with(world: ClusterWorld, code: Path) -> None:
+    """Start today's code on a cluster that this code has founded, and whose format level so allows a downgrade."""
+    world.code = code
+    world.start_all()
+    for peer in range(world.layout.peers):
+        replace_code(world, peer, None)
+    world.wait_all_alive()

@@ -274,7 +274,7 @@ def test_nothing_changes_before_its_event_is_durable() -> None:
 
 
 @pytest.mark.parametrize("reached", [False, True], ids=["before the head", "after the head"])
-@pytest.mark.parametrize(("earlier", "later"), [(0, 0), (1, 0), (1, 3), (1, 20), (20, 0), (20, 3)])
+@pytest.mark.parametrize(("earlier", "later"), [(0, 0), (1, 0), (1, 3), (1, 20), (15, 3), (20, 0), (20, 3)])
 def test_the_head_shows_whether_an_announced_change_happened(reached: bool, earlier: int, later: int) -> None:
     """Goal (EVENT-3): a gateway stops after it announced an event, before or after it changed the head. Then others change
     the key `later` times. The head's history shows whether the change happened, however many came `earlier`. Once the
@@ -360,6 +360,24 @@ def test_an_event_with_an_unknown_outcome_is_marked(is_made: bool, caplog: pytes
 
     simulate(scenario)
     assert "of the bucket bucket is sent as unconfirmed" in caplog.text
+
+
+def test_two_late_repeats_in_a_row_do_not_make_a_put_lose_its_event() -> None:
+    """Goal (EVENT-3): the head's history again shows the two operations that preceded the announcement."""
+
+    async def scenario(world: SimPeers, it: Told) -> None:
+        repeated = [b"first!!!", b"second!!"]
+        for operation in repeated:
+            await it.put(it.b, operation=operation)
+        await interrupted_put(it, is_made=True)
+        for number in range(20):
+            await it.b.retag("bucket", KEY, {"n": str(number)})
+        for operation in repeated:
+            await it.put(it.b, operation=operation)
+        await it.settled()
+        assert await sent(world, it) == [3, 3, "?", 3, 3]
+
+    simulate(scenario)
 
 
 def test_a_put_whose_history_was_purged_keeps_its_event() -> None:

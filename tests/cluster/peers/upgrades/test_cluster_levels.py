@@ -22,6 +22,7 @@ from tests.support.released.earlier import (
     BEFORE_CLOSED,
     BEFORE_CODES,
     BEFORE_CONTENT,
+    BEFORE_DIGESTS,
     BEFORE_IDENTITY,
     BEFORE_INVENTORIES,
     BEFORE_MOVES,
@@ -80,6 +81,7 @@ def refuses_new_content(world: ClusterWorld) -> None:
         pytest.param(BEFORE_MOVES, 12, marks=pytest.mark.slow),
         pytest.param(BEFORE_CLOSED, 13, marks=pytest.mark.slow),
         pytest.param(BEFORE_TAGS, 14, marks=pytest.mark.slow),
+        pytest.param(BEFORE_DIGESTS, 15, marks=pytest.mark.slow),
     ],
     ids=[
         "0.2.0",
@@ -96,6 +98,7 @@ def refuses_new_content(world: ClusterWorld) -> None:
         "0.19.0",
         "0.20.2",
         "0.22.0",
+        "0.34.1",
     ],
 )
 def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(

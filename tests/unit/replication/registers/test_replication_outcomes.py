@@ -14,7 +14,8 @@ from peer.replication.messages import ACCEPT, IS_FULL, NO_GATE, OK, PREPARE, Acc
 from peer.replication.registers.acceptor import FULL_FOR_S
 from peer.replication.registers.coordinator import Assign, Current, Forgotten, Keep
 from peer.replication.registers.gates import OPEN, gate_payload
-from peer.replication.value import wrap
+from peer.replication.value import OP_IDS_KEPT, wrap
+from ring.levels import DIGEST_LEVEL
 from tests.support.replication.world import (
     KEY,
     POWER,
@@ -82,12 +83,41 @@ def test_after_sixteen_later_changes_the_outcome_is_unknown() -> None:
     simulate(scenario)
 
 
+def test_two_late_repeats_in_a_row_do_not_make_a_retry_apply_its_change_again() -> None:
+    """Goal (REG-3): the history ends with the same two ids as the one on which the change was made, but has dropped it."""
+
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        earlier = [b"%08d" % number for number in range(OP_IDS_KEPT)]
+        for operation in earlier:
+            await b.change(lambda _: Assign(b""), operation=operation)
+        task = await _unanswered(world, a, b"mine,")
+        for operation in [*earlier[:2], *[b""] * (OP_IDS_KEPT - 2)]:
+            await b.change(appended(b"x"), operation=operation)
+        world.join_up()
+        assert type(await error_of(task)) is UnknownOutcome
+        assert await a.get() == b"mine," + b"x" * OP_IDS_KEPT
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize(("level", "entries"), [(DIGEST_LEVEL - 1, 16), (DIGEST_LEVEL, 17)])
+def test_a_history_gets_a_digest_only_once_every_peer_reads_it(level: int, entries: int) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        await world.found(level=level)
+        for _ in range(20):
+            written = await a.put(b"v")
+        assert written.value[0] == entries
+
+    simulate(scenario, founded=False)
+
+
 async def _unanswered(world: SimPeers, a: Peer, payload: bytes) -> asyncio.Task[Current]:
     """Start a change through `a` that `b` and `c` accept, and lose their answers. On return `a` is cut off."""
     b, c = world.peers[1:]
-    with world.when(lambda: world.isolate(a), ACCEPT, to=c):
+    with world.when(lambda: world.network.cut.update({(b.id, a.id), (c.id, a.id)}), ACCEPT, sender=a):
         task = asyncio.ensure_future(a.change(appended(payload)))
         await until(lambda: (b.holds(), c.holds()) == (payload, payload))
+    world.isolate(a)
     return task
 
 

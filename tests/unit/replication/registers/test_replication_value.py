@@ -23,6 +23,7 @@ from peer.replication.value import (
     operations_since,
     payload_in,
     payload_of,
+    reaches_back_to,
     wrap,
 )
 from tests.support.effort import examples
@@ -87,6 +88,47 @@ def test_a_value_tells_the_operations_since_an_earlier_one(earlier: int, later: 
         since.insert(0, newest if is_repeated else b"new %04d" % number)
         value = wrap(b"payload", value, since[0])
     assert operations_since(value, last) == (since if later < OP_IDS_KEPT - 1 else None)
+
+
+def _with_digest(value: bytes, op_ids: Iterable[bytes]) -> bytes:
+    for op_id in op_ids:
+        value = wrap(b"payload", value, op_id, with_digest=True)
+    return value
+
+
+REPEATED_IDS = st.sampled_from([bytes(8), b"repeated"])
+"""So few that histories often look alike."""
+REPEATS = st.integers(0, 40).flatmap(lambda count: st.lists(REPEATED_IDS, min_size=count, max_size=count))
+
+
+@given(REPEATS, REPEATS)
+@settings(deadline=None, max_examples=examples(200))
+def test_with_a_digest_no_repeats_hide_a_dropped_operation(earlier: list[bytes], later: list[bytes]) -> None:
+    base = _with_digest(b"", earlier)
+    made = _with_digest(base, [b"this one", *later])
+    is_kept = len(later) < OP_IDS_KEPT
+    assert names_operation(made, b"this one", base) is (True if is_kept else None)
+    assert is_kept or not reaches_back_to(made, base)
+    since = operations_since(made, last_operations(base, with_digest=True))
+    assert since == ([*reversed(later), b"this one"] if len(later) < OP_IDS_KEPT - 2 else None)
+    assert payload_of(made) == payload_in(b"key", encode_row(b"key", ballot_at(1), 0, made)) == b"payload"
+
+
+@given(REPEATS, st.lists(OP_IDS, max_size=3), st.lists(OP_IDS, max_size=OP_IDS_KEPT - 2), st.booleans())
+@settings(deadline=None, max_examples=examples(200))
+def test_a_digest_still_shows_that_an_operation_is_absent(earlier, unchosen, later, is_upgraded) -> None:
+    """The base may never have been chosen, and the earlier operations may date from a lower format level."""
+    common = _after(b"", range(len(earlier))) if is_upgraded else _with_digest(b"", earlier)
+    value = _with_digest(common, later)
+    assert reaches_back_to(value, _with_digest(common, unchosen))
+    assert names_operation(value, b"this one", common) is False
+    assert operations_since(value, last_operations(common, with_digest=True)) == later[::-1]
+
+
+def test_the_digest_is_a_stored_format() -> None:
+    value = _with_digest(b"", (b"%08d" % number for number in range(18)))
+    ids = b"".join(b"%08d" % number for number in range(17, 1, -1))
+    assert value == bytes([17]) + ids + bytes.fromhex("334dd27bba40ea6d") + b"payload"
 
 
 @pytest.mark.parametrize("count", [1, 15, 16, 17, 40])
