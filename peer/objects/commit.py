@@ -46,7 +46,7 @@ from peer.objects.notifications import COMPLETE, PUT
 from peer.objects.versions.history import GarbageSink, History, contended, decoded, report_replaced
 from peer.objects.versions.locks import with_default_retention
 from peer.replication.ballot import NONE
-from peer.replication.registers.coordinator import BUDGET_S, Assign, Current, Keep
+from peer.replication.registers.coordinator import BUDGET_S, Assign, Current, Forgotten, Keep
 from peer.replication.replica import Replica
 
 MAX_SEARCHED = 32
@@ -91,6 +91,9 @@ class HeadChange:
     """Whether it brings back a version from a backup, which makes no event and gets no default retention."""
     same_bytes: Callable[[Head], bool] | None = None
     """Tests whether a head from an earlier try has the same bytes as `head`. By default ETags are compared."""
+    began: bytes = NONE
+    """A ballot that every try of `operation` exceeds. Once the purge floor has reached it, Forgotten is raised: a purged
+    tombstone may have taken `operation` or `unless` along (FLOOR-4)."""
 
 
 class Cancelled(Conflict):
@@ -211,7 +214,7 @@ class Commit:
         attempt = b"" if head is None or self._referred is None else head.attempt
         return await self._replica.registers.change(
             versions.row, self._replica.attempts.while_open(attempt, judge), gate=known.generation,
-            want_side=known.versioning != NEVER, above=above, follows=change.follows,
+            want_side=known.versioning != NEVER, above=max(above, change.began), follows=change.follows,
             operation=change.operation if announcement is None else announcement.operation,
         )  # fmt: skip
 
@@ -219,6 +222,8 @@ class Commit:
         """`kept`: the head that this commit has already copied into history."""
         wanted = Assign(None if head is None else head.encode(), self._head_change.inline)
         conditions, versioned = self._head_change.conditions, known.versioning != NEVER
+        if self._head_change.began and current.floor >= self._head_change.began:
+            return Forgotten("this change may have been made already, and deleted since; read the key")
         if self._head_change.unless and current.names(self._head_change.unless):
             return Cancelled()
         if not versioned and conditions is None and (current.payload or b"").startswith(PLAIN_HEAD):

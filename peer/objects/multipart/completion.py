@@ -12,8 +12,9 @@ COMPLETE-2  An upload is aborted during its completion only after the completion
     about a completion's change of the head refuses if it finds that operation.
 COMPLETE-3  The parts are read before the upload's row is claimed, and their chunks get references meanwhile. An ended
     upload loses its parts only after its row, so a claim that succeeds shows that none was missing for that reason.
-COMPLETE-4  If the head's history may have dropped a completion, nobody can tell whether it happened. Then the upload is
-    removed, because no later request could complete it either.
+COMPLETE-4  If the head's history may have dropped a completion, or may have been purged since `tried`, nobody can tell
+    whether it happened. Then the upload is removed, because no later request could complete it either. To keep that rare,
+    upkeep cancels an abandoned completion, and reopens the upload while the outcome is still known.
 
 A peer that works at a completion renews the upload's row every RENEW_S. If no peer has done so for STALE_S, parts and an
 abort are accepted again. If a peer was still at work, its client gets an error. So clocks do not decide what is stored.
@@ -182,16 +183,15 @@ class Claim:
                 return
 
     async def follow_newest(self, known: Bucket) -> bool:
-        """Move `follows` to the head's newest operation, because the head of a busy key soon forgets older ones.
+        """Begin the completion anew on the head's present value, because its history no longer reaches back far enough.
 
         That is safe only for an exclusive claim, as then nobody else has proposed the head (COMPLETE-1). Returns False,
         and changes nothing in the row, if another request has joined.
         """
         rows = self._rows(known)
         head = await _read_head(self._writes.replica, rows)
-        if head.names(_cancellation_id(rows.upload, self.record.tried)) and await rows.read() == self.record:
-            raise Cancelled()  # moving `follows` past a cancellation could hide it (COMPLETE-2)
-        moved = self.record.following(head.value)._replace(renewed=self._clock.next())
+        now = self._clock.next()
+        moved = self.record.following(head.value)._replace(renewed=now, tried=now)
         if not await rows.swap(self.record, moved):
             self._others_joined = True
             return False
@@ -427,6 +427,7 @@ class Completion:
                     operation=_completion_id(self.upload, claim.record.tried),
                     follows=claim.record.since,
                     unless=_cancellation_id(self.upload, claim.record.tried),
+                    began=claim.record.tried,
                 )
                 try:
                     return await self.writes.commit(self.bucket, self.key, change, attempts, known)
@@ -491,7 +492,7 @@ class Completion:
 
 def _given_up() -> NotFound:
     return NotFound(
-        "the upload has ended: its key changed so often since an earlier try to complete it that the outcome is unknown;"
+        "the upload has ended, because the outcome of an earlier try to complete it is no longer known;"
         " read the key, and upload the file again if necessary",
         code="NoSuchUpload",
     )
@@ -554,6 +555,13 @@ async def cancel(replica: Replica, rows: UploadRows, record: UploadRecord) -> bo
         rows.head_row, judge, gate=rows.known.generation, want_side=True, operation=cancelled
     )
     return happened
+
+
+async def may_have_happened(replica: Replica, rows: UploadRows, record: UploadRecord) -> bool:
+    """False if the head's history proves that this completion has not happened (COMPLETE-4)."""
+    head = await _read_head(replica, rows)
+    is_named = head.names(_completion_id(rows.upload, record.tried), record.since)
+    return is_named is not False or head.floor >= record.tried
 
 
 async def made_by(writes: Writes, known: Bucket, key: bytes, upload: bytes) -> Head | None:

@@ -29,7 +29,15 @@ from peer.objects.heads import Attributes, Bucket, Found, Head, envelope_in, pla
 from peer.objects.layout import too_large
 from peer.objects.levels import need
 from peer.objects.metadata import has_redirect
-from peer.objects.multipart.completion import Completion, RequestedPart, UploadSeal, cancel, is_stale, made_by
+from peer.objects.multipart.completion import (
+    Completion,
+    RequestedPart,
+    UploadSeal,
+    cancel,
+    is_stale,
+    made_by,
+    may_have_happened,
+)
 from peer.objects.multipart.part_copy import PartCopy, PartKey
 from peer.objects.multipart.parts import (
     COMPLETING,
@@ -447,14 +455,18 @@ class Multipart:
         await self._in_upload(bucket, key, upload_in(upload), remove)
 
     async def tidy(self, known: Bucket, key: bytes, upload: bytes) -> None:
-        """Clean up after a dead peer: remove orphaned parts, or an upload whose object was already created."""
+        """Clean up after a dead peer: remove orphaned parts, or an upload whose object was already created. Reopen an
+        upload whose completion did not happen (COMPLETE-4)."""
         rows = self._rows(known, key, upload)
         record = await rows.read()
         if record is None:
             return await rows.drop_parts()
-        dead = record.state == COMPLETING and is_stale(record, self._env)
-        if dead and await made_by(self._writes, known, key, upload) is not None:
+        if record.state != COMPLETING or not is_stale(record, self._env):
+            return None
+        if await made_by(self._writes, known, key, upload) or await cancel(self._replica, rows, record):
             await self._end(rows)
+        elif not await may_have_happened(self._replica, rows, record):
+            await rows.swap(record, record._replace(state=OPEN))
         return None
 
     def _drop_parts(self, rows: UploadRows) -> None:

@@ -18,7 +18,7 @@ from peer.objects import fields, pages
 from peer.objects.commit import Cancelled
 from peer.objects.conditions import Conditions
 from peer.objects.heads import CHUNKS, ENABLED, PIECES, Head
-from peer.objects.multipart.completion import RENEW_S, Claim, Completion, cancel
+from peer.objects.multipart.completion import RENEW_S, STALE_S, Claim, Completion, cancel
 from peer.objects.multipart.parts import OPEN, UploadRows, upload_in
 from peer.replication.registers.coordinator import Forgotten
 from peer.replication.registers.turns import MAX_WAIT_S
@@ -26,7 +26,9 @@ from peer.replication.value import OP_IDS_KEPT
 from tests.support.objects.uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import Store, simulate_stores
+from tests.support.replication.purging import purging
 from tests.support.replication.world import SimPeers, error_of
+from tests.support.waiting import until
 
 
 def simulate(scenario: Callable[[Uploading], Coroutine[Any, Any, None]], *, versioned: bool = False) -> None:
@@ -276,8 +278,9 @@ def test_a_completion_whose_gateway_died_is_finished_by_another(versioned: bool,
 
 
 @pytest.mark.parametrize(("earlier", "repeated"), [(1, 1), (2, 2), (20, 1), (20, 3)])
+@pytest.mark.parametrize("later", [0, OP_IDS_KEPT - 2])
 def test_late_repeats_of_other_writes_do_not_let_a_completion_happen_twice(
-    earlier: int, repeated: int
+    earlier: int, repeated: int, later: int
 ) -> None:
     """The gateway dies after the completion. When the history has dropped it, the writes just before it come again."""
 
@@ -288,10 +291,74 @@ def test_late_repeats_of_other_writes_do_not_let_a_completion_happen_twice(
         await it.complete(part)
         await _write(it, range(100, 100 + OP_IDS_KEPT))
         await _write(it, range(earlier - repeated, earlier))
+        await _write(it, range(200, 200 + later))
+        newest = await it.read()
         assert (await error_of(it.complete(part, by=it.b))).code == "NoSuchUpload"
-        assert await it.read() == b"%08d" % (earlier - 1)
+        assert await it.read() == newest != CONTENT
 
     simulate(scenario)
+
+
+@pytest.mark.parametrize("replaced", [False, True])
+@pytest.mark.parametrize("skew_s", [0, 3], ids=["equal clocks", "claimed by a clock that is ahead"])
+def test_a_purge_does_not_let_a_completion_happen_twice(replaced: bool, skew_s: int) -> None:
+    """Goal (COMPLETE-4): the object is deleted before the upload's row is removed, and the tombstone is purged."""
+
+    async def scenario(it: Uploading) -> None:
+        part = await it.put(1, CONTENT)
+        await _claims_and_dies(it)
+        rows = await _rows_of(it)
+        record = await rows.read()
+        assert await rows.swap(record, record._replace(tried=it.world.ballot(skew_s * 1_000_000)))
+        it.c.multipart._end = _dies  # type: ignore[method-assign]
+        await it.complete(part, by=it.c)
+        await it.b.delete(BUCKET, KEY)
+        await _purge_head(it)
+        await _write(it, range(replaced))
+        await it.b.multipart.tidy(rows.known, KEY, rows.upload)
+        assert (await error_of(it.complete(part, by=it.b))).code == "NoSuchUpload"
+        if replaced:
+            assert await it.read() == b"%08d" % 0
+        else:
+            assert isinstance(await error_of(it.b.find(BUCKET, KEY)), NotFound)
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("aborted", [False, True])
+def test_a_completion_that_stalls_beyond_a_purge_succeeds_unless_it_was_aborted(
+    aborted: bool, monkeypatch
+) -> None:
+    """Goal (COMPLETE-2): the purge also removes the tombstone that names the cancellation."""
+
+    async def scenario(it: Uploading) -> None:
+        part = await it.put(1, CONTENT)
+        commit = Completion._commit
+
+        async def stalled(*args: Any) -> Any:
+            await asyncio.sleep(STALE_S + 1)
+            await (it.b.multipart.abort(BUCKET, KEY, it.upload) if aborted else it.b.delete(BUCKET, KEY))
+            await _purge_head(it)
+            return await commit(*args)
+
+        monkeypatch.setattr(Completion, "_commit", stalled)
+        if aborted:
+            assert (await error_of(it.complete(part))).code == "NoSuchUpload"
+            assert isinstance(await error_of(it.b.find(BUCKET, KEY)), NotFound)
+        else:
+            await it.complete(part)
+            assert await it.read() == CONTENT
+
+    simulate(scenario)
+
+
+async def _purge_head(it: Uploading) -> None:
+    """Wait until the key's tombstone is purged, and a completion is stale."""
+    row = (await _rows_of(it)).head_row
+    assert any(row in peer.disk.tables["rows"] for peer in it.world.peers)
+    purging(it.world, *it.world.peers)
+    await until(lambda: all(row not in peer.disk.tables["rows"] for peer in it.world.peers), 300)
+    await asyncio.sleep(STALE_S + 5)
 
 
 @pytest.mark.parametrize("claimed_by", ["this version", "0.34.0", "0.34.0, after this version"])
@@ -492,14 +559,35 @@ def test_a_dead_completion_can_be_aborted_after_a_minute_despite_clock_skew() ->
     simulate(scenario)
 
 
-def test_upkeep_keeps_the_upload_of_a_dead_completion_that_made_no_object() -> None:
+@pytest.mark.parametrize("then", ["nothing", "many writes", "a purge"])
+def test_upkeep_reopens_the_upload_of_a_dead_completion_that_made_no_object(then: str) -> None:
     async def scenario(it: Uploading) -> None:
         await it.put(1, CONTENT)
-        await _claims_and_dies(it)
-        await asyncio.sleep(61)
+        rest = await _claims_and_dies(it)
+        await asyncio.sleep(STALE_S + 1)
         await it.b.multipart.tidy(await it.b.buckets.find(BUCKET), KEY, upload_in(it.upload))
+        if then == "many writes":
+            await _write(it, range(20))
+        elif then == "a purge":
+            await _purge_head(it)
+        assert isinstance(await error_of(rest()), AtollError)
         await it.complete(by=it.c)
         assert await it.read() == CONTENT
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("writes", [1, 20])
+def test_upkeep_does_not_reopen_an_upload_whose_object_was_replaced(writes: int) -> None:
+    async def scenario(it: Uploading) -> None:
+        await it.put(1, CONTENT)
+        rest = await _claims_and_dies(it)
+        await rest()
+        await _write(it, range(writes))
+        await asyncio.sleep(STALE_S + 1)
+        await it.b.multipart.tidy(await it.b.buckets.find(BUCKET), KEY, upload_in(it.upload))
+        assert (await error_of(it.complete(by=it.c))).code == "NoSuchUpload"
+        assert await it.read() == b"%08d" % (writes - 1)
 
     simulate(scenario)
 
