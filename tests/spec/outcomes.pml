@@ -1,17 +1,18 @@
 /* The outcome of a write: what a coordinator may answer, and how often the operation takes effect.
-   From peer/replication/registers/{coordinator,acceptor,floors,judges}.py and peer/replication/value.py.
+   From peer/replication/registers/{coordinator,acceptor,floors,judges}.py, peer/replication/value.py and
+   peer/objects/commit.py.
 
    A client sends one operation to a coordinator, and perhaps repeats it through a second one. Others write the same key.
    The promises hold for every value that a majority can show, at the time of the answer and ever after:
    - "Done" is true. So is an answer that means "nothing changed": no accept of that request is ever chosen.
    - A coordinator that retries does not apply the operation twice.
-   - Nor does a second coordinator, while the history has the id. With `follows` it does not afterwards either, unless
-     the id was purged.
+   - Nor does a second coordinator, while the history has the id. With `follows` and `began`, which the completion of
+     a multipart upload gives, it never does.
    - A value that `agreed_by_most` returns without a repair is the newest chosen one (REG-5).
 
    Faults: messages are lost, late or repeated; coordinators stop at any point; owners lack room.
-   Constants: BALLOTS, the attempts of all writers together; REQUESTS, 1 or 2; KEPT ids, 2 or 3 (16 in the code);
-   FULL disks and the PURGE, each on or off.
+   Constants: BALLOTS, the attempts of all writers together, up to 5; REQUESTS, 1 or 2; KEPT ids, 2 or 3 (16 in the
+   code); FULL disks and the PURGE, each on or off.
 
    Simplifications:
    - Attempts run one at a time, in the order of their ballots. Each owner acts in that order (ACC-1), so any run can be
@@ -21,8 +22,8 @@
    - The judge decides at random. That covers Keep, which takes the path of a refusal, and a gate with newer settings.
    - A read sees all owners at one instant. A refusal that a restart could undo (not `for_good`) counts as silence.
    - Of `bases`, only the first and the last are kept. The purge takes a tombstone that all owners hold as its floor.
-   - Other writers do not retry, and repeat only one operation late. The promises rest on that: two in a row that
-     were each made twice could forge the pair of ids that REG_3_PAIR and REG_4_PAIR look for. */
+   - Other writers do not retry. They may repeat any operation of the first history once it is dropped.
+   - Digests never collide. Below format level 16 there are none: see the controls of REG_3_DIGEST and REG_4_DIGEST. */
 
 #include "rules.h"
 
@@ -47,45 +48,45 @@ mtype:rule = {
     REG_3_GIVE_UP,   /* With an accept in doubt, a failure is UnknownOutcome (_handle_failure). */
     REG_3_OWN_ID,    /* A retry looks for its own id, because its accept may have been chosen (_includes_change). */
     REG_3_HISTORY,   /* A full history may have dropped the id, so its absence proves nothing (names_operation)... */
-    REG_3_PAIR,      /* ...unless it shares its last two ids with the base. One may be a repetition (reaches_back_to). */
+    REG_3_DIGEST,    /* ...unless it overlaps the base. Ids may be repeats, so digests must agree (reaches_back_to). */
     REG_3_SUPERSEDE, /* A minority may hold the accept until a higher ballot is chosen (_attempt, _look_for_outcome). */
     REG_3_FULL,      /* Full disks may prevent that. Then the answer is neither Full nor a refusal (_decide). */
     REG_3_SHUT_OUT,  /* Only a refusal by every owner ends the doubt, since one copy can still be chosen (shut_out). */
     REG_4,           /* A coordinator that finds the id of a repeated operation changes nothing. */
     REG_4_IN_DOUBT,  /* It also looks while in doubt: a retry may meet an older accept of the other coordinator. */
     REG_4_FOLLOWS,   /* If a full history lacks the id and does not end with `follows`, the answer is Forgotten. */
-    REG_4_PAIR,      /* Here, too, a single id of `follows` proves nothing (names_operation). */
+    REG_4_DIGEST,    /* Here, too, equal ids prove nothing without the digest (names_operation). */
+    COMPLETE_4,      /* The answer is also Forgotten once the purge floor has reached `began` (Commit._judge). */
     REG_5,           /* A value that a majority has accepted is the newest only while a majority has no higher ballot. */
     ACC_5,           /* An owner without room promises above the ballot, so that it refuses a repeated message, too. */
     FLOOR_4          /* The purge drops the history, so an accept at or below the floor has an unknown outcome. */
 };
-mtype:goal = { DONE_BY_RETRY, REFUSED_AFTER_DOUBT, TWICE_WITHOUT_FOLLOWS, TWICE_AFTER_PURGE };
+mtype:goal = { DONE_BY_RETRY, REFUSED_AFTER_DOUBT, TWICE_WITHOUT_FOLLOWS };
 
 #define WHEN(condition, action) if :: condition -> action :: else fi
 #define EITHER(one, other)      if :: one :: other fi
 #define NONE                    0
 
-/* A history is a number with one hexadecimal digit for each id. The last digit is the newest. */
-#define OP_ID   15  /* the client's operation */
-#define EARLIER 1   /* the newest operation before it */
-#define FOLLOWS ((3 * 256 + 2 * 16 + EARLIER) % (1 << (4 * KEPT)))  /* the history at the start, which is full */
+/* A history is a number with one hexadecimal digit for each id. The last digit is the newest. The digits before the
+   last KEPT stand for the digest: they can be compared, but not searched. */
+#define OP_ID   15   /* the client's operation */
+#define FOLLOWS 801  /* the history at the start: 3, 2, 1 */
+#define BEGAN   2    /* the lowest ballot that any try can have */
 #define ID(ids, i)       ((ids >> (4 * (i))) & 15)
-#define PAIR(ids, i)     ((ids >> (4 * (i))) & 255)
-#define NAMES(id)        (ID(best.ids, 0) == id || ID(best.ids, 1) == id || ID(best.ids, 2) == id)
+#define NAMES(id)        (ID(best.ids, 0) == id || ID(best.ids, 1) == id || KEPT > 2 && ID(best.ids, 2) == id)
 #define HISTORY_IS_FULL  (ID(best.ids, KEPT - 1) != 0)
-#define ENDS_WITHIN(full, other) \
-    (ID(full, KEPT - 1) != 0 && (PAIR(other, 0) == PAIR(full, KEPT - 2) || PAIR(other, 1) == PAIR(full, KEPT - 2)))
-#define REACHES_BACK_TO(base) \
-    (ENDS_WITHIN(best.ids, base) || ENDS_WITHIN(base, best.ids) || !ON(REG_3_PAIR) && base != 0 && NAMES(ID(base, 0)))
-#define ENDS_WITH_FOLLOWS \
-    (best.ids == FOLLOWS || PAIR(best.ids, KEPT - 2) == PAIR(FOLLOWS, 0) || !ON(REG_4_PAIR) && NAMES(EARLIER))
+#define PAIR_AT(ids, i, digest) ((ids >> (4 * (i))) & (ON(digest) -> -1 : 255))
+#define ENDS_WITHIN(full, other, digest) (ID(full, KEPT - 1) != 0 && \
+    (PAIR_AT(full, KEPT - 2, digest) == PAIR_AT(other, 0, digest) || \
+     PAIR_AT(full, KEPT - 2, digest) == PAIR_AT(other, KEPT - 2, digest)))
+#define REACHES_BACK_TO(base) (ENDS_WITHIN(best.ids, base, REG_3_DIGEST) || ENDS_WITHIN(base, best.ids, REG_3_DIGEST))
+#define ENDS_WITH_FOLLOWS     ENDS_WITHIN(best.ids, FOLLOWS, REG_4_DIGEST)
 
 typedef Row {
     byte ballot;
-    short ids;
+    int ids;
     bool tombstone;
-    byte made_by;   /* ghost: the requests whose change went into this value, however long ago */
-    bool purged     /* ghost: the purge has dropped OP_ID */
+    byte made_by    /* ghost: the requests whose change went into this value, however long ago */
 };
 Row rows[3], blank;
 byte replaced[3], floors[3];  /* by owner: the ballot that its last accept replaced, and its purge floor */
@@ -95,7 +96,7 @@ byte newest_chosen = 1, said_unchanged, said_done;  /* ghosts: a ballot, and the
 
 /* The running attempt. `best` is the row that it found, and then the row that it proposes. */
 Row best;
-short base;  /* the history that it found */
+int base;  /* the history that it found */
 bool chosen;
 byte floor, took, i;
 
@@ -107,8 +108,7 @@ byte floor, took, i;
 #define CAN_BE_FOUND(row) MOST(NOT_ABOVE, row.ballot)  /* it has the highest ballot of some majority */
 
 inline copy(to, from) {
-    to.ballot = from.ballot; to.ids = from.ids; to.tombstone = from.tombstone;
-    to.made_by = from.made_by; to.purged = from.purged
+    to.ballot = from.ballot; to.ids = from.ids; to.tombstone = from.tombstone; to.made_by = from.made_by
 }
 
 /* Ends each step, and clears the variables of the attempt. */
@@ -137,7 +137,7 @@ inline ask_majority() {
 }
 
 inline wrap(id) {
-    best.ids = (16 * best.ids + id) % (1 << (4 * KEPT));
+    best.ids = 16 * best.ids + id;
     WHEN(PURGE, EITHER(best.tombstone = true, best.tombstone = false))
 }
 
@@ -172,13 +172,13 @@ inline identity() {
 #define FORGET_BASES     last_sent = NONE; first_base = 0; last_base = 0
 
 #define A_RETRY_COUNTS_ONCE  (!HAS(best.made_by, me))
-#define A_REPEAT_COUNTS_ONCE (best.made_by == 0 || !NAMES(OP_ID) && (!has_follows || best.purged))
+#define A_REPEAT_COUNTS_ONCE (best.made_by == 0 || !NAMES(OP_ID) && !has_follows)
 
 /* One request: _Change.run. */
 proctype Change(byte me) {
-    byte in_doubt;                /* the ballot of its first accept, while any of them may be chosen */
-    byte last_sent;               /* that of its last accept; NONE if `bases` is empty */
-    short first_base, last_base;  /* the histories of the values that these accepts would replace */
+    byte in_doubt;              /* the ballot of its first accept, while any of them may be chosen */
+    byte last_sent;             /* that of its last accept; NONE if `bases` is empty */
+    int first_base, last_base;  /* the histories of the values that these accepts would replace */
     do
     :: atomic {
         if
@@ -204,13 +204,12 @@ proctype Change(byte me) {
         /* The other coordinator may have made the change. */
         WHEN(LOOKS_FOR_REPEAT && ON(REG_4) && NAMES(OP_ID), goto found);
         WHEN(IS_FORGOTTEN && in_doubt == NONE, goto unchanged);
-        WHEN(IS_FORGOTTEN, goto refuse);
+        WHEN(IS_FORGOTTEN || has_follows && ON(COMPLETE_4) && floor >= BEGAN, goto refuse);
 
         /* _decide: the judge never sees a value that includes the operation, with the exceptions named above. */
         assert(A_RETRY_COUNTS_ONCE);
         assert(A_REPEAT_COUNTS_ONCE);
-        REACHED(TWICE_WITHOUT_FOLLOWS, best.made_by != 0 && !best.purged);
-        REACHED(TWICE_AFTER_PURGE, best.made_by != 0 && best.ballot == NONE);
+        REACHED(TWICE_WITHOUT_FOLLOWS, best.made_by != 0);
         if
         :: goto refuse
         :: FULL && REQUIRE(REG_3_FULL, in_doubt == NONE) -> goto unchanged  /* _full_disk_error */
@@ -257,7 +256,9 @@ proctype Others() {
         ask_majority();
         if
         :: wrap(next_id); next_id++
-        :: HISTORY_IS_FULL && !NAMES(EARLIER) -> wrap(EARLIER)  /* a late repeat */
+        :: !NAMES(1) -> wrap(1)  /* late repeats */
+        :: !NAMES(2) -> wrap(2)
+        :: KEPT > 2 && !NAMES(3) -> wrap(3)
         :: !chosen  /* a read repair */
         fi;
         accept();
@@ -269,7 +270,6 @@ proctype Others() {
         select (i : 0 .. 2);
         floors[i] = agreed_floor;
         WHEN(rows[i].ballot == agreed_floor, rows[i].ballot = NONE; rows[i].ids = 0);
-        WHEN(rows[i].ballot == NONE, rows[i].purged = rows[i].made_by != 0);
         check_promises()
     }
     od
@@ -280,7 +280,8 @@ init {
     atomic {
         for (i : 0 .. 2) {
             rows[i].ballot = 1;
-            rows[i].ids = FOLLOWS
+            rows[i].ids = FOLLOWS;
+            rows[i].tombstone = PURGE
         }
         WHEN(REQUESTS > 1, EITHER(has_follows = true, skip); run Change(2));
         run Change(1);
