@@ -92,8 +92,8 @@ class HeadChange:
     same_bytes: Callable[[Head], bool] | None = None
     """Tests whether a head from an earlier try has the same bytes as `head`. By default ETags are compared."""
     began: bytes = NONE
-    """A ballot that every try of `operation` exceeds. Once the purge floor has reached it, Forgotten is raised: a purged
-    tombstone may have taken `operation` or `unless` along (FLOOR-4)."""
+    """A ballot below every try of `operation` and `unless`. If the purge floor has reached it, their ids may have been
+    purged (FLOOR-4), so Forgotten is raised."""
 
 
 class Cancelled(Conflict):

@@ -57,7 +57,7 @@ NOTHING = Accepted(NONE, b"", 0)
 
 def wrap(payload: bytes | None, previous: bytes, op_id: bytes, *, with_digest: bool = False) -> bytes:
     """Make a value with `payload`, or a tombstone if it is None. Its history is `op_id`, followed by the operation ids
-    of the value `previous`, at most OP_IDS_KEPT in all."""
+    of the value `previous`, at most OP_IDS_KEPT in all. `with_digest` needs format level 16."""
     ids = op_id + without_payload(previous)[1:]
     ids, dropped = ids[:_HISTORY_BYTES], ids[_HISTORY_BYTES:]
     if with_digest and dropped:
@@ -100,8 +100,8 @@ def names_operation(value: bytes, op_id: bytes, since: bytes = b"") -> bool | No
     are kept.
 
     `since` is a value that was chosen before `op_id` was first proposed. If the history ends with two or more of its newest
-    ids, nothing later was dropped, so the result is not None. `since` may also be just the id of that value's operation.
-    That is weaker, because a late repetition enters a history anew.
+    ids, and the digests agree, nothing later was dropped, so the result is not None. `since` may also be just the id of
+    that value's operation. That is weaker, because a late repetition enters a history anew.
     """
     ids = _history(value)
     if op_id in ids:
@@ -111,6 +111,7 @@ def names_operation(value: bytes, op_id: bytes, since: bytes = b"") -> bool | No
     if len(since) == OP_ID_BYTES:  # a value with an id is longer
         return False if since in ids else None
     earlier = _history(since)
+    # Equal digests imply this overlap. It matters below format level 16.
     overlaps = any(ids[-kept:] == earlier[:kept] for kept in range(2, OP_IDS_KEPT + 1))
     return False if overlaps and _ends_within(value, since) else None
 
@@ -126,13 +127,13 @@ def _ends_within(value: bytes, other: bytes) -> bool:
     if len(_history(value)) < OP_IDS_KEPT:
         return False
     with_digest = bool(_digest(value) or _digest(other))
-    oldest = _pair_at(value, OP_IDS_KEPT - 2, with_digest)
-    return any(_pair_at(other, at, with_digest) == oldest for at in range(OP_IDS_KEPT - 1))
+    oldest = _fingerprint_at(value, OP_IDS_KEPT - 2, with_digest)
+    return any(_fingerprint_at(other, at, with_digest) == oldest for at in range(OP_IDS_KEPT - 1))
 
 
 def last_operations(value: bytes, *, with_digest: bool = False) -> bytes:
     """The ids of the two newest operations, and optionally the digest of all earlier ones."""
-    return _pair_at(value, 0, with_digest)
+    return _fingerprint_at(value, 0, with_digest)
 
 
 def without_payload(value: bytes) -> bytes:
@@ -144,10 +145,10 @@ def operations_since(value: bytes, last: bytes) -> list[bytes] | None:
     """The ids of the operations since a value with these `last_operations`; None if that is not in the history."""
     ids, with_digest = _history(value), len(last) > 2 * OP_ID_BYTES
     starts = range(min(len(ids) + 1, OP_IDS_KEPT - 1))
-    return next((ids[:at] for at in starts if _pair_at(value, at, with_digest) == last), None)
+    return next((ids[:at] for at in starts if _fingerprint_at(value, at, with_digest) == last), None)
 
 
-def _pair_at(value: bytes, at: int, with_digest: bool) -> bytes:
+def _fingerprint_at(value: bytes, at: int, with_digest: bool) -> bytes:
     """Identify a position in the history by its two ids. If `with_digest`, or if the value has a digest, add the digest of
     all earlier ids. Without that, two late repeats in a row could pass for the originals."""
     ids, digest = _history(value), _digest(value)

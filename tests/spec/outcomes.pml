@@ -23,6 +23,7 @@
    - A read sees all owners at one instant. A refusal that a restart could undo (not `for_good`) counts as silence.
    - Of `bases`, only the first and the last are kept. The purge takes a tombstone that all owners hold as its floor.
    - Other writers do not retry. They may repeat any operation of the first history once it is dropped.
+   - An upload is never cancelled, reopened or begun anew, and `follows` is always a whole history.
    - Digests never collide. Below format level 16 there are none: see the controls of REG_3_DIGEST and REG_4_DIGEST. */
 
 #include "rules.h"
@@ -70,8 +71,8 @@ mtype:goal = { DONE_BY_RETRY, REFUSED_AFTER_DOUBT, TWICE_WITHOUT_FOLLOWS };
 /* A history is a number with one hexadecimal digit for each id. The last digit is the newest. The digits before the
    last KEPT stand for the digest: they can be compared, but not searched. */
 #define OP_ID   15   /* the client's operation */
-#define FOLLOWS 801  /* the history at the start: 3, 2, 1 */
-#define BEGAN   2    /* the lowest ballot that any try can have */
+#define BEGAN   2    /* the first ballot above `began` */
+#define FOLLOWS (3 * 256 + 2 * 16 + 1)  /* the history at the start */
 #define ID(ids, i)       ((ids >> (4 * (i))) & 15)
 #define NAMES(id)        (ID(best.ids, 0) == id || ID(best.ids, 1) == id || KEPT > 2 && ID(best.ids, 2) == id)
 #define HISTORY_IS_FULL  (ID(best.ids, KEPT - 1) != 0)

@@ -13,11 +13,11 @@ COMPLETE-2  An upload is aborted during its completion only after the completion
 COMPLETE-3  The parts are read before the upload's row is claimed, and their chunks get references meanwhile. An ended
     upload loses its parts only after its row, so a claim that succeeds shows that none was missing for that reason.
 COMPLETE-4  If the head's history may have dropped a completion, or may have been purged since `tried`, nobody can tell
-    whether it happened. Then the upload is removed, because no later request could complete it either. To keep that rare,
-    upkeep cancels an abandoned completion, and reopens the upload while the outcome is still known.
+    whether it happened. A request that finds this removes the upload, because no later one could complete it either.
 
 A peer that works at a completion renews the upload's row every RENEW_S. If no peer has done so for STALE_S, parts and an
-abort are accepted again. If a peer was still at work, its client gets an error. So clocks do not decide what is stored.
+abort are accepted again, and upkeep reopens the upload while the outcome is still known. If a peer was still at work, its
+client gets an error. So clocks do not decide what is stored.
 """
 
 from __future__ import annotations
@@ -184,6 +184,7 @@ class Claim:
 
     async def follow_newest(self, known: Bucket) -> bool:
         """Begin the completion anew on the head's present value, because its history no longer reaches back far enough.
+        This changes `tried`, and so the id of the operation.
 
         That is safe only for an exclusive claim, as then nobody else has proposed the head (COMPLETE-1). Returns False,
         and changes nothing in the row, if another request has joined.
@@ -210,14 +211,17 @@ class Claim:
             await rows.swap(record, record._replace(state=OPEN))
         return record is not None
 
-    async def give_up(self, known: Bucket) -> None:
-        """Remove the upload, and prevent its completion (COMPLETE-4). In the other order, a request could reopen it."""
+    async def give_up(self, known: Bucket) -> bool:
+        """Remove the upload, and prevent its completion (COMPLETE-4). In the other order, a request could reopen it.
+        Returns False if the upload stays, because it has been reopened."""
         rows = self._rows(known)
         while (record := await rows.read()) is not None and self._is_same_completion(record):
             await rows.swap(record, None)
+        if record is not None:
+            return False
         await cancel(self._writes.replica, rows, self.record)
-        if record is None:
-            await rows.drop_parts()
+        await rows.drop_parts()
+        return True
 
     def _is_same_completion(self, record: UploadRecord) -> bool:
         return record.state == COMPLETING and record.tried == self.record.tried
@@ -257,9 +261,10 @@ class Completion:
             upload_exists = await self.follow_up(self._claim.reopen_cancelled)
             if not upload_exists:
                 return await self.writes.in_bucket(self.bucket, self._find_result)
-            raise Unavailable("another peer took the completion over; try again") from None
+            raise _taken_over() from None
         except Forgotten:
-            await self.follow_up(self._claim.give_up)
+            if not await self.follow_up(self._claim.give_up):
+                raise _taken_over() from None
             return await self.writes.in_bucket(self.bucket, partial(self._find_result, absent=_given_up))
         except UnknownOutcome:
             raise
@@ -490,6 +495,10 @@ class Completion:
         return fields.PART_LISTS.into(None, b"".join(names))
 
 
+def _taken_over() -> Unavailable:
+    return Unavailable("another peer took the completion over; try again")
+
+
 def _given_up() -> NotFound:
     return NotFound(
         "the upload has ended, because the outcome of an earlier try to complete it is no longer known;"
@@ -552,16 +561,29 @@ async def cancel(replica: Replica, rows: UploadRows, record: UploadRecord) -> bo
 
     cancelled = _cancellation_id(rows.upload, record.tried)
     await replica.registers.change(
-        rows.head_row, judge, gate=rows.known.generation, want_side=True, operation=cancelled
+        rows.head_row,
+        judge,
+        gate=rows.known.generation,
+        want_side=True,
+        operation=cancelled,
+        above=record.tried,
     )
     return happened
 
 
-async def may_have_happened(replica: Replica, rows: UploadRows, record: UploadRecord) -> bool:
-    """False if the head's history proves that this completion has not happened (COMPLETE-4)."""
-    head = await _read_head(replica, rows)
-    is_named = head.names(_completion_id(rows.upload, record.tried), record.since)
-    return is_named is not False or head.floor >= record.tried
+async def cancel_if_unmade(replica: Replica, rows: UploadRows, record: UploadRecord) -> bool | None:
+    """Return whether a completion has happened; None if that is unknown (COMPLETE-4). After False it never will."""
+    completed = _completion_id(rows.upload, record.tried)
+
+    def happened(head: Current, since: bytes) -> bool | None:
+        is_named = head.names(completed, since)
+        return None if not is_named and head.floor >= record.tried else is_named
+
+    before = await _read_head(replica, rows)
+    if (outcome := happened(before, record.since)) is not False:
+        return outcome
+    await cancel(replica, rows, record)
+    return happened(await _read_head(replica, rows), before.value)
 
 
 async def made_by(writes: Writes, known: Bucket, key: bytes, upload: bytes) -> Head | None:

@@ -34,9 +34,9 @@ from peer.objects.multipart.completion import (
     RequestedPart,
     UploadSeal,
     cancel,
+    cancel_if_unmade,
     is_stale,
     made_by,
-    may_have_happened,
 )
 from peer.objects.multipart.part_copy import PartCopy, PartKey
 from peer.objects.multipart.parts import (
@@ -463,9 +463,12 @@ class Multipart:
             return await rows.drop_parts()
         if record.state != COMPLETING or not is_stale(record, self._env):
             return None
-        if await made_by(self._writes, known, key, upload) or await cancel(self._replica, rows, record):
+        if await made_by(self._writes, known, key, upload) is not None:
+            return await self._end(rows)
+        happened = await cancel_if_unmade(self._replica, rows, record)
+        if happened:
             await self._end(rows)
-        elif not await may_have_happened(self._replica, rows, record):
+        elif happened is False:
             await rows.swap(record, record._replace(state=OPEN))
         return None
 

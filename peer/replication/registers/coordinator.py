@@ -86,7 +86,7 @@ if too few owners answer."""
 
 
 class Forgotten(UnknownOutcome):
-    """This request changed nothing, but the history is too short to tell whether an earlier try of it did (REG-4)."""
+    """This request changed nothing, but the history no longer shows whether an earlier try of it did (REG-4)."""
 
 
 class Current(NamedTuple):

@@ -315,7 +315,8 @@ def test_a_purge_does_not_let_a_completion_happen_twice(replaced: bool, skew_s: 
         await it.b.delete(BUCKET, KEY)
         await _purge_head(it)
         await _write(it, range(replaced))
-        await it.b.multipart.tidy(rows.known, KEY, rows.upload)
+        await asyncio.sleep(STALE_S + 5)
+        await _tidy(it)
         assert (await error_of(it.complete(part, by=it.b))).code == "NoSuchUpload"
         if replaced:
             assert await it.read() == b"%08d" % 0
@@ -325,15 +326,19 @@ def test_a_purge_does_not_let_a_completion_happen_twice(replaced: bool, skew_s: 
     simulate(scenario)
 
 
-@pytest.mark.parametrize("aborted", [False, True])
+@pytest.mark.parametrize(("aborted", "ahead_s"), [(False, 0), (True, 0), (True, 200)])
 def test_a_completion_that_stalls_beyond_a_purge_succeeds_unless_it_was_aborted(
-    aborted: bool, monkeypatch
+    aborted: bool, ahead_s: int, monkeypatch
 ) -> None:
     """Goal (COMPLETE-2): the purge also removes the tombstone that names the cancellation."""
 
     async def scenario(it: Uploading) -> None:
         part = await it.put(1, CONTENT)
-        commit = Completion._commit
+        take, commit = Claim._take, Completion._commit
+
+        async def take_ahead(*args: Any) -> None:
+            it.a._replica.registers.clock.next(it.world.ballot(ahead_s * 1_000_000))
+            await take(*args)
 
         async def stalled(*args: Any) -> Any:
             await asyncio.sleep(STALE_S + 1)
@@ -341,6 +346,7 @@ def test_a_completion_that_stalls_beyond_a_purge_succeeds_unless_it_was_aborted(
             await _purge_head(it)
             return await commit(*args)
 
+        monkeypatch.setattr(Claim, "_take", take_ahead)
         monkeypatch.setattr(Completion, "_commit", stalled)
         if aborted:
             assert (await error_of(it.complete(part))).code == "NoSuchUpload"
@@ -352,13 +358,36 @@ def test_a_completion_that_stalls_beyond_a_purge_succeeds_unless_it_was_aborted(
     simulate(scenario)
 
 
+def test_a_stalled_completion_does_not_call_an_upload_ended_that_upkeep_has_reopened(monkeypatch) -> None:
+    async def scenario(it: Uploading) -> None:
+        await it.put(1, CONTENT)
+        commit = Completion._commit
+
+        async def stalled(*args: Any) -> Any:
+            monkeypatch.undo()
+            await asyncio.sleep(STALE_S + 1)
+            await _tidy(it)
+            await _write(it, range(20))
+            return await commit(*args)
+
+        monkeypatch.setattr(Completion, "_commit", stalled)
+        assert (await error_of(it.complete())).status == 503
+        await it.complete()
+        assert await it.read() == CONTENT
+
+    simulate(scenario)
+
+
+async def _tidy(it: Uploading) -> None:
+    await it.b.multipart.tidy(await it.b.buckets.find(BUCKET), KEY, upload_in(it.upload))
+
+
 async def _purge_head(it: Uploading) -> None:
-    """Wait until the key's tombstone is purged, and a completion is stale."""
+    """Wait until the key's tombstone is purged."""
     row = (await _rows_of(it)).head_row
     assert any(row in peer.disk.tables["rows"] for peer in it.world.peers)
     purging(it.world, *it.world.peers)
     await until(lambda: all(row not in peer.disk.tables["rows"] for peer in it.world.peers), 300)
-    await asyncio.sleep(STALE_S + 5)
 
 
 @pytest.mark.parametrize("claimed_by", ["this version", "0.34.0", "0.34.0, after this version"])
@@ -565,7 +594,7 @@ def test_upkeep_reopens_the_upload_of_a_dead_completion_that_made_no_object(then
         await it.put(1, CONTENT)
         rest = await _claims_and_dies(it)
         await asyncio.sleep(STALE_S + 1)
-        await it.b.multipart.tidy(await it.b.buckets.find(BUCKET), KEY, upload_in(it.upload))
+        await _tidy(it)
         if then == "many writes":
             await _write(it, range(20))
         elif then == "a purge":
@@ -573,6 +602,47 @@ def test_upkeep_reopens_the_upload_of_a_dead_completion_that_made_no_object(then
         assert isinstance(await error_of(rest()), AtollError)
         await it.complete(by=it.c)
         assert await it.read() == CONTENT
+
+    simulate(scenario)
+
+
+def test_the_cancellation_by_upkeep_does_not_make_the_history_too_short() -> None:
+    async def scenario(it: Uploading) -> None:
+        await it.put(1, CONTENT)
+        await _write(it, range(20))
+        await _claims_and_dies(it)
+        await _write(it, range(100, 100 + OP_IDS_KEPT - 2))
+        await asyncio.sleep(STALE_S + 1)
+        await _tidy(it)
+        await it.complete(by=it.c)
+        assert await it.read() == CONTENT
+
+    simulate(scenario)
+
+
+def test_upkeep_does_not_reopen_an_upload_that_is_completed_just_before_the_cancellation(monkeypatch) -> None:
+    async def scenario(it: Uploading) -> None:
+        await it.put(1, CONTENT)
+        commit, wakes = Completion._commit, asyncio.Event()
+
+        async def stalled(*args: Any) -> Any:
+            await wakes.wait()
+            return await commit(*args)
+
+        async def overtaken(*args: Any) -> bool:
+            wakes.set()
+            await first
+            await _write(it, range(1))
+            return await cancel(*args)
+
+        it.a.multipart._end = _dies  # type: ignore[method-assign]
+        monkeypatch.setattr(Completion, "_commit", stalled)
+        monkeypatch.setattr("peer.objects.multipart.completion.cancel", overtaken)
+        first = asyncio.ensure_future(it.complete())
+        await asyncio.sleep(STALE_S + 1)
+        await _tidy(it)
+        assert (await error_of(it.complete(by=it.c))).code == "NoSuchUpload"
+        assert await it.read() == b"%08d" % 0
 
     simulate(scenario)
 
@@ -585,7 +655,7 @@ def test_upkeep_does_not_reopen_an_upload_whose_object_was_replaced(writes: int)
         await rest()
         await _write(it, range(writes))
         await asyncio.sleep(STALE_S + 1)
-        await it.b.multipart.tidy(await it.b.buckets.find(BUCKET), KEY, upload_in(it.upload))
+        await _tidy(it)
         assert (await error_of(it.complete(by=it.c))).code == "NoSuchUpload"
         assert await it.read() == b"%08d" % (writes - 1)
 
