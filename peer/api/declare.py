@@ -55,8 +55,9 @@ class Header(NamedTuple):
 
 OPERATION: Final = Header(
     "X-Atoll-Operation",
-    "A random id for this write. If you send the write again with the same id, through any peer, it is not done twice,"
-    " as long as it is among the last 16 writes of its object. The ids of a deleted object are normally kept for an hour.",
+    "A random id for this write, as 16 hex digits. If you send the write again with the same id, through any peer, it is"
+    " not done twice, as long as it is among the last 16 writes of its object. The ids of a deleted object are normally"
+    " kept for an hour.",
     "^[0-9a-fA-F]{16}$",
 )
 
