@@ -37,6 +37,7 @@ RARE = (
     "assumed",
     "removed by itself", "removal held back", "came back removed", "chunk corrupt", "bad_references", "overload refused",
     "adopted", "rebuilt", "kept", "bad_rows", "strays", "events settled", "full disk refused", "chunk unconfirmed",
+    "quarantined", "bad_chunks",
 )  # fmt: skip
 """Safeguards that a few seeds may do without; the long batch may not."""
 
