@@ -30,6 +30,7 @@ from peer.objects.layout import too_large
 from peer.objects.levels import need
 from peer.objects.metadata import has_redirect
 from peer.objects.multipart.completion import (
+    STALE_S,
     Completion,
     RequestedPart,
     UploadSeal,
@@ -465,6 +466,8 @@ class Multipart:
             return None
         if await made_by(self._writes, known, key, upload) is not None:
             return await self._end(rows)
+        if counter_of(record.renewed) + STALE_S * 1e6 > self._env.clocks.cautious_us():
+            return None  # a wrong clock must not cancel a completion that is in progress
         happened = await cancel_if_unmade(self._replica, rows, record)
         if happened:
             await self._end(rows)

@@ -647,6 +647,23 @@ def test_upkeep_does_not_reopen_an_upload_that_is_completed_just_before_the_canc
     simulate(scenario)
 
 
+def test_upkeep_does_not_cancel_a_completion_in_progress_whose_ballots_are_ahead(monkeypatch) -> None:
+    async def scenario(it: Uploading) -> None:
+        await it.put(1, CONTENT)
+        commit = Completion._commit
+
+        async def after_upkeep(*args: Any) -> Any:
+            await _tidy(it)
+            return await commit(*args)
+
+        monkeypatch.setattr(Completion, "_commit", after_upkeep)
+        it.a._replica.registers.clock.next(it.world.ballot(3600 * 1_000_000))
+        await it.complete()
+        assert await it.read() == CONTENT
+
+    simulate(scenario)
+
+
 @pytest.mark.parametrize("writes", [1, 20])
 def test_upkeep_does_not_reopen_an_upload_whose_object_was_replaced(writes: int) -> None:
     async def scenario(it: Uploading) -> None:
