@@ -178,25 +178,21 @@ class History:
 
     async def newest(self) -> Head | None:
         """Return the newest version in history, which may be a delete marker or a copy of the current version."""
-        prefix = escaped(self._key)
-        shard = self._space.shard_of(self._key)
-        start: bytes | None = prefix
-        heads: list[Head] = []  # the null version, and the newest other one
-        while start is not None and len(heads) < 2:
-            page = await self._replica.scans.page(
-                self._space, start, prefix_end(prefix), 2, self._known.generation, shard=shard
-            )
-            heads += [Head.decode(payload) for _, payload in page.entries]
-            start = None if page.bound is None else page.bound + b"\0"  # perhaps only tombstones
+        heads = await self.recent(2)  # the null version, and the newest other one
         return max(heads, key=lambda head: head.place, default=None)
 
     async def recent(self, limit: int) -> list[Head]:
-        """The versions in the first `limit` rows of history: the null version, then the others from the newest on."""
+        """The first `limit` versions in history: the null version, then the others from the newest on."""
         prefix, shard = escaped(self._key), self._space.shard_of(self._key)
-        page = await self._replica.scans.page(
-            self._space, prefix, prefix_end(prefix), limit, self._known.generation, shard=shard
-        )
-        return [Head.decode(payload) for _, payload in page.entries]
+        start: bytes | None = prefix
+        heads: list[Head] = []
+        while start is not None and len(heads) < limit:
+            page = await self._replica.scans.page(
+                self._space, start, prefix_end(prefix), limit, self._known.generation, shard=shard
+            )
+            heads += [Head.decode(payload) for _, payload in page.entries]
+            start = None if page.bound is None else page.bound + b"\0"  # a page may be short, or empty
+        return heads[:limit]
 
     async def _predict_current(self, mark: Unsettled) -> tuple[Version | None, bool]:
         """Predict the current object once `mark` is settled, and return it with a flag that is False after a concurrent

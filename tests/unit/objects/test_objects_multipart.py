@@ -277,6 +277,17 @@ def test_a_completion_whose_gateway_died_is_finished_by_another(versioned: bool,
     simulate(scenario, versioned=versioned)
 
 
+def test_a_repeated_completion_finds_its_version_behind_a_short_page_of_history(monkeypatch) -> None:
+    async def scenario(it: Uploading) -> None:
+        await it.put(1, CONTENT)
+        made = await it.complete()
+        await _write(it, range(8))
+        monkeypatch.setattr("peer.replication.registers.scan.MAX_ROWS", 2)
+        assert (await it.complete(by=it.b)).version == made.version
+
+    simulate(scenario, versioned=True)
+
+
 @pytest.mark.parametrize(("earlier", "repeated"), [(1, 1), (2, 2), (20, 1), (20, 3)])
 @pytest.mark.parametrize("later", [0, OP_IDS_KEPT - 2])
 def test_late_repeats_of_other_writes_do_not_let_a_completion_happen_twice(
