@@ -25,7 +25,7 @@ from tools.lab.sim.objects.ending import BUCKET, Ending
 from tools.lab.sim.objects.expected import EXPECTED_SAFEGUARDS, object_totals
 from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, run_object_seed
 
-SEEDS = few(6, 12)
+SEEDS = few(9, 12)
 SLOW = (
     "expired_by_age_alone", "confirm_bytes_only", "leave_with_fragments", "extents_chunks_only", "seats_in_joint",
     "fragment_remove_unchecked", "fragment_orphan_hasty", "fragment_held_by_owners", "references_k_only",
@@ -37,7 +37,6 @@ RARE = (
     "assumed",
     "removed by itself", "removal held back", "came back removed", "chunk corrupt", "bad_references", "overload refused",
     "adopted", "rebuilt", "kept", "bad_rows", "strays", "events settled", "full disk refused", "chunk unconfirmed",
-    "quarantined", "bad_chunks",
 )  # fmt: skip
 """Safeguards that a few seeds may do without; the long batch may not."""
 
