@@ -572,7 +572,8 @@ async def cancel(replica: Replica, rows: UploadRows, record: UploadRecord) -> bo
 
 
 async def cancel_if_unmade(replica: Replica, rows: UploadRows, record: UploadRecord) -> bool | None:
-    """Return whether a completion has happened; None if that is unknown (COMPLETE-4). After False it never will."""
+    """Cancel a completion if the head's history shows that it has not happened, and return False. Return True if it has
+    happened, and None if that is unknown (COMPLETE-4)."""
     completed = _completion_id(rows.upload, record.tried)
 
     def happened(head: Current, since: bytes) -> bool | None:

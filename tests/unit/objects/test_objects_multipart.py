@@ -321,7 +321,7 @@ def test_a_purge_does_not_let_a_completion_happen_twice(replaced: bool, skew_s: 
         rows = await _rows_of(it)
         record = await rows.read()
         assert await rows.swap(record, record._replace(tried=it.world.ballot(skew_s * 1_000_000)))
-        it.c.multipart._end = _dies  # type: ignore[method-assign]
+        it.c.multipart._end = _dies
         await it.complete(part, by=it.c)
         await it.b.delete(BUCKET, KEY)
         await _purge_head(it)
@@ -646,7 +646,7 @@ def test_upkeep_does_not_reopen_an_upload_that_is_completed_just_before_the_canc
             await _write(it, range(1))
             return await cancel(*args)
 
-        it.a.multipart._end = _dies  # type: ignore[method-assign]
+        it.a.multipart._end = _dies
         monkeypatch.setattr(Completion, "_commit", stalled)
         monkeypatch.setattr("peer.objects.multipart.completion.cancel", overtaken)
         first = asyncio.ensure_future(it.complete())
