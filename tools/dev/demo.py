@@ -242,10 +242,9 @@ class _Tour:
             )
             guide.show(f"{note}: {_versions(stale)}")
             async with self._client(bob_keys, victim) as bob:
-                content = await (await bob.get("bob-files", note)).read()
-            _expect(content == NEW_NOTE, "bob has read the stale copy")
+                repaired = await _read_until_repaired(bob, witness, note)
             guide.show(f"bob reads it through {name}, which asks a second owner, and gets version 2")
-            guide.show(f"{note}: {_versions(await self._wait_for_copies(witness, note))}")
+            guide.show(f"{note}: {_versions(repaired)}")
         guide.show(await _journal_entry(operator, "read_repaired", name))
 
     async def _handoff(self, operator: AsyncClient, victim: Peer) -> None:
@@ -338,6 +337,17 @@ def _is_dead_for_all(log: dict[str, Any], name: str) -> bool:
 
 def _waiting_hints(workers: dict[str, Any]) -> int:
     return sum(row["queue"] for row in workers["workers"] if row["worker"] == "hints")
+
+
+async def _read_until_repaired(bob: AsyncClient, witness: AsyncClient, note: str) -> dict[str, Any]:
+    """Return the note's lookup once all owners have it. One read may not do, because it skips an owner that is slow."""
+
+    async def read() -> dict[str, Any]:
+        content = await (await bob.get("bob-files", note)).read()
+        _expect(content == NEW_NOTE, "bob has read the stale copy")
+        return await witness.lookup("bob-files", note, chunks=True)
+
+    return await observe(read, lambda answer: _all_hold(answer["owners"]), f"{note} still lacks a copy")
 
 
 def _versions(lookup: dict[str, Any]) -> str:
