@@ -25,6 +25,14 @@ UNTIL_DEAD = "until atoll status | grep 'one peer down' > /dev/null; do sleep 1;
 """The README lets the reader wait before it shows the status."""
 START = "atoll dev start peer-2\n"
 UNTIL_READY = "until curl -sf http://127.0.0.1:7411/ready > /dev/null; do sleep 0.2; done\n"
+RESUME = "atoll repair resume\n"
+UNTIL_REPAIRED = """\
+until curl -sfu "$KEY" http://127.0.0.1:7411/metrics | grep -q '^atoll_read_repairs_total [1-9]'; do
+    sleep 0.5
+    curl -sfu "$KEY" http://127.0.0.1:7411/v1/buckets/demo/objects/hello.txt > /dev/null
+done
+"""
+"""The README lets the reader ask again, because a peer may refuse repairs just after its start (BOUND-2)."""
 
 
 def install(directory: Path) -> Path:
@@ -49,7 +57,7 @@ def test_the_commands_for_the_local_cluster(tmp_path: Path) -> None:
     assert make_run == "make run\n" and "$(BIN)/atoll dev\n" in (ROOT / "Makefile").read_text()
     base = free_base(10)
     tour = "".join(UNTIL_DEAD + block if block == STATUS else block for block in blocks)
-    tour = tour.replace(START, START + UNTIL_READY)
+    tour = tour.replace(START, START + UNTIL_READY).replace(RESUME, UNTIL_REPAIRED + RESUME)
     tour = re.sub(r"\b74(\d\d)\b", lambda port: str(base + int(port[1])), tour)
     atoll = install(tmp_path)
     script = ["set -e", f"cd {tmp_path}", "trap 'kill $(jobs -p) 2>&- || :' EXIT", tour, "wait $!"]

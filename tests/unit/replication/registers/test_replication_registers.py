@@ -14,6 +14,7 @@ from peer.replication.ballot import NONE
 from peer.replication.messages import ACCEPT, BALLOT, CONFLICT, OK, PREPARE, READ
 from peer.replication.registers import turns
 from peer.replication.registers.coordinator import Keep
+from peer.replication.registers.promises import AHEAD_US
 from peer.replication.value import encode_side
 from tests.support.replication.world import (
     KEY,
@@ -126,6 +127,25 @@ def test_a_read_repairs_an_owner_that_lacks_the_value() -> None:
         assert c.counts["identities"] == 1
         assert c.stored() == b.stored()._replace(side_id=c.stored().side_id)
         assert c.disk.tables["side"][c.stored().side_id] == encode_side(KEY, b"inline")
+
+    simulate(scenario)
+
+
+def test_a_later_read_repairs_an_owner_that_refused_the_first_after_its_restart() -> None:
+    """Goal (BOUND-2): the first read is right without a repair, because the other two owners agree."""
+
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        await c.put(b"old")
+        await until(lambda: world.holding(b"old") == 3)
+        with world.lost(ACCEPT, to=c):
+            await a.put(b"new")
+        await c.restart()
+        assert await c.get() == b"new"
+        await asyncio.sleep(AHEAD_US / SECOND_US)
+        assert (c.counts["identities"], c.holds()) == (1, b"old")
+        assert await c.get() == b"new"
+        await until(lambda: c.replica.registers.repairs.count == 1)
+        assert c.holds() == b"new"
 
     simulate(scenario)
 
