@@ -41,7 +41,7 @@ from peer.base import moved
 with suppress(FileNotFoundError):  # NEIGHBOUR-1
     __path__ = extend_path(__path__, __name__)
 
-__version__ = "0.35.0"
+__version__ = "0.36.0"
 """Atoll's version; pyproject.toml takes it from here."""
 
 moved.keep("peer", "base", "accepting addresses buffers caches durations etag failures logs requestid")
