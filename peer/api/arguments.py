@@ -16,6 +16,7 @@ from msgspec import inspect as types
 
 from peer.api.context import Call
 from peer.base.documents import parse_json
+from peer.base.shapes import NOT_NULL
 from peer.errors import Invalid, UnknownArgument, invalid_argument
 from peer.http.bodies import Body
 from peer.http.urls import parse_int
@@ -56,9 +57,9 @@ class Nothing(Struct):
 def decode(value: Any, kind: Any, what: str, name: str = "") -> Any:
     """Convert parsed JSON to the type `kind`. `what` names the object in errors, and `name` its field.
 
-    Structs refuse unknown fields, and take null as a missing field unless its default is UNSET. They are walked here
-    because msgspec's errors name neither the known fields nor the wrong value. A whole body may be a union of Structs:
-    it is the first one whose first field is given, or else the last.
+    Structs refuse unknown fields, and take null as a missing field unless it is NOT_NULL or its default is UNSET. They
+    are walked here because msgspec's errors name neither the known fields nor the wrong value. A whole body may be a
+    union of Structs: it is the first one whose first field is given, or else the last.
 
     A list of Structs needs a `max_length`, which is checked before the walk. `extra={"too_long": CODE}` is its error code.
     """
@@ -94,6 +95,8 @@ def _decode_struct(document: dict[str, Any], kind: type[Struct], what: str) -> S
             arguments[field.name] = decode(value, field.type, what, name)
         elif field.required:
             raise invalid_argument(f"{what}: {name} is missing")
+        elif name in document and NOT_NULL in bare(field.type)[1]:
+            raise invalid_argument(f"{what}: {name} is null; give a value, or leave it out")
         elif name in document and field.default is UNSET and NoneType in get_args(field.type):
             arguments[field.name] = None
     if unknown := document.keys() - fields.keys():

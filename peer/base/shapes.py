@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, TypeAlias
+from typing import Annotated, Any, Final, TypeAlias
 
 from msgspec import Meta
 
@@ -11,6 +11,9 @@ def about(text: str | None = None, **schema: Any) -> Meta:
     """A description and keywords of JSON Schema, for `Annotated`. Unlike the bounds of `Meta`, they are not checked."""
     return Meta(description=text, extra_json_schema=schema or None)
 
+
+NOT_NULL: Final = Meta(extra={"null": False})
+"""For a field that limits something. Elsewhere a request's null counts as a missing field, which would lift the limit."""
 
 _TIME = r"^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}\.[0-9]{6}Z$"
 Time: TypeAlias = Annotated[str, about(format="date-time", pattern=_TIME)]

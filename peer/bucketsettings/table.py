@@ -18,7 +18,7 @@ from peer.access.actions import Action
 from peer.access.gate import need_grantable
 from peer.access.layers import opened_by_acl
 from peer.accounts.records import UNLIMITED, Limits
-from peer.base.shapes import Count, about
+from peer.base.shapes import NOT_NULL, Count, about
 from peer.base.words import is_one_line
 from peer.bucketsettings import cors, policies, rules, website
 from peer.bucketsettings.places import ForUpkeep, InField, InRecord, InRegister, InRights, InRightsWith
@@ -81,7 +81,7 @@ class Retention(Struct):
     versions.
     """
 
-    mode: Annotated[str, about(enum=["", *locks.MODES])] = ""
+    mode: Annotated[str, about(enum=["", *locks.MODES]), NOT_NULL] = ""
     """The mode of the retention; empty for no retention."""
     days: Count = 0
     years: Count = 0
@@ -246,13 +246,13 @@ class PublicAccessBlock(Struct):
     A PUT turns off each switch that its body leaves out. A PUT without a body is refused.
     """
 
-    block_public_acls: bool = False
+    block_public_acls: Annotated[bool, NOT_NULL] = False
     """Refuse new public ACLs."""
-    ignore_public_acls: bool = False
+    ignore_public_acls: Annotated[bool, NOT_NULL] = False
     """Public ACLs have no effect."""
-    block_public_policy: bool = False
+    block_public_policy: Annotated[bool, NOT_NULL] = False
     """Refuse a new public policy."""
-    restrict_public_buckets: bool = False
+    restrict_public_buckets: Annotated[bool, NOT_NULL] = False
     """Under a public policy, refuse everybody outside the bucket's tenant."""
 
 

@@ -10,7 +10,7 @@ import msgspec
 from msgspec import Meta, Struct, field
 
 from peer.base.documents import read_each
-from peer.base.shapes import about
+from peer.base.shapes import NOT_NULL, about
 from peer.base.words import is_one_line
 from peer.bucketsettings.setting import Change
 from peer.errors import Invalid, invalid_argument
@@ -33,11 +33,12 @@ class OtherSite(Struct, kw_only=True, omit_defaults=True):
 
 
 class RoutingRule(OtherSite, kw_only=True, omit_defaults=True):
-    """Redirects the requests that meet its conditions, `if_prefix` and `if_error`."""
+    """Redirects the requests that meet its conditions, `if_prefix` and `if_error`. Leave out a condition
+    that you do not need: null is refused."""
 
-    if_prefix: str | None = None
+    if_prefix: Annotated[str, NOT_NULL] | None = None
     """How the key begins."""
-    if_error: Annotated[int, about(minimum=400, maximum=599)] | None = None
+    if_error: Annotated[int, about(minimum=400, maximum=599), NOT_NULL] | None = None
     """The status that the request would get."""
     prefix: str | None = None
     """Replaces `if_prefix` in the key."""

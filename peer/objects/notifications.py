@@ -112,7 +112,8 @@ def _parse_rule(number: int, entry: object) -> Rule:
         raise _invalid(f"rule {number} has {what[:80]}; it takes {', '.join(known)}")
     events = entry.get("events")
     texts: dict[str, Any] = {"target": entry.get("target")}
-    texts |= {name: entry.get(name) or "" for name in ("id", "prefix", "suffix")}
+    texts["id"] = entry.get("id") or ""
+    texts |= {name: entry.get(name, "") for name in ("prefix", "suffix")}  # null must not match all objects
     texts["service"] = entry.get("service", QUEUE)
     if not isinstance(events, list) or not all(type(text) is str for text in (*events, *texts.values())):
         raise _invalid(f"rule {number} needs a target and a list of events; all other fields are texts")

@@ -482,7 +482,7 @@ def test_quotas_of_people_and_what_an_earlier_peer_cannot_tell(
 def test_forms_name_a_repeated_key_and_a_rule_for_everything(signed_in: tuple[Page, Owner]) -> None:
     page, owner = signed_in
     bucket = new_bucket(owner)
-    put(owner, f"{bucket}/lifecycle", {"rules": [{"filter": {"prefix": None}, "expire": {"days": 1}}]})
+    put(owner, f"{bucket}/lifecycle", {"rules": [{"expire": {"days": 1}}]})
     visit(page, f"~buckets/{bucket}", "In the whole bucket: files are deleted 1 day after")
     text = """{"Statement": [{"Sid": "\\"}", "Effect": "Deny", "Principal": "*", "Action": "s3:GetObject",
         "Resource": "arn:aws:s3:::*", "\\u0045ffect": "Allow"}]}"""

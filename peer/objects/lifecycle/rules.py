@@ -108,7 +108,8 @@ class Lifecycle:
     # --- serialization
 
     @staticmethod
-    def parse(raw: object, source: str = "") -> Lifecycle:
+    def parse(raw: object, source: str = "", *, new: bool = True) -> Lifecycle:
+        """Only `new` rules are refused for a null or empty condition, so that stored ones stay readable."""
         document = _Fields("the document", raw)
         rules = document.take("rules", list)
         document.end()
@@ -116,7 +117,7 @@ class Lifecycle:
             raise _invalid("the document has no rules; to have none, delete the setting")
         if len(rules) > MAX_RULES:
             raise _invalid(f"there are {len(rules)} rules; a bucket has at most {MAX_RULES}")
-        parsed = [_parse_rule(number, entry) for number, entry in enumerate(rules, 1)]
+        parsed = [_parse_rule(number, entry, new) for number, entry in enumerate(rules, 1)]
         numbers: dict[str, int] = {}
         for number, rule in enumerate(parsed, 1):
             first = numbers.setdefault(rule.id, number)
@@ -135,7 +136,7 @@ class Lifecycle:
         try:
             version, document, source = msgpack.unpackb(content)
             assert version == _FORMAT and type(source) is str
-            return Lifecycle(Lifecycle.parse(document).rules, source, day_s)
+            return Lifecycle(Lifecycle.parse(document, new=False).rules, source, day_s)
         except (ValueError, TypeError, AssertionError, Invalid) as error:
             raise Corrupt(
                 f"the lifecycle rules of a bucket cannot be read ({error}); set them again"
@@ -291,7 +292,7 @@ class _Fields:
             raise _invalid(f"{self.where} has no field {unknown!r}; it takes {', '.join(self._known)}")
 
 
-def _parse_rule(number: int, raw: object) -> Rule:
+def _parse_rule(number: int, raw: object, new: bool) -> Rule:
     fields = _Fields(f"rule {number}", raw)
     if name := fields.take("id", str, lambda value: _length(value, MAX_ID_LENGTH)):
         fields.where += f" ({name!r})"
@@ -319,9 +320,20 @@ def _parse_rule(number: int, raw: object) -> Rule:
         part.end()
     fields.end()
     rule = Rule(**values)
-    if problem := _contradiction(rule, raw):
+    if problem := _contradiction(rule, raw) or (new and _blank_limit(raw)):
         raise _invalid(f"{fields.where}: {problem}")
     return rule
+
+
+def _blank_limit(raw: Any) -> str:
+    """Name a field that should limit a rule and does not. Scripts write null or "" for a variable that is unset."""
+    limits = {name: raw[name] for name in ("enabled", "filter") if name in raw}
+    limits |= (raw.get("filter") or {}) | (raw.get("expire_old") or {})
+    for name, value in limits.items():
+        if value in (None, "", {}):
+            blank = "null" if value is None else "empty"
+            return f"{name} is {blank}, so the rule could delete more than you mean; give a value, or leave it out"
+    return ""
 
 
 def _contradiction(rule: Rule, raw: Any) -> str:

@@ -100,7 +100,7 @@ def _visible_rules(call: S3Call) -> str:
 @lru_cache(1000)
 def _rules(text: str) -> Lifecycle:
     """Parse the JSON copy of the lifecycle rules in a bucket's rights."""
-    return Lifecycle.parse(json.loads(text))
+    return Lifecycle.parse(json.loads(text), new=False)
 
 
 # --- reading

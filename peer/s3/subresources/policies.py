@@ -60,7 +60,7 @@ async def read_block(call: S3Call) -> PublicAccessBlock:
     """PutPublicAccessBlock."""
     root = await call.read_xml("PublicAccessBlockConfiguration")
     root.only(*SWITCHES)
-    given = {name: (root.get(name) or "false").lower() for name in SWITCHES}
+    given = {name: root.need(name).lower() if root.all(name) else "false" for name in SWITCHES}
     if not set(given.values()) <= {"true", "false"}:
         raise malformed_xml("each switch is true or false")
     return PublicAccessBlock(*(value == "true" for value in given.values()))

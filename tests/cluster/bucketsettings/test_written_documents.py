@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import secrets
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,6 +20,7 @@ from tools.cli.apply.command import apply_at_start, startup_spec
 
 TWICE = """{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::*",
 "Condition": {"StringLike": {"aws:Referer": "a*"}, "StringLike": {"aws:UserAgent": "*"}}}]}"""
+EXPIRE = {"expire": {"days": 1}}
 NAMED = "line 2: the key 'StringLike' is given twice"
 
 
@@ -101,7 +101,7 @@ def test_text_in_place_of_a_filter_does_not_become_a_rule_for_everything(
 
 
 def test_commands_say_what_a_rule_will_delete(atoll: Atoll, bucket: str) -> None:
-    rules = '{"rules": [{"filter": {"prefix": null}, "expire": {"days": 1}}]}'
+    rules = '{"rules": [{"expire": {"days": 1}}]}'
     for ran in (
         apply(atoll, bucket, "lifecycle", rules, "--dry-run"),
         apply(atoll, bucket, "lifecycle", rules),
@@ -116,28 +116,55 @@ def test_commands_say_what_a_rule_will_delete(atoll: Atoll, bucket: str) -> None
 
 
 @pytest.mark.parametrize(
-    ("rules", "nulls"),
+    ("setting", "document", "said"),
     [
-        (
-            '{"rules": [{"filter": {"prefix": "a", "larger_than": null}, "expire": {"days": 1}}]}',
-            ["larger_than"],
-        ),
-        (
-            '{"rules": [{"enabled": null, "filter": null, "expire_old": {"days": 1, "keep": null}}]}',
-            ["enabled", "filter", "keep"],
-        ),
-        ('{"rules": [{"id": null, "filter": {"larger_than": 0}, "expire": {"days": 1, "date": null}}]}', []),
-        ('{"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}', []),
+        ("lifecycle", {"rules": [{"filter": {"prefix": None}, **EXPIRE}]}, "prefix is null"),
+        ("lifecycle", {"rules": [{"filter": {"prefix": ""}, **EXPIRE}]}, "prefix is empty"),
+        ("lifecycle", {"rules": [{"filter": {"prefix": "a", "tags": {}}, **EXPIRE}]}, "tags is empty"),
+        ("lifecycle", {"rules": [{"filter": {"larger_than": None}, **EXPIRE}]}, "larger_than is null"),
+        ("lifecycle", {"rules": [{"filter": {"prefx": "a"}, **EXPIRE}]}, "no field 'prefx'"),
+        ("lifecycle", {"rules": [{"filter": None, **EXPIRE}]}, "filter is null"),
+        ("lifecycle", {"rules": [{"enabled": None, **EXPIRE}]}, "enabled is null"),
+        ("lifecycle", {"rules": [{"expire_old": {"days": 1, "keep": None}}]}, "keep is null"),
+        ("notifications", {"rules": [{"target": "a", "events": ["s3:ObjectAcl:*"], "prefix": None}]}, "texts"),
+        ("website", {"index": "i", "rules": [{"if_prefix": None, "key": "k"}]}, "if_prefix is null"),
+        ("website", {"index": "i", "rules": [{"if_error": None, "key": "k"}]}, "if_error is null"),
+        ("public-access-block", {"block_public_policy": None}, "block_public_policy is null"),
+    ],
+)  # fmt: skip
+def test_a_blank_value_that_would_widen_a_setting_is_refused(
+    peer: ClusterWorld, atoll: Atoll, bucket: str, setting: str, document: dict[str, Any], said: str
+) -> None:
+    text, path = json.dumps(document), f"/v1/buckets/{bucket}/{setting}"
+    before = peer.call("GET", path).status
+    assert peer.call("PUT", path, body=text.encode()).status == 400
+    for ran in (
+        apply(atoll, bucket, setting, text),
+        atoll("bucket", "setting", bucket, setting, "--set", "-", stdin=text.encode()),
+    ):
+        assert ran.code != 0 and said in ran.err, ran.err
+    assert peer.call("GET", path).status == before
+
+
+@pytest.mark.parametrize(
+    "rules",
+    [
+        '{"rules": [{"id": null, "filter": {"larger_than": 0}, "expire": {"days": 1, "date": null}}]}',
+        '{"Rules": [{"Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 1}}]}',
     ],
 )
-def test_commands_warn_of_each_null_that_widens_a_rule(
-    atoll: Atoll, bucket: str, rules: str, nulls: list[str]
+def test_a_harmless_null_and_the_empty_prefix_of_s3_pass(atoll: Atoll, bucket: str, rules: str) -> None:
+    assert atoll("bucket", "lifecycle", bucket, "--set", "-", stdin=rules.encode()).code == 0
+
+
+def test_a_file_with_a_blank_condition_passes_if_the_bucket_has_that_rule(
+    peer: ClusterWorld, atoll: Atoll, bucket: str
 ) -> None:
-    for ran in (
-        apply(atoll, bucket, "lifecycle", rules, "--dry-run"),
-        atoll("bucket", "lifecycle", bucket, "--set", "-", stdin=rules.encode()),
-    ):
-        assert ran.code == 0 and re.findall(r"warning: .* (\w+) is null", ran.err) == nulls, ran.err
+    with peer.client() as client:
+        client.set_lifecycle(bucket, {"rules": [EXPIRE]})
+        ran = apply(atoll, bucket, "lifecycle", json.dumps({"rules": [{"filter": {"prefix": ""}, **EXPIRE}]}))
+        assert ran.code == 0 and "prefix is empty" in ran.err
+        apply_at_start(startup_spec(atoll.home / "store.toml", ""), client)
 
 
 @pytest.mark.slow

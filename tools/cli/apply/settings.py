@@ -26,14 +26,13 @@ from peer.bucketsettings.table import (
     VERSIONING,
 )
 from peer.errors import Invalid
-from peer.objects.lifecycle.rules import MAX_DAYS
+from peer.objects.lifecycle.rules import MAX_DAYS, Lifecycle
 from peer.objects.versions.locks import Default
 from peer.runtime.option import parse_time
 from tools.cli.apply.tables import Table, as_flag, as_text, converted, error_context, suggestion, type_name
 from tools.cli.data import bucket_settings
 from tools.cli.data.aws_forms import Json, cors_from_aws, lifecycle_from_aws, with_cors_key
 from tools.cli.data.cors_origins import origin_warnings
-from tools.cli.data.lifecycle_words import null_warnings
 from tools.clikit.common_options import DAY_S
 from tools.clikit.config_file import option_keys
 
@@ -53,8 +52,8 @@ _NOT_PREFIXES: Final = ("", "true", "false", "yes", "no", "on", "off", "read", "
 
 
 class Ambiguous(dict[str, Any]):
-    """A document with a duplicate key, parsed as earlier versions did. It is never written, but is accepted if the
-    cluster already has it, so that the machine still starts (NAMES-3)."""
+    """A document with a duplicate key or a blank condition, parsed as earlier versions did. It is never written, but is
+    accepted if the cluster already has it, so that the machine still starts (NAMES-3)."""
 
     def __init__(self, document: Json, problem: str) -> None:
         super().__init__(document)
@@ -151,13 +150,13 @@ def _document(setting: Setting[Any], given: Any, bucket: str) -> Json | None:
         if setting.delete is not None:
             return None
         given = {"rules": []}
-    text, repeat = given if isinstance(given, str) else json.dumps(given, default=str), ""
+    text, problem = given if isinstance(given, str) else json.dumps(given, default=str), ""
     try:
         given = parse_json(text, "this text")
         if setting is POLICY and isinstance(given, dict) and isinstance(given.get("policy"), str):
             parse_json(given["policy"], "the policy")
     except RepeatedKey as error:
-        given, repeat = json.loads(text), str(error)
+        given, problem = json.loads(text), str(error)
     if setting is CORS:
         given = with_cors_key(given)
     if not isinstance(given, dict):
@@ -169,14 +168,17 @@ def _document(setting: Setting[Any], given: Any, bucket: str) -> Json | None:
     if setting is POLICY and "policy" not in given:
         given = {"policy": json.dumps(given)}
     with s3_names() if is_aws else nullcontext():
-        value = setting.json.parse(given) if setting.json else decode(given, setting.type, "the document")
+        try:
+            value = setting.json.parse(given) if setting.json else decode(given, setting.type, "the document")
+        except Invalid as error:
+            if setting is not LIFECYCLE:
+                raise
+            value, problem = Lifecycle.parse(given, new=False), str(error)
     _check(setting, value, bucket)
     shown: Json = setting.json.show(value) if setting.json else msgspec.to_builtins(value)
-    if setting is LIFECYCLE and (warnings := list(null_warnings(given))):
-        shown = WithWarnings(shown, warnings)
     if setting is CORS and (warnings := list(origin_warnings(shown))):
         shown = WithWarnings(shown, warnings)
-    return Ambiguous(shown, repeat) if repeat else shown
+    return Ambiguous(shown, problem) if problem else shown
 
 
 class _NeedsCluster(Exception):

@@ -20,7 +20,7 @@ from peer.errors import AtollError, Denied, Invalid, NotFound
 from tools.cli.admin.policy_files import policy_in
 from tools.cli.data.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from_aws, with_cors_key
 from tools.cli.data.cors_origins import origin_warnings
-from tools.cli.data.lifecycle_words import conditions, deletions, null_warnings
+from tools.cli.data.lifecycle_words import conditions, deletions
 from tools.cli.env_command import s3_access, s3_addresses
 from tools.clikit.candidates import buckets, targets, tenants
 from tools.clikit.common_options import confirms, connects, current, lists, warn
@@ -374,15 +374,17 @@ EVENTS = {"put": "s3:ObjectCreated:*", "delete": "s3:ObjectRemoved:*", "expire":
     "--events", metavar="LIST", default="put,delete", show_default=True,
     help="Events to report: put, delete, expire, or S3's names, separated by commas.",
 )  # fmt: skip
-@click.option("--prefix", default="", help="Only for objects whose keys begin with this.")
-@click.option("--suffix", default="", help="Only for objects whose keys end with this.")
+@click.option("--prefix", help="Only for objects whose keys begin with this.")
+@click.option("--suffix", help="Only for objects whose keys end with this.")
 @click.option(
     "--remove", is_flag=True,
     help="Remove all rules, or those with this --to, --prefix, --suffix. With --events, remove only these events from them.",
 )  # fmt: skip
 @lists
 @connects
-def notify(name: str, target: str | None, events: str, prefix: str, suffix: str, remove: bool) -> None:
+def notify(
+    name: str, target: str | None, events: str, prefix: str | None, suffix: str | None, remove: bool
+) -> None:
     """Show, add or remove the rules by which webhooks are notified of changes of objects.
 
     An operator has to allow a webhook first (`atoll target`). A new rule replaces the one with the same target, prefix
@@ -396,7 +398,7 @@ def notify(name: str, target: str | None, events: str, prefix: str, suffix: str,
     with connect() as client:
         rules = client.notifications(name)["rules"]
         if remove:
-            given = {"target": target, "prefix": prefix or None, "suffix": suffix or None}
+            given = {"target": target, "prefix": prefix, "suffix": suffix}
             wanted = {part: value for part, value in given.items() if value is not None}
             left = list(_remove_events(rules, wanted, named if chosen else None))
             client.set_notifications(name, {"rules": left})
@@ -405,7 +407,7 @@ def notify(name: str, target: str | None, events: str, prefix: str, suffix: str,
                 return
             rules = left
         elif target is not None:
-            about = {"target": target, "prefix": prefix, "suffix": suffix}
+            about = {"target": target, "prefix": prefix or "", "suffix": suffix or ""}
             rules = [rule for rule in rules if about != {part: rule.get(part, "") for part in about}]
             rules.append(about | {"events": named})
             rules = client.set_notifications(name, {"rules": rules})["rules"]
@@ -433,7 +435,7 @@ def _remove_events(rules: list[Json], wanted: Mapping[str, str], events: list[st
     `FAMILY:*` also removes the members of its family, but a member does not remove `FAMILY:*`.
     """
     for rule in rules:
-        if wanted != {part: rule.get(part) for part in wanted}:
+        if wanted != {part: rule.get(part, "") for part in wanted}:
             yield rule
         elif events is not None:
             kept = [
@@ -624,8 +626,6 @@ def _note_deletions(client: Client, name: str, rules: Json) -> None:
     versioned = None
     with suppress(AtollError):  # the rules are set, even if the caller may not see the bucket
         versioned = client.bucket(name).versioning == "enabled"
-    for warning in null_warnings(rules):
-        note(f"warning: {warning}")
     for sentence in deletions(rules, versioned):
         note(sentence)
 

@@ -27,20 +27,8 @@ def deletions(lifecycle: Json, versioned: bool | None) -> Iterator[str]:
             yield f"{start} old versions of {objects} {count_text(old['days'], 'day')} after they were replaced{kept}"
 
 
-def null_warnings(lifecycle: Json) -> Iterator[str]:
-    """A warning for each null that widens a rule of a valid document. Scripts write null for a variable that is unset."""
-    for number, rule in enumerate(lifecycle["rules"], 1):
-        fields = {name: rule[name] for name in ("enabled", "filter") if name in rule}
-        fields |= (rule.get("filter") or {}) | (rule.get("expire_old") or {})
-        for name in (name for name, value in fields.items() if value is None):
-            yield (
-                f"rule {rule.get('id') or f'rule-{number}'!r}: {name} is null and is ignored, so the rule may delete"
-                " more than you meant; give a value, or leave it out"
-            )
-
-
 def conditions(given: Json) -> Iterator[str]:
-    """The conditions of a rule's filter. Null and an empty prefix do not count."""
+    """The conditions of a rule's filter."""
     if prefix := given.get("prefix"):
         yield f"keys that begin with {prefix}"
     yield from (f"tag {name}={value}" for name, value in (given.get("tags") or {}).items())
