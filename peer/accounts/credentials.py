@@ -191,9 +191,9 @@ class Credentials:
             return None
         keys = [*makers, key]
         limits = await self._policies.limits(user, keys, sources)
-        lineage = (self._keys.as_maker(key), *key.narrowing.makers) if has_policies(key) else ()
+        principal = _principal(user, tenant, limits, keys, self._keys.as_maker(key))
         until_us = min(filter(None, [lapses_us, *(one.until_us for one in keys)]), default=0)
-        holder = Holder(_principal(user, tenant, limits, keys, lineage), self._keys.secret_of(key), until_us)
+        holder = Holder(principal, self._keys.secret_of(key), until_us)
         remember(self._holders, access_key, _CachedHolder(holder, key, user, tenant, sources), MAX_HOLDERS)
         return holder
 
@@ -322,17 +322,18 @@ def _principal(
     tenant: Tenant,
     limits: tuple[Layer, ...],
     keys: Sequence[AccessKey] = (),
-    makers: tuple[Maker, ...] = (),
+    as_maker: Maker | None = None,
     *,
     session: Session | None = None,
 ) -> Principal:
     """The principal for a session, or for the last of `keys`. Any grant or policy cancels the rights of the user's role."""
     grants = _granted(keys)
     unlimited = grants is None and not limits
+    makers = (as_maker, *keys[-1].narrowing.makers) if as_maker and has_policies(keys[-1]) else ()
     return Principal(
         Caller(tenant.id, user.id), user.name, user.role == OPERATOR and unlimited, grants,
         keys[-1].id if keys else "", b"" if session is None else session.id, user.role == VIEWER and unlimited,
-        bool(keys) and all(key.unlock for key in keys), limits=limits, makers=makers,
+        bool(keys) and all(key.unlock for key in keys), limits=limits, makers=makers, key=as_maker,
     )  # fmt: skip
 
 

@@ -5,6 +5,10 @@ A peer makes a key's id and secret, or an operator gives them.
 GIVEN-1  A given id belongs for good to the first user for whom it is claimed. Only then is the key's record written.
 GIVEN-2  The record of a given key stays as long as its user, also when it is revoked or has expired. So one register
     decides between giving and revoking, and a revoked key never comes back.
+REVOKE-1  The keys, links and shares that a key made for its own user are deleted with it, and so is what those keys made.
+    A key is stopped first and deleted last, so a revocation that fails half way can be repeated.
+REVOKE-2  A revocation stops a key, and then lists what it made. A request stores what it makes, and then reads its key.
+    So one of the two sees the other, although the caches accept a revoked key for a few seconds.
 """
 
 from __future__ import annotations
@@ -14,18 +18,20 @@ import re
 import secrets
 import string
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from peer.accounts.fresh import RecordCache
+from peer.accounts.principal import Principal
 from peer.accounts.records import (
     GIVEN,
     KEY_BYTES,
+    MADE_WITH,
     REVOKED,
     UNLOCK,
     UNNARROWED,
     AccessKey,
     Grant,
+    Link,
     Maker,
     Narrowing,
     Reference,
@@ -37,7 +43,7 @@ from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Page, Tables, in_batches
 from peer.base.times import SECOND_US
 from peer.base.words import is_one_line
-from peer.errors import AtollError, Conflict, Denied, NotFound, invalid_argument
+from peer.errors import AtollError, Conflict, Denied, NotFound, Unavailable, invalid_argument
 from peer.objects.levels import need
 from peer.objects.names import check_bucket_name
 from peer.replication.replica import Replica
@@ -46,6 +52,8 @@ from ring.levels import GIVEN_LEVEL, IDENTITY_LEVEL
 MAX_USER_KEYS: Final = 100
 MAX_ROWS: Final = 100_000
 """Records of one user, with those of revoked keys."""
+STOPPED_SINCE_S: Final = 3600
+"""A key is stopped by an expiry this far in the past, so that peers with a slow clock refuse it, too."""
 MAX_GRANTS: Final = 50
 MAX_PREFIX_BYTES: Final = 1024
 MAX_LABEL_LENGTH: Final = 100
@@ -121,6 +129,8 @@ class Given(NamedTuple):
     """The text of its own policy; "" for none."""
     tenant: bytes = b""
     """The tenant that `policies` belong to."""
+    sender: bytes = b""
+    """The number of the key that gives it, if that is a key of the same user."""
 
 
 class GivenKeyResult(NamedTuple):
@@ -138,6 +148,13 @@ class Issued(NamedTuple):
 
     key: AccessKey
     secret: str
+
+
+class Made(NamedTuple):
+    """What ends with an access key (REVOKE-1). A key comes after the key that made it."""
+
+    keys: list[AccessKey]
+    links: list[Link]
 
 
 class AccessKeys:
@@ -184,6 +201,7 @@ class AccessKeys:
         number = GIVEN + given.id.encode()
         row, sealed = given.user + number, self._sealer.seal(given.secret.encode(), given.user + number)
         new = AccessKey(given.user, number, sealed, "", self._env.wall_us(), latest_us)
+        new = updated(new, {MADE_WITH: given.sender})
 
         def update(current: AccessKey | None) -> AccessKey | AtollError:
             if current is not None and current.is_revoked:
@@ -210,12 +228,16 @@ class AccessKeys:
             await self._check_owner(
                 given, await self._tables.given.change(given.id.encode(), lambda current: current or claim)
             )
+            if before is not None and self.secret_of(before) != given.secret:
+                await self._remove_made(
+                    before, given.sender, keeps_given=True
+                )  # a repeat would skip the second call
             stored = await self._table.change(row, update) or stored
             self.fresh.forget(row)
             if before is not None and self.secret_of(before) == self.secret_of(stored):
                 before = before._replace(sealed=stored.sealed)  # it may have been sealed again meanwhile
             elif before is not None:
-                await self._remove_made(before)
+                await self._remove_made(before, given.sender, keeps_given=True)
         if before is None:
             return GivenKeyResult(stored, True, [])
         return GivenKeyResult(
@@ -242,30 +264,74 @@ class AccessKeys:
         page = await self._table.page(b"", start, limit)
         return Page([key for key in page.records if not key.is_revoked], page.next)
 
-    async def revoke(self, access_key: str) -> None:
-        """End an access key of any user. A few seconds later no peer accepts it. Raises NotFound."""
+    async def revoke(self, access_key: str, sender: bytes = b"") -> None:
+        """End an access key of any user, and what it made, except for that user's key with the number `sender`. A few
+        seconds later no peer accepts them. Raises NotFound."""
         key = await self.get(access_key)
-        tombstone = (
-            AccessKey(key.user, key.number, b"", "", key.created_us, more={REVOKED: True})
-            if key.is_given
-            else None
-        )
-        await self._table.change(key.user + key.number, lambda _: tombstone)
-        self.fresh.forget(key.user + key.number)
-        await self._remove_made(key)
+        await self._stop(key)
+        try:
+            await self._remove_made(key, sender)
+        except Unavailable as error:
+            raise Unavailable(
+                f"access key {key.id} is stopped, but what it made may still work; revoke it again: {error}"
+            ) from error
+        await self._delete(key)
 
-    async def _remove_made(self, key: AccessKey) -> None:
-        """Delete the keys and links that this key made. On failure they stay listed, but no longer work (INHERIT-1)."""
-        may_have_made = has_policies(key) or key.is_given  # a given key can lose its policies
-        if not may_have_made or self._replica.epoch.format_level < IDENTITY_LEVEL:
+    async def made_with(self, key: AccessKey, sender: bytes = b"", *, keeps_given: bool = False) -> Made:
+        """What `revoke` ends besides the key. `keeps_given`: what a new secret ends. Given keys outlast that, because
+        the file that has the new secret may have them, too."""
+        others = [
+            other
+            for other in await self.of(key.user)
+            if other.number not in (key.number, sender) and not (keeps_given and other.is_given)
+        ]
+        ending = [key]
+        for maker in ending:  # grows meanwhile
+            ending += [other for other in others if _maker_of(other) == maker.number]
+        numbers = {maker.number for maker in ending}
+        links = await self._tables.links.all(key.user, MAX_ROWS)
+        return Made(ending[1:], [link for link in links if _maker_of(link) in numbers])
+
+    async def confirm_made(self, record: AccessKey | Link, sender: Principal) -> None:
+        """Delete a new key or link, and raise Denied, if the key that made it has ended meanwhile (REVOKE-2)."""
+        if not record.narrowing.made_with:
             return
-        with suppress(AtollError):
-            maker = self.as_maker(key)
-            keys, links = await self.of(key.user), await self._tables.links.all(key.user, MAX_ROWS)
-            rows = [child.user + child.number for child in keys if maker in child.narrowing.makers]
-            await in_batches(self._table.delete, rows)
-            rows = [child.user + child.id for child in links if maker in child.narrowing.makers]
-            await in_batches(self._tables.links.delete, rows)
+        key = await self._read(record.user + record.narrowing.made_with)
+        if key is None or 0 < key.until_us <= self._env.wall_us() or self.as_maker(key) != sender.key:
+            await self._delete(record)
+            raise Denied(
+                f"access key {sender.access_key} has ended; use another key", code="InvalidCredentials"
+            )
+
+    async def _remove_made(self, key: AccessKey, sender: bytes, *, keeps_given: bool = False) -> None:
+        made = await self.made_with(key, keeps_given=keeps_given)
+        if any(child.number == sender for child in made.keys):
+            # The sender takes the key's place. Otherwise it would escape a revocation of the key that made that one.
+            heir = {MADE_WITH: key.narrowing.made_with}
+            await self._table.change(key.user + sender, lambda current: current and updated(current, heir))
+            made = await self.made_with(key, sender, keeps_given=keeps_given)
+        stopped: set[bytes] = set()
+        while running := [child for child in made.keys if child.number not in stopped]:
+            await in_batches(self._stop, running)
+            stopped |= {child.number for child in running}
+            made = await self.made_with(key, sender, keeps_given=keeps_given)  # REVOKE-2
+        await in_batches(self._delete, made.links)
+        for child in reversed(made.keys):
+            await self._delete(child)
+
+    async def _stop(self, key: AccessKey) -> None:
+        row, until_us = key.user + key.number, self._env.wall_us() - STOPPED_SINCE_S * SECOND_US
+        await self._table.change(row, lambda current: current and current._replace(until_us=until_us))
+        self.fresh.forget(row)
+
+    async def _delete(self, record: AccessKey | Link) -> None:
+        if isinstance(record, Link):
+            return await self._tables.links.delete(record.user + record.id)
+        tombstone = AccessKey(record.user, record.number, b"", "", record.created_us, more={REVOKED: True})
+        await self._table.change(
+            record.user + record.number, lambda _: tombstone if record.is_given else None
+        )
+        self.fresh.forget(record.user + record.number)
 
     def as_maker(self, key: AccessKey) -> Maker:
         return Maker(key.number, mark_of(self.secret_of(key)))
@@ -313,6 +379,11 @@ class AccessKeys:
             if user is None or (key is not None and key.is_revoked):
                 raise _revoked(given.id)
             raise _taken(given.id, f"belongs to user {user.name!r}; choose another one")
+
+
+def _maker_of(record: AccessKey | Link) -> bytes:
+    narrowing = record.narrowing
+    return narrowing.makers[0].number if narrowing.makers else narrowing.made_with
 
 
 def _changed(key: AccessKey, given: Given) -> AccessKey:

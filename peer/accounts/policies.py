@@ -44,7 +44,7 @@ def narrowing(maker: Principal, tenant: bytes, policies: tuple[str, ...] = (), t
         raise invalid_argument(
             f"at most {MAX_MAKERS} keys in a row can make one another; use an earlier one, or sign in"
         )
-    return Narrowing(policies, text, maker.makers, tenant)
+    return Narrowing(policies, text, maker.makers, tenant, maker.made_with(maker.caller.user))
 
 
 def is_within(record: AccessKey | Link, sender: Principal) -> bool:

@@ -47,6 +47,8 @@ class Principal:
     temporary: bool = False
     makers: tuple[Maker, ...] = field(default=(), repr=False)
     """The makers that its new keys and links inherit: its own key and that key's makers; () for a key without policies."""
+    key: Maker | None = field(default=None, repr=False, compare=False)
+    """The user's access key that sends the request, with or without policies."""
 
     def __post_init__(self) -> None:
         if self.operator and (self.limits or self.temporary):
@@ -56,6 +58,10 @@ class Principal:
     def narrowed(self) -> bool:
         """Whether the access key is temporary, or has policy layers beyond its user's. Grants do not count."""
         return self.temporary or any(layer.of != "user" for layer in self.limits)
+
+    def made_with(self, user: bytes) -> bytes:
+        """What a new key or link of `user` records as its `Narrowing.made_with`."""
+        return self.key.number if self.key and user == self.caller.user else b""
 
     def may(self, action: str, bucket: str, key: bytes | None = None) -> bool:
         """Whether the grants allow READ or WRITE on a key or prefix; with None, on the whole bucket. Neither this nor

@@ -49,7 +49,7 @@ SEEN: Final = "seen"
 """The optional field of a user with the marks of the shares and received files that it has looked at."""
 UNCONFIRMED: Final = "unconfirmed"
 """The optional field of a user with the address that it was last asked to confirm. It is only shown to that user."""
-POLICY, MAKERS, MADE_IN = "policy", "makers", "made in"
+POLICY, MAKERS, MADE_IN, MADE_WITH = "policy", "makers", "made in", "made with"
 """With POLICIES, the optional fields of a key or link that hold its `Narrowing`."""
 ACTING_KEY: Final = "key"
 DETAIL: Final = "detail"
@@ -165,12 +165,15 @@ class Narrowing(NamedTuple):
     """The key that made it, then the one that made that, and so on."""
     tenant: bytes = b""
     """The tenant that `policies` belong to (INHERIT-2)."""
+    made_with: bytes = b""
+    """The number of the user's key that made it. Unlike `makers`, it limits nothing until that key is revoked (REVOKE-1)."""
 
     @classmethod
     def of(cls, more: dict[str, Any] | None) -> Narrowing:
         more = more or {}
         makers = tuple(Maker(*item) for item in more.get(MAKERS, ()))
-        return cls(tuple(more.get(POLICIES, ())), more.get(POLICY, ""), makers, more.get(MADE_IN, b""))
+        policies, policy = tuple(more.get(POLICIES, ())), more.get(POLICY, "")
+        return cls(policies, policy, makers, more.get(MADE_IN, b""), more.get(MADE_WITH, b""))
 
     @property
     def fields(self) -> dict[str, Any]:
@@ -180,6 +183,7 @@ class Narrowing(NamedTuple):
             POLICY: self.policy,
             MAKERS: [list(item) for item in self.makers],
             MADE_IN: self.tenant if self.policies or self.policy else b"",
+            MADE_WITH: self.made_with,
         }
 
 

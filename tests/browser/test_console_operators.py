@@ -43,7 +43,8 @@ def test_an_operator_revokes_the_key_of_another_user(cluster: ClusterWorld, buck
     """Goal: the audit log says so. The list marks lapsed users. Without a master key nothing offers to encrypt."""
     ann = f"ann-{secrets.token_hex(4)}"
     post(cluster, "/v1/users", {"name": ann})
-    key = post(cluster, "/v1/keys", {"user": ann, "label": "Laptop"})["access_key"]
+    issued = post(cluster, "/v1/keys", {"user": ann, "label": "Laptop"})
+    key = issued["access_key"]
     with browsers() as browser, page_of(browser, cluster.api_url()) as page:
         operator = sign_in(page, cluster)
         page.route("**/v1/users?*", lapse)
@@ -55,8 +56,10 @@ def test_an_operator_revokes_the_key_of_another_user(cluster: ClusterWorld, buck
         page.get_by_role("menuitem", name="Access keys").click()
         assert key in until(page, f"everything that {ann} may do", "dialog")
         assert not violations(page)
+        by_key = {"Authorization": f"Bearer {key}:{issued['secret_key']}"}
+        child = cluster.call("POST", "/v1/keys", b"{}", by_key).json["access_key"]
         page.get_by_role("button", name="Revoke").click()
-        page.get_by_text("shares that were made with it stay").wait_for()
+        page.get_by_role("listitem").get_by_text(f"access key {child}").wait_for()
         page.get_by_role("dialog", name="Revoke “Laptop”?").get_by_role("button", name="Revoke").click()
         until(page, f"{ann} has no access keys")
         assert not cluster.json_of(f"/v1/keys?user={ann}")["keys"]

@@ -10,7 +10,7 @@ from peer.access.actions import Action
 from peer.access.identity import check_policy, need_level, warning_about
 from peer.access.vocabulary import LIST_KEYS, MAKE_KEY, REVOKE_KEY
 from peer.accounts import records
-from peer.accounts.keys import Given
+from peer.accounts.keys import Given, Made
 from peer.accounts.policies import is_within, narrowing, need_within
 from peer.accounts.schema import AccessKey, GivenKey, Grant, IssuedKey, KeyToCreate, KeyToGive, shown
 from peer.accounts.tables import in_batches
@@ -31,6 +31,13 @@ class AccessKeys(Struct):
 
     keys: list[AccessKey]
     next: Next
+
+
+class KeyInDetail(AccessKey, kw_only=True):
+    """An access key, with what it has made."""
+
+    made: list[str]
+    """Describes the access keys, links and shares that end if you revoke this key."""
 
 
 @route("GET /v1/keys", "view_account", Action.Authenticated, errors=[404])
@@ -87,9 +94,11 @@ async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
         need_level(call.context.replica.epoch, body.policy)
     policies = await accounts.policies.checked(owner.tenant, body.policies)
     limits = narrowing(call.principal, owner.tenant, policies, body.policy or "")
+    limits = limits._replace(made_with=call.principal.made_with(owner.id))
     issued = await accounts.keys.create(
         owner.id, body.label, until_us, _grants(body.grants), unlock=body.unlock, narrowing=limits
     )
+    await accounts.keys.confirm_made(issued.key, call.principal)
     call.audit("key.create", f"{issued.key.id} of {owner.name}")
     return _entry(IssuedKey, issued.key, owner.name, secret_key=issued.secret, warning=_warning(body.policy))
 
@@ -106,6 +115,7 @@ async def give_key(call: Call, access_key: AccessKeyId, body: KeyToGive) -> Give
     """Give a user an access key with a chosen id and secret, such as one that a program already uses. For operators.
 
     Repeating the request changes nothing. A revoked key cannot be given again. Every peer applies a change within 5 s.
+    A new secret ends the links, shares and generated access keys that were made with the old one.
     """
     accounts, sender_key = call.context.accounts, call.principal.access_key
     if not body.plan:
@@ -135,7 +145,7 @@ async def give_key(call: Call, access_key: AccessKeyId, body: KeyToGive) -> Give
     if body.policies is not None:
         given = given._replace(policies=await accounts.policies.checked(owner.tenant, body.policies))
     key, is_new, changed, lost_last_policy = await accounts.keys.give(
-        given._replace(user=owner.id, tenant=owner.tenant),
+        given._replace(user=owner.id, tenant=owner.tenant, sender=call.principal.made_with(owner.id)),
         replace=body.replace,
         plan=body.plan,
         latest_us=sender_until_us,
@@ -150,22 +160,25 @@ async def give_key(call: Call, access_key: AccessKeyId, body: KeyToGive) -> Give
 
 
 @route("GET /v1/keys/{key}", "view_account", Action.Authenticated)
-async def get_key(call: Call, access_key: AccessKeyId) -> AccessKey:
+async def get_key(call: Call, access_key: AccessKeyId) -> KeyInDetail:
     """Show one access key. Only operators find those of others."""
     call.context.gate.need_undenied(call.principal, LIST_KEYS, call)
-    return _entry(AccessKey, *await find_key(call, access_key))
+    key, owner = await find_key(call, access_key)
+    made = await call.context.accounts.keys.made_with(key, call.principal.made_with(key.user))
+    return _entry(KeyInDetail, key, owner, made=_described(made))
 
 
 @route("DELETE /v1/keys/{key}", "change_account", Action.Authenticated, audit="key.revoke")
 async def revoke_key(call: Call, access_key: AccessKeyId) -> None:
     """Revoke an access key.
 
-    Within 5 s no peer accepts the key, or the access keys and links that it has created under a policy.
+    Within 5 s no peer accepts the key, or the links, shares and access keys that it has made for its own user. The
+    key that sends this request stays, unless it is the revoked one.
     """
     call.context.gate.need_undenied(call.principal, REVOKE_KEY, call)
     key, owner = await find_key(call, access_key)
     call.audit_detail = f"of {owner}"
-    await call.context.accounts.keys.revoke(key.id)
+    await call.context.accounts.keys.revoke(key.id, call.principal.made_with(key.user))
 
 
 async def _owner(call: Call, name: str) -> records.User:
@@ -194,6 +207,16 @@ async def find_key(call: Call, access_key: str) -> tuple[records.AccessKey, str]
         )
     need_within(key, principal)
     return key, (await accounts.users.get(key.user)).name
+
+
+def _described(made: Made) -> list[str]:
+    keys = [
+        f"access key {key.id} ({key.label})" if key.label else f"access key {key.id}" for key in made.keys
+    ]
+    return keys + [
+        f"{'link to' if link.to is None else 'share of'} {link.bucket}/{link.key.decode(errors='replace')}"
+        for link in made.links
+    ]
 
 
 def _warning(policy: str | None) -> str | UnsetType:

@@ -60,8 +60,8 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
 
     Anybody who has the link can read the object, or all objects below the prefix, without credentials. The link acts for
     you, and never gives more than you may read at the time. It ends when your account is disabled, or the bucket goes to
-    another tenant. The root key may make links, but access keys with grants may not. A link made by an access key with
-    policies has the current limits of that key, and ends with it.
+    another tenant. The root key may make links, but access keys with grants may not. A link made by an access key ends
+    with that key, and has the current limits of its policies.
 
     With `user` or `group`, those people get access instead, with their own credentials, and by default without an end.
     Sharing the same name with them again changes that share.
@@ -108,6 +108,7 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
         narrowing=narrowing(call.principal, call.principal.caller.tenant),
         receive=spec.receive or 0,
     )
+    await call.context.accounts.keys.confirm_made(link, call.principal)
     if writer and name:
         await create_folder_marker(writer, link)
     return _entry(call, link)
@@ -139,6 +140,7 @@ async def _share_with(call: Call, spec: NewShare, target: LinkTarget, until_us: 
                 break
         else:
             share = await accounts.shares.create(user, target, to, spec.edit, until_us, narrowed)
+            await accounts.keys.confirm_made(share, call.principal)
             accounts.notices.shared(user, call.principal.name, to)
     return _entry(call, share, to=await recipient_of(call, share))
 

@@ -186,7 +186,7 @@ def test_what_a_key_with_policies_has_made_ends_with_it(
         assert is_within(it.link, slow) and is_within(it.last, slow) and not is_within(other, slow)
         assert not is_within(await here.keys.get("leak"), await sender(here, it.child.id))
         if not removed:
-            monkeypatch.setattr(here.keys, "_remove_made", lambda key: a.env.sleep(0))
+            monkeypatch.setattr(here.keys, "_remove_made", lambda *_, **__: a.env.sleep(0))
         if end == "time":
             await here.keys.give(it.given._replace(lifetime_s=12), replace=True)
         await sender(there, it.last.id)

@@ -168,8 +168,8 @@ def list_keys(user: str | None, everybody: bool) -> None:
 def revoke(keys: tuple[str, ...]) -> None:
     """Revoke access keys. After at most 5 seconds, no peer accepts them.
 
-    If a key is limited by a policy, the keys and links that it created are revoked, too. Those created by an unlimited
-    key stay valid.
+    The links, shares and access keys that a key has made for its own user end with it, except for the key with which you
+    run this command.
 
     The command stops at the first error, so the keys after that one stay valid.
     """
@@ -177,10 +177,6 @@ def revoke(keys: tuple[str, ...]) -> None:
         for access_key in keys:
             client.revoke_access_key(access_key)
             note(clean(f"access key {access_key} revoked"))
-    note(
-        "keys, links and shares that were made with a key without policies stay valid; after a leak,"
-        " check `atoll key list` and `atoll share list` as its user"
-    )
 
 
 key.add_command(key_root)

@@ -154,13 +154,17 @@ function granted(one) {
 /** @param {any} one @param {() => void} changed */
 async function revoke(one, changed) {
   const name = one.label || one.access_key;
+  const path = `/v1/keys/${encodeURIComponent(one.access_key)}`;
+  // The key must be revocable even if this list cannot be read.
+  const { made = ["all keys, links and shares that were made with it"] } = await ask(path).catch(() => ({}));
+  const items = made.map((/** @type {string} */ text) => h("li", {}, text));
   const done = await dialog(
     `Revoke “${name}”?`,
     [
       h("p", {}, "What uses it stops working within 5 seconds. This cannot be undone."),
-      h("p", {}, "Keys, links and shares that were made with it stay, unless it has policies."),
+      ...(made.length ? [h("p", {}, "This ends with it:"), h("ul", {}, ...items)] : []),
     ],
-    () => request(`/v1/keys/${encodeURIComponent(one.access_key)}`, { method: "DELETE" }),
+    () => request(path, { method: "DELETE" }),
     { does: "Revoke", danger: true },
   );
   if (done) toast(`“${name}” no longer works`);

@@ -1,0 +1,43 @@
+"""A revoked access key takes with it what it made for its own user."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from typing import Any
+
+from tests.support.cluster.world import ClusterWorld
+
+
+def test_the_links_shares_and_keys_of_a_key_are_listed_and_end_with_it(cluster: ClusterWorld) -> None:
+    def call(by: dict[str, Any], method: str, path: str, body: object = None) -> Any:
+        headers = {"Authorization": f"Bearer {by['access_key']}:{by['secret_key']}"}
+        answer = cluster.call(method, path, b"" if body is None else json.dumps(body).encode(), headers)
+        assert answer.status < 300, answer.body
+        return answer.json if answer.body else None
+
+    ann, bob = (f"{name}-{secrets.token_hex(4)}" for name in ("ann", "bob"))
+    with cluster.client(0, pin=True) as root:
+        root.create_user(ann, role="operator")
+        root.create_user(bob)
+        stolen = root.create_access_key(user=ann).to_json()
+        call(stolen, "PUT", f"/v1/buckets/{ann}", {"shards": 1})
+        call(stolen, "PUT", f"/v1/buckets/{ann}/objects/file", "text")
+        child, successor = (call(stolen, "POST", "/v1/keys", {"label": label}) for label in ("thief", "next"))
+        of_bob = call(stolen, "POST", "/v1/keys", {"user": bob})
+        call(stolen, "PUT", f"/v1/keys/{ann}", {"user": ann, "secret_key": "a given secret"})
+        call(stolen, "POST", "/v1/shares", {"bucket": ann, "key": "file", "user": bob})
+        call(child, "POST", "/v1/shares", {"bucket": ann, "key": "file"})
+        kept = call(successor, "POST", "/v1/shares", {"bucket": ann, "key": "file"})
+
+        path = f"/v1/keys/{stolen['access_key']}"
+        assert set(call(successor, "GET", path)["made"]) == {
+            f"access key {child['access_key']} (thief)", f"access key {ann}", f"link to {ann}/file", f"share of {ann}/file",
+        }  # fmt: skip
+        call(successor, "DELETE", path)
+        assert [key.access_key for key in root.access_keys(user=ann)] == [successor["access_key"]]
+        assert [key.access_key for key in root.access_keys(user=bob)] == [of_bob["access_key"]]
+        assert [one["id"] for one in call(successor, "GET", "/v1/shares?people=true")["shares"]] == [
+            kept["id"]
+        ]
+        root.delete_user(ann)
