@@ -36,7 +36,14 @@ _CONVERTED_FIELDS: Final = (
     fields.PAIRED, fields.CUT, fields.FOREIGN, fields.CUSTOMER,
 )  # fmt: skip
 """The optional fields of a head that become fields of `VersionState`."""
-_DROPPED_FIELDS: Final = (fields.HOLDER, fields.PARTS, fields.PART_LISTS, fields.RESTORED, fields.HISTORY)
+_DROPPED_FIELDS: Final = (
+    fields.HOLDER,
+    fields.PARTS,
+    fields.PART_LISTS,
+    fields.RESTORED,
+    fields.RETURNED,
+    fields.HISTORY,
+)
 """Those that only say how and since when this cluster stores the bytes. A restore sets them again."""
 _HANDLED_FIELDS: Final = _CONVERTED_FIELDS + _DROPPED_FIELDS
 """All other optional fields pass through unchanged, in `VersionState.other`."""

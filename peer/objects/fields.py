@@ -127,6 +127,8 @@ FOREIGN = TupleField[tuple[int, str]]("foreign", By.SAME_BYTES)
 """On a restored head whose ETag was made with another chunk size: that size, and its CUT or ""."""
 RESTORED = Field[int]("restored", By.SAME_BYTES)
 """When a head was restored, in microseconds. Its other times are those that the sender gave."""
+RETURNED = Field[int]("returned", By.NONE)
+"""When the version or delete marker above this one was removed, in microseconds (LIFE-3)."""
 
 
 def carried(more: More | None, by: By) -> More | None:

@@ -35,6 +35,7 @@ from peer.objects.fields import More
 from peer.objects.heads import INLINE, NEVER, NULL, Attributes, Bucket, Found, Head
 from peer.objects.layout import ManifestCache, Pieces, too_large
 from peer.objects.levels import need
+from peer.objects.lifecycle import rules as lifecycle
 from peer.objects.multipart.uploads import Multipart
 from peer.objects.names import check_key
 from peer.objects.notifications import ACL_SET, DELETE, PUT, TAGGED
@@ -276,6 +277,10 @@ class Objects:
                     raise is_current()
                 done = await self._writes.delete_plain(known, key, conditions)
                 return Deleted(done.found is not None, version, False)
+            rules = (await self.rights.of(known) or {}).get(lifecycle.SETTING)
+            if rules and not (conditions and conditions.judged):  # upkeep uncovers nothing
+                with contextlib.suppress(Full, Abstained):  # neither may keep a client from freeing space
+                    await self._mark_uncovered(known, key, version, lifecycle.copied_rules(rules))
             removed = await self._writes.events.removing(
                 known,
                 key,
@@ -285,6 +290,23 @@ class Objects:
             return Deleted(removed is not None, version, removed is not None and removed.is_marker)
 
         return await self.in_bucket(bucket, remove)
+
+    async def _mark_uncovered(
+        self, known: Bucket, key: bytes, version: str, rules: lifecycle.Lifecycle
+    ) -> None:
+        """Mark the version that the removal of `version` will make current (LIFE-3). Afterwards, upkeep could be first."""
+        if not any(rule.days and rule.covers(key) for rule in rules.rules):
+            return
+        history, now_us = self.history(known, key), await self._env.clocks.stamp_us()
+        heads = await history.recent(3)  # the null version, and the two newest others
+        if current := await history.current():
+            heads.append(current.head)
+        places = {head.version: head.place for head in heads}
+        newest = sorted(places, key=places.__getitem__, reverse=True)
+        if len(newest) > 1 and newest[0] == version:
+            await history.describe(
+                newest[1], lambda head: head._replace(more=fields.RETURNED.into(head.more, now_us))
+            )
 
     async def retag(
         self, bucket: str, key: bytes, tags: dict[str, str] | None, version: str | None = None

@@ -16,7 +16,6 @@ from urllib.parse import urlsplit
 
 from peer.backup.target.ciphers import Cipher
 from peer.backup.target.marks import Marks
-from peer.backup.target.records import VersionDescription
 from peer.client.methods.backups import BackupInfo
 from peer.client.methods.restoring import EntryResult
 from peer.client.sync import Client
@@ -172,7 +171,6 @@ class RestoreCommand(BaseCommand):
             print_notes(self._warnings())
         self._unversioned_warning = _unversioned_warning(self._plan, client)
         print_notes([f"warning: {self._unversioned_warning}"] if self._unversioned_warning else [])
-        print_notes(_lifecycle_warnings(self._plan, client))
         return prints_caveats
 
     def _warn_of_revived_access(self) -> bool:
@@ -429,23 +427,6 @@ def _unversioned_warning(plan: RestorePlan, client: Client) -> str:
         f"and delete markers ({part.amount.versions - part.amount.objects:,}), enable its versioning, "
         "or restore into a new bucket"
     )
-
-
-def _lifecycle_warnings(plan: RestorePlan, client: Client) -> Iterator[str]:
-    """Warn of buckets that will be created with lifecycle rules. For existing buckets, the cluster itself warns."""
-    names = []
-    for part in plan.parts:
-        state = part.settings.state if isinstance(part.settings, VersionDescription) else {}
-        if "lifecycle" in state.get("settings", ()) and not part.scope.into:
-            try:
-                client.bucket(part.scope.bucket)
-            except NotFound:
-                names.append(part.scope.bucket)
-    if names:
-        yield (
-            f"warning: restored versions keep their age, so the lifecycle rules of {join_names(names)} may delete them again"
-            " soon; a bucket that --into creates has no rules"
-        )
 
 
 def _replacement_text(plan: RestorePlan, client: Client) -> str:

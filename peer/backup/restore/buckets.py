@@ -46,9 +46,6 @@ from ring.levels import CLOSED_LEVEL, RESTORE_LEVEL
 
 LEVEL: Final = RESTORE_LEVEL  # unused here; an earlier release exported this name, so it stays importable
 FULL_RESTORE_MARK: Final = RESTORED
-EXPIRY_WARNING: Final = (
-    "restored versions keep their age, so a lifecycle rule that covers them may delete them again soon"
-)
 
 
 class BucketsRestore:
@@ -105,7 +102,7 @@ class BucketsRestore:
         await check_destination(self._tenants, bucket, desired, saved_name=name, named_tenant=tenant)
         token, is_closed = destination_of(bucket), bucket.is_closed or UNSET  # UNSET: omitted in JSON
         if not desired.is_being_restored_in(bucket):  # an ordinary bucket, which keeps its own settings
-            warning = EXPIRY_WARNING if await self._has_expiry_rule(bucket, prefix.encode()) else ""
+            warning = _date_warning(await self._objects.settings.of(bucket, lifecycle.SETTING), prefix)
             return Outcome("there", warning, destination=token, is_closed=is_closed)
         if not dry:
             await self._set_rights(bucket, _restrictions_only(desired.rights))
@@ -220,21 +217,12 @@ class BucketsRestore:
             need_level_for_policy_text(self._replica.epoch, desired.rights[POLICY])
 
     async def _warnings(self, bucket: Bucket, desired: DesiredBucket) -> str:
-        warnings = [desired.warning] if desired.warning else []
+        warnings = [desired.warning, _date_warning(desired.settings.get(lifecycle.SETTING), "")]
         if not is_encrypted(bucket) and await self._encrypts_new_buckets():
             warnings.append(
                 f"bucket {bucket.name!r} is plain, as in the backup; see `atoll bucket set --encrypt`"
             )
-        return "; ".join(warnings)
-
-    async def _has_expiry_rule(self, bucket: Bucket, prefix: bytes) -> bool:
-        content = await self._objects.settings.of(bucket, lifecycle.SETTING)
-        rules = () if content is None else lifecycle.Lifecycle.decode(content).rules
-        overlapping = (
-            rule for rule in rules if rule.prefix.startswith(prefix) or prefix.startswith(rule.prefix)
-        )
-        # `days` and `date` expire current versions, and `old_days` expires noncurrent ones.
-        return any(rule.enabled and (rule.days or rule.date or rule.old_days) for rule in overlapping)
+        return "; ".join(filter(None, warnings))
 
     async def _encrypts_new_buckets(self) -> bool:
         policy = await self._objects.keys.policy()
@@ -245,6 +233,15 @@ class BucketsRestore:
     async def _set_rights(self, bucket: Bucket, rights: Mapping[str, str]) -> None:
         """Store rights from the backup, with the ids of the policy's users and tenants converted to this cluster's."""
         await self._objects.rights.change(bucket.name, await self._principals.translate(rights))
+
+
+def _date_warning(content: bytes | None, prefix: str) -> str:
+    """A restore starts the age of an object anew, but a rule with a date deletes at any age, as in S3."""
+    below = prefix.encode()
+    for rule in () if content is None else lifecycle.Lifecycle.decode(content).rules:
+        if rule.enabled and rule.date and (rule.prefix.startswith(below) or below.startswith(rule.prefix)):
+            return f"the lifecycle rule {rule.id!r} deletes objects from {rule.date} on, restored ones too"
+    return ""
 
 
 def _is_partial_in_backup(state: CatalogState) -> bool:

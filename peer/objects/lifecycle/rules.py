@@ -16,19 +16,24 @@ them out.
 LIFE-1  Nothing expires before the full time of its rule has passed, so ages are rounded up to the next midnight (UTC).
     The age of an old version counts from the moment in which it was replaced.
 LIFE-2  Each rule is carried out independently of the others: no rule keeps what another one lets expire.
+LIFE-3  A restore starts the age anew. Most restores make a copy. A version that keeps its time is marked instead: as
+    RESTORED if it comes from a backup, and as RETURNED if it becomes current because a client removes the one above it.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
+from functools import lru_cache
 from math import inf
 from typing import Any, Final
 
 import msgpack
 
 from peer.errors import Corrupt, Invalid
+from peer.objects import fields
 from peer.objects.heads import Head
 from peer.objects.names import MAX_KEY_BYTES
 from peer.objects.tags import MAX_NAME_LENGTH, MAX_TAGS, MAX_VALUE_LENGTH
@@ -90,8 +95,8 @@ class Rule:
         return {name: value for name, value in document.items() if value is not None}
 
 
-def _without_none(fields: Mapping[str, Any]) -> dict[str, Any] | None:
-    return {name: value for name, value in fields.items() if value is not None} or None
+def _without_none(given: Mapping[str, Any]) -> dict[str, Any] | None:
+    return {name: value for name, value in given.items() if value is not None} or None
 
 
 class Lifecycle:
@@ -151,7 +156,8 @@ class Lifecycle:
             if head.is_marker or not rule.covers(key, head):
                 continue
             if rule.days is not None:
-                times.append((self._after(head.modified_us, rule.days), rule.id))
+                since_us = max(_arrived_us(head), fields.RETURNED.of(head.more) or 0)
+                times.append((self._after(since_us, rule.days), rule.id))
             if rule.date is not None:
                 times.append((_midnight_us(rule.date), rule.id))
         return min(times, default=None)
@@ -168,7 +174,7 @@ class Lifecycle:
             rule.old_days is not None
             and newer >= rule.keep
             and rule.covers(key, head)
-            and self._after(replaced_us, rule.old_days) <= now_us
+            and self._after(max(replaced_us, _arrived_us(head)), rule.old_days) <= now_us
             for rule in self.rules
         )
 
@@ -193,7 +199,8 @@ class Lifecycle:
     def next_change_us(self, key: bytes, head: Head, now_us: int) -> float:
         """Return the next time at which this version's age may expire it or its predecessor. A rule's `date` is ignored."""
         times = (
-            self._after(head.modified_us, days)
+            self._after(since_us, days)
+            for since_us in {head.modified_us, _arrived_us(head)}
             for rule in self.rules
             if rule.covers(key)
             for days in (rule.days, rule.old_days)
@@ -216,6 +223,16 @@ class Lifecycle:
     def _after(self, since_us: int, days: int) -> int:
         """Return the first midnight that is at least `days` days after `since_us` (LIFE-1)."""
         return -(-(self.corrected_us(since_us) + days * self._day_us) // self._day_us) * self._day_us
+
+
+def _arrived_us(head: Head) -> int:
+    return max(head.modified_us, fields.RESTORED.of(head.more) or 0)
+
+
+@lru_cache(1000)
+def copied_rules(text: str) -> Lifecycle:
+    """Parse the JSON copy of the rules in a bucket's rights."""
+    return Lifecycle.parse(json.loads(text), new=False)
 
 
 class VersionsOfKey:
@@ -293,35 +310,35 @@ class _Fields:
 
 
 def _parse_rule(number: int, raw: object, new: bool) -> Rule:
-    fields = _Fields(f"rule {number}", raw)
-    if name := fields.take("id", str, lambda value: _length(value, MAX_ID_LENGTH)):
-        fields.where += f" ({name!r})"
-    enabled = fields.take("enabled", bool)
+    given = _Fields(f"rule {number}", raw)
+    if name := given.take("id", str, lambda value: _length(value, MAX_ID_LENGTH)):
+        given.where += f" ({name!r})"
+    enabled = given.take("enabled", bool)
     values: dict[str, Any] = {"id": name or f"rule-{number}", "enabled": enabled is not False}
-    if part := fields.part("filter"):
+    if part := given.part("filter"):
         prefix = part.take("prefix", str, lambda value: _bytes(value, MAX_KEY_BYTES)) or ""
         values["prefix"] = prefix.encode()
         values["tags"] = part.take("tags", dict, _tags) or None
         for size in ("larger_than", "smaller_than"):
             values[size] = part.take(size, int, lambda value: _between(value, 0, 1 << 62))
         part.end()
-    if part := fields.part("expire"):
+    if part := given.part("expire"):
         values["days"] = part.take("days", int, _days)
         if day := part.take("date", str, _date):
             values["date"] = date.fromisoformat(day).isoformat()  # it may be a week date, such as 2027-W01-1
         part.end()
-    if part := fields.part("expire_old"):
+    if part := given.part("expire_old"):
         values["old_days"] = part.take("days", int, _days)
         values["keep"] = part.take("keep", int, lambda value: _between(value, 0, MAX_KEEP)) or 0
         part.end()
-    values["markers"] = fields.take("expire_markers", bool) or False
-    if part := fields.part("abort_uploads"):
+    values["markers"] = given.take("expire_markers", bool) or False
+    if part := given.part("abort_uploads"):
         values["abort_days"] = part.take("days", int, _days)
         part.end()
-    fields.end()
+    given.end()
     rule = Rule(**values)
     if problem := _contradiction(rule, raw) or (new and _blank_limit(raw)):
-        raise _invalid(f"{fields.where}: {problem}")
+        raise _invalid(f"{given.where}: {problem}")
     return rule
 
 

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import re
 import string
-from functools import lru_cache
 from typing import Any
 from urllib.parse import quote
 
@@ -15,7 +13,7 @@ from peer.base.documents import read_each
 from peer.base.lifecycle_names import s3_names
 from peer.http.headers import http_time
 from peer.objects.heads import Head
-from peer.objects.lifecycle.rules import SETTING, Lifecycle
+from peer.objects.lifecycle.rules import SETTING, Lifecycle, copied_rules
 from peer.objects.multipart.uploads import begun_us
 from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
@@ -77,7 +75,7 @@ def expiration(call: S3Call, head: Head) -> dict[str, str]:
     """The header that says when `head` expires, and by which rule. It assumes that `head` is the current version of the
     request's key. Returns {} if no rule applies, or if the bucket's rights lack a copy of the rules (`places.ForUpkeep`)."""
     rules = _visible_rules(call)
-    expiry = _rules(rules).expiry(call.key, head) if rules else None
+    expiry = copied_rules(rules).expiry(call.key, head) if rules else None
     if expiry is None:
         return {}
     return {EXPIRATION: f'expiry-date="{http_time(expiry[0])}", rule-id="{quote(expiry[1])}"'}
@@ -86,7 +84,7 @@ def expiration(call: S3Call, head: Head) -> dict[str, str]:
 def abort_headers(call: S3Call, upload: str) -> dict[str, str]:
     """Like `expiration`, for an unfinished upload of the request's key."""
     rules = _visible_rules(call)
-    expiry = _rules(rules).upload_expiry(call.key, begun_us(upload)) if rules else None
+    expiry = copied_rules(rules).upload_expiry(call.key, begun_us(upload)) if rules else None
     if expiry is None:
         return {}
     return {"x-amz-abort-date": http_time(expiry[0]), "x-amz-abort-rule-id": quote(expiry[1], safe=_UNQUOTED)}
@@ -95,12 +93,6 @@ def abort_headers(call: S3Call, upload: str) -> dict[str, str]:
 def _visible_rules(call: S3Call) -> str:
     # The recipient of a share must learn nothing from outside it (PEOPLE-5).
     return call.permit.rights.get(SETTING, "") if call.permit.share is None else ""
-
-
-@lru_cache(1000)
-def _rules(text: str) -> Lifecycle:
-    """Parse the JSON copy of the lifecycle rules in a bucket's rights."""
-    return Lifecycle.parse(json.loads(text), new=False)
 
 
 # --- reading

@@ -63,11 +63,13 @@ def test_a_target_that_went_back_gives_no_older_state_silently(backed: Backed, t
     assert atoll(*line, "--at", then).code == 7
 
 
-def test_a_bucket_that_comes_back_with_lifecycle_rules_is_warned_of(backed: Backed) -> None:
+def test_a_bucket_that_comes_back_with_an_expiry_date_is_warned_of(backed: Backed) -> None:
     atoll, client, target = backed
-    client.set_lifecycle("docs", {"rules": [{"id": "old", "enabled": True, "expire": {"days": 1}}]})
+    client.set_lifecycle(
+        "docs", {"rules": [{"id": "old", "enabled": True, "expire": {"date": "2100-01-01"}}]}
+    )
     line = (*target.restore, "docs", "--at", atoll(*WAIT).json[0]["copied_up_to"])
     client.delete("docs", "a")
     client.delete_bucket("docs")
-    assert "keep their age" not in atoll(*line, "--into", "copy").err
-    assert "the lifecycle rules of docs may delete them" in atoll(*line).err
+    assert "restored ones too" not in atoll(*line, "--into", "copy").err
+    assert "deletes objects from 2100-01-01 on, restored ones too" in atoll(*line).err

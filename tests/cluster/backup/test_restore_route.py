@@ -137,7 +137,7 @@ def test_bad_input_changes_nothing(cluster: ClusterWorld, bucket: str) -> None:
 def test_the_restore_of_a_bucket_is_audited_once_and_warns_of_lifecycle_rules(
     cluster: ClusterWorld, bucket: str
 ) -> None:
-    rules = b'{"rules": [{"expire": {"days": 1}}]}'
+    rules = b'{"rules": [{"expire": {"date": "2100-01-01"}}]}'
     assert cluster.call("PUT", f"/v1/buckets/{bucket}/lifecycle", rules).status in (200, 204)
     state = {
         "created_us": 1,

@@ -50,6 +50,10 @@ class Version:
     held: bool = False
     retained_until: int = 0
     renamed: bool = False
+    restored: int = 0
+    """The day on which it came from a backup."""
+    returned: int = 0
+    """The day on which a removal made it current, under a rule that expires it."""
 
 
 @dataclass(eq=False)
@@ -293,18 +297,30 @@ class Reference:
         self.copy(bucket.keys[key].pop(), target, to_key, keeps_null=True)
         bucket.add(key, Version(None, self.day, renamed=True), keeps_null=True)
 
+    def remove(self, bucket: Bucket, key: str, version: Version) -> None:
+        versions = bucket.keys[key]
+        if (
+            version is versions[-1]
+            and len(versions) > 1
+            and bucket.lifecycle == "expire"
+            and covers(RULED, key)
+        ):
+            versions[-2].returned = self.day
+        versions.remove(version)
+
     def apply_lifecycle(self) -> None:
         """Rules are of one day, and time passes by three at once. So all is due that is not of today."""
         for bucket in self.buckets.values():
             for key in [key for key in bucket.keys if covers(RULED, key)]:
                 versions = bucket.keys[key]
-                if bucket.lifecycle == "expire" and bucket.current(key) and versions[-1].day < self.day:
+                since = max(versions[-1].day, versions[-1].restored, versions[-1].returned) if versions else 0
+                if bucket.lifecycle == "expire" and bucket.current(key) and since < self.day:
                     self.delete(bucket, key)
                 elif bucket.lifecycle == "expire" and len(versions) == 1 and versions[0].day < self.day:
                     versions.clear()  # a delete marker that hides nothing
                 if bucket.lifecycle == "expire_old":
                     for old, successor in list(itertools.pairwise(versions)):
-                        if successor.day < self.day and not self.is_locked(old):
+                        if max(successor.day, old.restored) < self.day and not self.is_locked(old):
                             versions.remove(old)
 
     def retire(self, name: str) -> None:

@@ -41,6 +41,7 @@ DECIDED: dict[Field[Any], tuple[object, tuple[bool, bool], bool]] = {
     fields.PAIRED: ((7, "b", b"k"), SAME_NAME, False),
     fields.FOREIGN: ((65536, "a1"), NOT_AS_IT_IS, False),
     fields.RESTORED: (8, NOT_AS_IT_IS, False),
+    fields.RETURNED: (9, NOT_AS_IT_IS, False),
     fields.AUTHOR: (b"bob", ANYWHERE, False),
     fields.BY_HOLDER: (True, ANYWHERE, False),
     fields.PLACEHOLDER: (60, ANYWHERE, False),

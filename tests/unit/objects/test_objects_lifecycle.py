@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from peer.errors import Corrupt, Invalid
+from peer.objects import fields
 from peer.objects.heads import DELETE_MARKER, INLINE, Head
 from peer.objects.lifecycle.rules import DAY_S, Lifecycle, VersionsOfKey
 
@@ -204,3 +205,13 @@ def test_unfinished_uploads_are_selected_for_abort_by_prefix_and_age() -> None:
 def test_a_week_date_becomes_a_calendar_date() -> None:
     """Goal: a date in ISO's form with weeks is kept as YYYY-MM-DD, the only form that S3's answers may have."""
     assert rules(expire={"date": "2027-W01-1"}).to_map()["rules"][0]["expire"] == {"date": "2027-01-04"}
+
+
+def test_the_age_of_a_version_from_a_backup_counts_from_its_restore() -> None:
+    rules = Lifecycle.parse({"rules": [{"id": "a", "expire": {"days": 2}, "expire_old": {"days": 1}}]})
+    restored = head(NOON - 100 * DAY)._replace(more=fields.RESTORED.into(None, NOON))
+    assert rules.expiry(b"k", restored) == (NOON + 5 * DAY // 2, "a")
+    due_us = NOON + 3 * DAY // 2
+    assert rules.next_change_us(b"k", restored, NOON) == due_us
+    assert not rules.old_expired(b"k", restored, NOON - 99 * DAY, 0, due_us - 1)
+    assert rules.old_expired(b"k", restored, NOON - 99 * DAY, 0, due_us)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
@@ -10,6 +11,7 @@ import pytest
 
 from peer.errors import NotFound, Unavailable
 from peer.objects import callers
+from peer.objects.conditions import Conditions
 from peer.objects.heads import CLOSED_FOR_RESTORE, ENABLED, KEPT, NEVER, SUSPENDED, Bucket, Unsettled
 from peer.objects.lifecycle import upkeep
 from peer.objects.lifecycle.rules import SETTING
@@ -60,6 +62,34 @@ def test_matching_objects_expire_after_the_days_of_their_rule() -> None:
         assert all(one.detail["expired"] for one in cluster.upkeep), "they share the work"
 
     simulate(scenario)
+
+
+@pytest.mark.parametrize("way", ["copy", "rewind", "remove the marker", "remove the newer version"])
+def test_the_age_of_a_restored_object_counts_from_the_restore(way: str) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
+        objects, rule = cluster.a, {"expire": {"days": 2}}
+        await cluster.set_rules(rule)
+        await objects.rights.change("bucket", {SETTING: json.dumps({"rules": [rule]})})
+        old = await cluster.put(b"key")
+        await asyncio.sleep(4 * DAY_S)
+        if way == "remove the newer version":
+            above = await cluster.put(b"key", b"newer")
+        else:
+            above = (await objects.delete("bucket", b"key")).version
+        source = await objects.find("bucket", b"key", version=old)
+        if way == "copy":
+            await objects.copies.copy(source, "bucket", b"key")
+        elif way == "rewind":
+            await objects.rewinding.restore(source, "bucket", b"key", Conditions(), None)
+        else:
+            await objects.delete("bucket", b"key", version=above)
+        await cluster.run()
+        assert (await objects.find("bucket", b"key")).head.etag == source.head.etag
+        await asyncio.sleep(4 * DAY_S)
+        await cluster.run()
+        assert cluster.count("expired") == 1
+
+    simulate(scenario, ENABLED)
 
 
 def test_rules_rest_while_a_bucket_is_closed() -> None:

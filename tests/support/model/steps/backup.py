@@ -106,6 +106,9 @@ def lose_everything(run: Run, when: When):
     shutil.rmtree(cluster.layout.data)
     cluster.start_all()
     run.go_back_to(moment.state)
+    for bucket in run.ref.buckets.values():
+        for _, version in bucket.versions():
+            version.restored = run.ref.day
     run.snapshot = run.ref.upload = None
     run.ref.senders.pop("temporary", None)
     judge(restore_at(run, moment, "-y"), None if run.is_backup_disturbed else True)
@@ -138,7 +141,7 @@ def restore(
     origins = {(folder + key.removeprefix(name) if folder else key): key for key in then.keys}
     now = next((one for one in before.buckets.values() if one.id == then.id), None)
     for key, version in run.adopt(target, folder or name):
-        origin = origins.get(key)
+        origin, version.restored = origins.get(key), ref.day
         assert version.content in [one.content for one in then.keys.get(origin, [])], (
             f"past: a restore gave {key} {version}"
         )

@@ -352,7 +352,7 @@ def remove_version(run: Run, bucket: Bucket, key: str, who: Sender, which: Which
     else:
         answer = run.s3(who, "DELETE", f"/{bucket.name}/{key}", versionId=version.id)
     if judge(answer, run.ref.allows(who, "purge", bucket, key) and not run.ref.is_locked(version)):
-        bucket.keys[key].remove(version)
+        run.ref.remove(bucket, key, version)
 
 
 @step(versions=3)
@@ -366,7 +366,8 @@ def undelete(run: Run, bucket: Bucket, key: str, who: Sender):
         who, "purge", bucket, key
     )
     if may_uncover and len(run.listed(bucket)[key]) == versions.index(version) + 1 and judge(ran):
-        del versions[versions.index(version) + 1 :]
+        while versions[-1] is not version:
+            ref.remove(bucket, key, versions[-1])
     elif judge(ran, run.may_store(allowed, bucket)):
         ref.copy(version, bucket, key)
 
