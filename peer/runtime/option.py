@@ -65,7 +65,7 @@ class Option(NamedTuple):
             return [f"{typed}: this names a file; to go without one, leave the option out"]
         if self.metavar in ("NAME", "ZONE") and re.search(r"[$%][{(A-Za-z]", given):
             return [f"{typed}: variables are not expanded; write the name out"]
-        return minutes_warnings(given, self.flag) if self.metavar == "TIME" else []
+        return []
 
 
 def declare(default: T, option: Option, *, in_repr: bool = True) -> T:
@@ -161,6 +161,7 @@ _TIME = re.compile(rf"{_NUMBER} ?([a-z]+) ?")
 def parse_time(text: str | float, what: str = "the time") -> float:
     """The seconds in `90`, `1.5s`, `500ms`, `2 min`, `1h30m` or `7 days`. Raises Invalid for other text. `what` names
     the value in its message."""
+    refuse_months(str(text), what)
     cleaned = str(text).strip().lower()
     if re.fullmatch(_NUMBER, cleaned):
         return float(cleaned)
@@ -172,8 +173,7 @@ def parse_time(text: str | float, what: str = "the time") -> float:
     return sum(float(number) * _TIME_UNITS[unit] for number, unit in parts)
 
 
-def minutes_warnings(text: str, what: str) -> list[str]:
-    """A warning for a time such as `6M`, which other programs read as months. Beside hours or seconds, M is clear."""
-    if re.search(r"[0-9] ?M(?![A-Za-z])", text) and not re.search(r"(?i)[0-9] ?[hs]", text):
-        return [f"{what} {text.strip()}: M means minutes; for months give days, as in 180d"]
-    return []
+def refuse_months(text: str, what: str = "the time") -> None:
+    """Raise Invalid for a time such as `6M`, which other programs read as months. Beside hours or seconds, M is clear."""
+    if re.search(r"[0-9]\s*M(?![A-Za-z])", text) and not re.search(r"(?i)[0-9] ?[hs]", text):
+        raise Invalid(f"{what} {text!r} could mean months or minutes; write it like 180d or 6min")

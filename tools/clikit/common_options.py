@@ -49,14 +49,6 @@ def warn(warnings: Iterable[str]) -> None:
         click.echo(f"warning: {warning}", err=True)
 
 
-def warn_of_minutes(text: str, param: click.Parameter | None) -> None:
-    """Warn if the option's time may be meant as months. `atoll apply` has no `param`, and warns by itself."""
-    from peer.runtime.option import minutes_warnings  # imported here, as few commands get a time
-
-    if param is not None:
-        warn(minutes_warnings(text, param.opts[0]))
-
-
 class Seconds(click.FloatRange):
     """A time within bounds, in seconds or with a unit, as in 2m. `nan` is refused explicitly, as it passes the comparison
     with the bounds."""
@@ -70,11 +62,9 @@ class Seconds(click.FloatRange):
                 from peer.runtime.option import parse_time  # imported here, as few commands get a time
 
                 try:
-                    seconds = parse_time(value)
+                    value = parse_time(value)
                 except Invalid as problem:
                     self.fail(str(problem), param, ctx)
-                warn_of_minutes(value, param)
-                value = seconds
         number = super().convert(value, param, ctx)
         if number != number:
             self.fail(f"{value!r} is not a number of seconds", param, ctx)

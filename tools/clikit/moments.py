@@ -10,7 +10,6 @@ import click
 
 from peer.base.words import seconds_text
 from peer.errors import Invalid
-from tools.clikit.common_options import warn_of_minutes
 
 FORMS = (
     "'2026-12-24 18:00', 2026-12-24T17:00Z, 2026-12-24, 'yesterday 18:00', 'monday 9am', 18:00 or '2h ago'"
@@ -33,16 +32,17 @@ class PastTime(click.ParamType):  # type: ignore[type-arg]  # generic only in ne
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> datetime:
         """Parse the text. Whether it lies in the future is for the peer to say, by its own clock."""
         try:
-            moment = read_moment(str(value), datetime.now(UTC))
+            return read_moment(str(value), datetime.now(UTC))
         except Invalid as problem:
             self.fail(str(problem), param, ctx)
-        warn_of_minutes(str(value), param)
-        return moment
 
 
 def read_moment(text: str, now: datetime) -> datetime:
     """The time that `text` names, with a zone. A day alone means its beginning; a weekday or a time of day alone means
     the latest one. Raises Invalid, also for a local time that the clocks have skipped or shown twice."""
+    from peer.runtime.option import refuse_months  # imported here, as few commands get a time
+
+    refuse_months(text)
     words = " ".join(text.lower().split())
     try:
         moment = _ago(words, now) or _on_calendar(words, now)

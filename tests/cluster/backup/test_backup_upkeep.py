@@ -63,7 +63,7 @@ def test_buckets_without_a_backup_are_noted(world: ClusterWorld, tmp_path: Path)
         commands = (["status"], ["backup", "status", "--wait"], ["backup", "check", "usb"])
         return {"".join(re.findall("No backup copies.*", succeed(world, *words))) for words in commands}
 
-    assert "--keep is only 6 minutes" in add(world, "usb", Target.folder(tmp_path / "usb"), "--keep", "6m")
+    add(world, "usb", Target.folder(tmp_path / "usb"))
     refused = answered(world, b"n\n", "backup", "add", "usb", "photos")
     assert refused.returncode == 6 and "Go on?" in refused.stderr and notes() == {""}
     said = succeed(world, "backup", "add", "usb", "photos")

@@ -1,4 +1,4 @@
-"""Input that is valid, but probably not what its author meant, works as before and gets a warning."""
+"""Input that is valid, but probably not what its author meant, is refused or gets a warning."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 from tests.support.s3.world import boto
 
 atoll = pytest.fixture(on_cluster)
-MINUTES, LINE_BREAK = "6M: M means minutes; for months give days", "has a line break"
+LINE_BREAK = "has a line break"
 PASSWORD = "correct horse\nbattery staple"
 RULE = {"AllowedOrigins": ["https://app.example.org"], "AllowedMethods": ["GET"]}
 
@@ -38,16 +38,23 @@ def warnings(atoll: Atoll, *words: str, stdin: str = "") -> list[str]:
     return [line for line in ran.err.splitlines() if line.startswith("warning: ")]
 
 
-def test_commands_warn_of_a_time_that_looks_like_months(atoll: Atoll, name: str) -> None:
+def test_commands_refuse_a_time_that_looks_like_months(atoll: Atoll, name: str) -> None:
     assert atoll("user", "create", name, "--no-password").code == 0
     for *command, option in (
         ("key", "create", "--user", name, "--for"),
         ("share", f"{name}/a", "--for"),
         ("audit", "--since"),
     ):
-        assert f"warning: {option} {MINUTES}, as in 180d" in warnings(atoll, *command, option, "6M")
-        assert "means minutes" not in str(warnings(atoll, *command, option, "6m"))
-    assert "--at 6M ago: M means minutes" in atoll("ls", name, "--at", "6M ago").err
+        refused = atoll(*command, option, "6M")
+        assert refused.code == 2 and "6M" in refused.err
+        assert atoll(*command, option, "6m").code == 0
+    assert "'6M ago' could mean months" in atoll("ls", name, "--at", "6M ago").err
+    (atoll.home / "secret").write_text("a secret of one line\n")
+    (atoll.home / "store.toml").write_text(
+        f'[keys.{name}]\nuser = "{name}"\nsecret-file = "secret"\nfor = "6M"'
+    )
+    refused = atoll("apply", "store.toml")
+    assert refused.code == 2 and "for: the time '6M' could mean months" in refused.err
 
 
 def test_setting_a_password_of_several_lines_warns_and_keeps_all_lines(
@@ -71,15 +78,13 @@ def test_a_provisioning_file_gets_each_warning_once_with_its_place(atoll: Atoll,
         [keys.{name}]
         user = "{name}"
         secret-file = "secret"
-        for = "6M"
         [buckets.{name}]
         cors = '{json.dumps([RULE | {"AllowedOrigins": ["app.example.org"]}])}'
     """)
     for options in (["--dry-run"], []):
-        of_user, of_bucket, of_key = warnings(atoll, "apply", "store.toml", *options)
+        of_user, of_bucket = warnings(atoll, "apply", "store.toml", *options)
         assert f"user {name}: the password {LINE_BREAK}" in of_user
         assert f"bucket {name}: the origin 'app.example.org' never matches" in of_bucket
-        assert f"key {name}: for = {MINUTES}" in of_key
 
 
 def test_a_public_prefix_that_is_typed_as_a_path_gets_a_warning(atoll: Atoll, name: str) -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import click
 import pytest
 
 from peer.base.textfile import secret_warnings
@@ -13,9 +14,10 @@ from peer.bucketsettings.cors import CorsRule
 from peer.errors import AtollError, Invalid
 from peer.recovery.export import Export
 from peer.runtime import mail, masterkeys
-from peer.runtime.option import minutes_warnings
+from peer.runtime.option import parse_time
 from peer.runtime.settings import OPTIONS, PeerConfig
 from tests.support.cli.runner import Atoll, started_peers
+from tools.cli.backup.commands import Keep
 from tools.cli.data.cors_origins import as_browsers_send
 from tools.cli.setup import host, system
 
@@ -35,20 +37,35 @@ ORIGINS = {
 RIGHT = ["*", "null", "http*", "https://*", "http://a.example:443", "http://[::1]:8080", "tauri://localhost"]
 
 
-def test_only_a_capital_m_without_smaller_neighbours_looks_like_months() -> None:
-    assert all(minutes_warnings(text, "--for") for text in ("6M", "6 M", "1.5M", "1M15d", "6M ago"))
-    assert not any(
-        minutes_warnings(text, "--for") for text in ("6m", "6 MIN", "500MS", "1H30M", "1M30s", "6")
-    )
+def test_a_capital_m_without_smaller_neighbours_is_refused() -> None:
+    for text in ("6M", "6 M", "1.5M", "1M15d"):
+        with pytest.raises(Invalid, match="months or minutes"):
+            parse_time(text)
+    clear = {"6m": 360, "6 MIN": 360, "500MS": 0.5, "1H30M": 5400, "1M30s": 90, "6": 6}
+    assert {text: parse_time(text) for text in clear} == clear
 
 
-def test_a_peer_warns_of_its_times_and_passwords(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_backup_is_not_kept_for_minutes_unless_that_is_spelled_out() -> None:
+    for text in ("6M", "6m", "1m15d"):
+        with pytest.raises(click.BadParameter, match="months or minutes"):
+            Keep().convert(text, None, None)
+    assert [Keep().convert(text, None, None) for text in ("6min", "1h30m", "2D")] == [360, 5400, 172_800]
+
+
+def test_a_peer_refuses_months_and_warns_of_passwords(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     atoll, started = Atoll(tmp_path, monkeypatch), started_peers(monkeypatch)
     peer = ("peer", "--data", "new", "--found")
     for option in OPTIONS.values():
         if option.metavar == "TIME":
-            assert f"warning: {option.flag} 6M: M means minutes" in atoll(*peer, option.flag, "6M").err
-    assert started[-1].session_most_s == 360
+            assert f"{option.flag} '6M' could mean months" in atoll(*peer, option.flag, "6M").err
+    (tmp_path / "atoll.toml").write_text('[peer]\nevict-after = "6M"')
+    assert atoll(*peer, "--config", "atoll.toml").code == 2
+    with monkeypatch.context() as variables:
+        variables.setenv("ATOLL_EVICT_AFTER", "6M")
+        assert atoll(*peer).code == 2
+    assert not started
     assert "warning" not in atoll(*peer, "--json-limit", "6M", "--session-life", "6m").err
     (tmp_path / "two").write_text("first\nsecond\n")
     said = atoll(*peer, "--first-user", "ann", "--first-user-password-file", "two").err

@@ -12,7 +12,7 @@ from peer.client.model import parse_time
 from peer.client.sync import Client
 from peer.errors import Invalid
 from peer.runtime.option import parse_time as parse_duration_s
-from tools.clikit.common_options import connects, lists, warn_of_minutes
+from tools.clikit.common_options import connects, lists
 from tools.clikit.output import Column, emit, time_text
 from tools.clikit.rules import Case, needs
 from tools.clikit.session import connect
@@ -32,11 +32,9 @@ class Moment(click.ParamType):  # type: ignore[type-arg]  # generic only in newe
         except ValueError:
             pass
         try:
-            time = datetime.now(UTC) - timedelta(seconds=parse_duration_s(value))
+            return datetime.now(UTC) - timedelta(seconds=parse_duration_s(value))
         except (Invalid, OverflowError):
-            self.fail(f"{value!r} is not a time; write it like 2027-01-31T12:00 or 7d", param, ctx)
-        warn_of_minutes(value, param)
-        return time
+            self.fail(f"{value!r} is not a time; write it like 2027-01-31T12:00, 7d or 30min", param, ctx)
 
 
 @click.command()

@@ -15,8 +15,6 @@ import click
 from peer.base.documents import BadDocument, located, parse_toml
 from peer.base.textfile import read_text
 from peer.errors import Invalid
-from peer.runtime.option import minutes_warnings
-from tools.clikit.common_options import Seconds
 from tools.clikit.session import read_secret
 
 
@@ -81,11 +79,6 @@ class Table:
                 with error_context(self._written[key]):
                     parsed[str(option.name)] = converted(option, self.values[key])
         return parsed
-
-    def time_warnings(self, options: Mapping[str, click.Option]) -> Iterator[str]:
-        for key, option in options.items():
-            if isinstance(option.type, Seconds):
-                yield from minutes_warnings(str(self.values.get(key, "")), f"{key} =")
 
     def at_most_one(self, *keys: str) -> None:
         if len(given := [key for key in keys if key in self.values]) > 1:

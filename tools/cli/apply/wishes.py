@@ -283,7 +283,7 @@ def _entries(file: Path) -> list[Entry]:
                         entry.secret or "", "the password" if kind == USERS else "the secret"
                     )
                     of_public = prefix_warnings(name, table.values.get("public"))
-                    entry = replace(entry, warnings=(*table.time_warnings(options), *of_secret, *of_public))
+                    entry = replace(entry, warnings=(*of_secret, *of_public))
                     decode({"bytes": entry.values.get("max_bytes")}, Limits, "quota")
                     first = entries.setdefault((kind, _name_key(kind, entry.name)), entry)
                     if first is not entry:

@@ -24,7 +24,7 @@ from tools.cli.backup.reading import get, ls
 from tools.cli.backup.restore import open_source, opened, reads_target, restore
 from tools.cli.setup.kit import RENEW_ADVICE
 from tools.clikit import candidates
-from tools.clikit.common_options import DAY_S, LIFETIME, Seconds, confirms, connects, current, lists
+from tools.clikit.common_options import LIFETIME, Seconds, confirms, connects, current, lists
 from tools.clikit.exits import DEGRADED, DONE, PARTLY
 from tools.clikit.limits import Size
 from tools.clikit.output import clean, emit, emit_one, write
@@ -57,14 +57,14 @@ class Rate(Size):
 
 
 class Keep(Seconds):
-    """A duration that needs its unit: a user who types 30 means days, but would get seconds."""
+    """A duration that needs a clear unit: a user who types 30 means days, and restic reads 6m as months."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if isinstance(value, str) and re.fullmatch(r"\s*\+?[\d._]+\s*", value):
             self.fail(f"give a unit, as in {value.strip()}d for days", param, ctx)
         if weeks := re.fullmatch(r"(?i)\s*(\d{1,9})\s*w(?:eeks?)?\s*", str(value)):
             value = f"{7 * int(weeks[1])}d"
-        return super().convert(str(value).lower(), param, ctx)  # `short_keep` warns of both 6m and 6M
+        return super().convert(str(value).replace("m", "M"), param, ctx)  # so that 6m is refused like 6M
 
 
 class Share(click.ParamType):  # type: ignore[type-arg]  # not generic in all versions of click
@@ -165,7 +165,7 @@ def add(
         )  # fmt: skip
     emit_one(saved.raw, saved.name, backup_text.settings(_record(saved)))
     _write_notes(saved)
-    for warning in (warning for warning in _warnings(saved, keep) if warning not in danger):
+    for warning in (warning for warning in _warnings(saved) if warning not in danger):
         note(clean(f"warning: {warning}"))
     if current().output == "table":
         renewal = _kit_renewal_advice(saved, encrypt_to, keys, ca) if to or credentials else None
@@ -223,11 +223,9 @@ def _takeover_warning(
     return "; ".join(filter(None, warnings))
 
 
-def _warnings(saved: BackupInfo, keep_s: float | None) -> Iterator[str]:
+def _warnings(saved: BackupInfo) -> Iterator[str]:
     if of_takeover := saved.raw.get("warning"):
         yield of_takeover
-    if keep_s is not None and keep_s < DAY_S:
-        yield backup_text.short_keep(saved.name, round(keep_s))
     if saved.raw.get("same_disk"):
         yield f"{saved.to} is on the disk of a data directory, and would be lost with it; use another disk"
 

@@ -158,13 +158,6 @@ def _keeps(backup: Backup) -> str:
     return text
 
 
-def short_keep(name: str, keep_s: int) -> str:
-    return (
-        f"--keep is only {_duration(keep_s)}, so the backup soon loses what is replaced or deleted. m means minutes;"
-        f" for months give days, as in `atoll backup add {name} --keep 180d`"
-    )
-
-
 def narrowing(backup: Backup, buckets: Collection[str]) -> str | None:
     """What an existing backup would stop copying if it were given these buckets."""
     if not backup["buckets"]:
