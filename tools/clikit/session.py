@@ -263,15 +263,6 @@ def can_ask() -> bool:
     return not current().no_input and sys.stdin.isatty()
 
 
-def confirm_or_warn(danger: str) -> None:
-    """Ask whether to go on despite `danger`, a sentence without its full stop. Raises UnsafeRefusal unless the answer
-    is yes. With --yes, or if no prompt is possible, only prints a warning."""
-    if can_ask() and not current().yes:
-        confirm(f"{danger}. Go on?")
-    else:
-        note(f"warning: {danger}")
-
-
 def confirm(question: str) -> None:
     """Ask the user, unless `--yes` was given. Raises UnsafeRefusal (exit code 6) unless the answer is yes, also with
     --no-input or without a terminal."""

@@ -125,7 +125,7 @@ def test_a_folder_is_added_changed_removed_and_taken_up_again(
         check(site.call("GET", route), "GET", route)
 
     assert "for 7 days from 20" in backup("add", "usb", "--keep", "1 week").out, "BACKUP-2"
-    changed = backup("add", "usb", "photos", "--limit", "5MB/s", "-o", "json").json
+    changed = backup("add", "usb", "photos", "--yes", "--limit", "5MB/s", "-o", "json").json
     assert (changed["buckets"], changed["bytes_per_s"], changed["keep_s"]) == (
         ["photos"],
         5_000_000,
@@ -361,7 +361,7 @@ def test_after_recover_epoch_only_confirm_ends_the_hold(tmp_path: Path, disk: Pa
         run("backup", "remove", "usb", "--yes")
         run(*add)
         assert "usb: held" in run("backup", "status", code=10)
-        run("backup", "add", "usb", "--confirm")
+        run("backup", "add", "usb", "--confirm", "--yes")
         assert "usb: complete" in run("backup", "status", "--wait") and "backup_held" not in run("status")
 
 

@@ -118,7 +118,7 @@ def test_the_root_key_cannot_destroy_what_was_backed_up(target: Target, brisk: b
         overwrite_all(old)
         backed_up(old)
         succeed(old, "backup", "remove", "offsite", "--yes")
-        succeed(old, *target.add, "--keep", "1s", "--confirm")
+        succeed(old, *target.add, "--keep", "1s", "--confirm", "--yes")
         delete_all(old)
         backed_up(old)
         backed_up(old, beyond_s=2)  # until the deletions are older than the new time to keep

@@ -124,7 +124,7 @@ def test_a_restore_of_everything_says_what_is_missing(made: Made, atoll: Atoll, 
             ran.err
         )
         assert [one.key for one in client.list("photos")] == ["changed", "stays"]
-        assert atoll(*made.target.add, "--confirm").code == 6
+        assert atoll(*made.target.add, "--confirm", "--yes").code == 6
 
 
 @pytest.mark.slow

@@ -425,7 +425,7 @@ def test_a_restore_with_a_failure_is_not_finished(made: Made, atoll: Atoll, tmp_
         atoll.use_real(new, 0)
         ran = atoll(*made.target.restore)
         assert ran.code == 7 and "is finished" not in ran.err, ran.err
-        assert atoll(*made.target.add, "--confirm").code == 6
+        assert atoll(*made.target.add, "--confirm", "--yes").code == 6
         (tmp_path / "aside").rename(content)
         ran = atoll(*made.target.restore)
         assert ran.code == 0 and "restored 1 version" in ran.err, ran.err

@@ -115,7 +115,8 @@ def test_a_start_from_a_snapshot_holds_the_backup_and_confirm_keeps_its_past(sit
     wait_until(lambda: "(backup_held)" in site.run("status"), "status warns")
     assert site.restored(times[0]) == NEW and site.files() == files
     held_at = datetime.now(UTC).isoformat()
-    warned = site.warnings("backup", "add", "offsite", "--confirm")
+    assert site._atoll("backup", "add", "offsite", "--confirm").code == 6
+    warned = site.warnings("backup", "add", "offsite", "--confirm", "--yes")
     assert "of 2 files" in warned and "docs/added" in warned and warned.count("revoked keys") == 1
     assert not site.warnings("backup", "add", "offsite", "--limit", "none")
     assert site.restored(site.complete()) == OLD
@@ -134,7 +135,7 @@ def test_bringing_back_what_is_newer_spares_what_was_stored_since(site: BackedUp
     assert "docs/added" in site.run(*site.target.restore, "docs", "--yes", code=7)
     assert site.read("docs") == OLD | NEW | {"added": b"since"}
     held_at = datetime.now(UTC).isoformat()
-    site.run("backup", "add", "offsite", "--confirm")
+    site.run("backup", "add", "offsite", "--confirm", "--yes")
     site.complete()
     assert "interrupted" in site.run(*site.target.restore, "docs/never", "--at", held_at, code=3)
 
@@ -149,7 +150,7 @@ def test_only_confirm_or_the_newer_disks_end_the_hold(site: BackedUpPeer) -> Non
     files = {disk / path.relative_to(away) for path in away.rglob("*") if path.is_file()}
     away.rename(disk)
     site.assert_held()
-    for change in (("--keep", "40d"), ("docs",)):
+    for change in (("--keep", "40d"), ("docs", "--yes")):
         site.run("backup", "add", "offsite", *change)
         site.assert_held()
     site.run("backup", "remove", "offsite", "--yes")
@@ -162,7 +163,7 @@ def test_only_confirm_or_the_newer_disks_end_the_hold(site: BackedUpPeer) -> Non
     site.swap()
     site.assert_held()
     site.run(*site.target.restore, "docs", "--yes")
-    site.run("backup", "add", "other", "--confirm")
+    site.run("backup", "add", "other", "--confirm", "--yes")
     assert site.restored(site.complete()) == OLD | NEW
     assert [site.restored(at) for at in times] == [NEW] * 3
     site.swap()
@@ -175,7 +176,7 @@ def test_a_backup_that_is_added_again_with_confirm_warns_too(site: BackedUpPeer)
     go_on_after_a_snapshot(site)
     site.swap()
     site.run("backup", "remove", "offsite", "--yes")
-    warned = site.warnings(*site.target.add, "--confirm")
+    warned = site.warnings(*site.target.add, "--confirm", "--yes")
     assert "docs/added" in warned and "revoked keys" in warned
 
 
@@ -191,7 +192,7 @@ def test_a_snapshot_from_before_the_backup_was_added_is_held_too(site: BackedUpP
     site.run(*site.target.add)
     site.assert_held()
     assert site.files() == files
-    site.run("backup", "add", "offsite", "--confirm")
+    site.run("backup", "add", "offsite", "--confirm", "--yes")
     assert (site.restored(site.complete()), site.restored(at)) == (OLD, NEW)
 
 

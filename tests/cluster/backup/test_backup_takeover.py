@@ -52,7 +52,7 @@ class Drill:
         return ran.err
 
     def take_over(self, code: int = 0) -> str:
-        ran = self.atoll(*self.target.add, "--confirm")
+        ran = self.atoll(*self.target.add, "--confirm", "--yes")
         assert ran.code == code, ran.err
         return ran.err
 
@@ -181,7 +181,7 @@ def test_a_renewed_claim_is_no_change_and_a_chain_of_takeovers_is_guarded(
         succeed(drill.spare, "backup", "status", "--wait")
         drill.restore("--yes")  # from its own backup
         drill.spare.kill_all()
-        assert third.atoll(*drill.target.add, "--confirm").returncode == 6
+        assert third.atoll(*drill.target.add, "--confirm", "--yes").returncode == 6
 
 
 @slow

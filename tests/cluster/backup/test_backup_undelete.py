@@ -228,7 +228,7 @@ def test_a_takeover_names_the_files_that_a_drill_has_deleted(docs, tmp_path, mon
         monkeypatch.setattr("tools.clikit.session.can_ask", lambda: True)
         asked = []
         monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))
-        assert docs.atoll(*target.add, "--confirm").code == 6 and not client.backups()
+        assert docs.atoll(*target.add, "--confirm", "--yes").code == 6 and not client.backups()
         assert f"newest state of 1 file, such as {docs.name}/trip/3" in asked[0]
         assert (
             docs.atoll(*target.restore, docs.name).code == 0

@@ -66,8 +66,11 @@ def test_buckets_without_a_backup_are_noted(world: ClusterWorld, tmp_path: Path)
     add(world, "usb", Target.folder(tmp_path / "usb"))
     refused = answered(world, b"n\n", "backup", "add", "usb", "photos")
     assert refused.returncode == 6 and "Go on?" in refused.stderr and notes() == {""}
-    said = succeed(world, "backup", "add", "usb", "photos")
-    assert "warning: backup usb will copy only photos" in said and "No backup copies the bucket docs" in said
+    refused = world.atoll("backup", "add", "usb", "photos")
+    assert (
+        refused.returncode == 6 and "backup usb will copy only photos" in refused.stderr and notes() == {""}
+    )
+    assert "No backup copies the bucket docs" in succeed(world, "backup", "add", "usb", "photos", "--yes")
     add(world, "other", Target.folder(tmp_path / "other"), "docs")
     assert notes() == {""}
     with world.client() as client:

@@ -192,7 +192,7 @@ def test_sync_deletes_nothing_and_opening_permits_no_takeover(
     )
     advice = atoll("status").out
     assert "Repeat the `atoll backup restore`" in advice and "--open" not in advice
-    assert "first restore all of it" in atoll(*lost.target.add, "--confirm").err
+    assert "first restore all of it" in atoll(*lost.target.add, "--confirm", "--yes").err
     with world.client() as client:
         (link,) = (link for link in client.shares() if link.bucket == "small")
         assert world.call("DELETE", f"/v1/shares/{link.id}").status == 204
@@ -288,7 +288,7 @@ def test_a_removed_bucket_comes_back_closed_and_its_backup_is_not_complete(
             atoll(*restore)
         status = atoll("backup", "status", "--wait")
         assert status.code == 7 and "not completely restored" in status.out
-        assert "count the rest as deleted" in atoll(*target.add, "--confirm").err
+        assert "count the rest as deleted" in atoll(*target.add, "--confirm", "--yes").err
         newest = atoll(*target.restore, "docs")
         assert newest.code and "earlier --at" in newest.err and listing_status(world) == 503
         assert (

@@ -51,14 +51,17 @@ def test_a_move_of_nothing_fails_unless_it_is_of_an_empty_bucket(folder: str, co
 
 
 @pytest.mark.parametrize("size", [1000, 5 << 30])
-def test_it_warns_if_the_backup_will_send_much_again(
+def test_it_asks_if_the_backup_will_send_much_again(
     cluster: ClusterWorld, bucket: str, atoll: Atoll, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
     atoll.use_real(cluster, 0)
     cluster.call("PUT", f"/v1/buckets/{bucket}/objects/old/a", b"x")
     monkeypatch.setattr(Client, "preview_move", lambda *_, **__: MovePreview(1, size, True, size, None))
     ran = atoll(*MV, f"{bucket}/old", f"{bucket}/new")
-    assert ran.code == 0 and ("the backup will send 5" in ran.err) == (size > 1000)
+    if size > 1000:
+        assert ran.code == 6 and "The backup will send 5" in ran.err
+        ran = atoll(*MV, f"{bucket}/old", f"{bucket}/new", "--yes")
+    assert ran.code == 0
 
 
 @pytest.mark.slow

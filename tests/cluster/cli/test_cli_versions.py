@@ -217,23 +217,24 @@ def suspended_with_a_null_version(atoll: Atoll, bucket: str) -> str:
     return atoll("versions", f"{bucket}/k", "-o", "name").lines[1]
 
 
-def test_restore_asks_or_warns_before_it_drops_a_null_version(
+def test_restore_asks_before_it_drops_a_null_version(
     atoll: Atoll, bucket: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Goal: with versioning suspended, a terminal is asked before the null version is replaced. A script is warned."""
+    """Goal: with versioning suspended, a terminal is asked before the null version is replaced. A script needs --yes."""
     restore = ("restore", f"{bucket}/k", "--version", suspended_with_a_null_version(atoll, bucket))
     assert "for good" not in atoll("restore", f"{bucket}/k", "--version", "null").err
     with monkeypatch.context() as terminal:
         terminal.setattr("tools.clikit.session.can_ask", lambda: True, raising=False)
         assert atoll(*restore, stdin=b"n\n").code == 6 and atoll("cat", f"{bucket}/k").raw == b"null"
     script = atoll(*restore)
-    assert script.code == 0 and "for good" in script.err and atoll("cat", f"{bucket}/k").raw == b"kept"
+    assert script.code == 6 and "for good" in script.err and atoll("cat", f"{bucket}/k").raw == b"null"
+    assert atoll(*restore, "--yes").code == 0 and atoll("cat", f"{bucket}/k").raw == b"kept"
     atoll("bucket", "versioning", bucket, "--enable")
     assert "for good" not in atoll(*restore).err
 
 
 @pytest.mark.parametrize("tree", [False, True])
-def test_restoring_a_deleted_object_warns_of_an_old_null_version(
+def test_restoring_a_deleted_object_asks_about_an_old_null_version(
     atoll: Atoll, bucket: str, tree: bool
 ) -> None:
     """Goal: a null version is also dropped if it is an old one, and `restore` says so."""
@@ -242,8 +243,10 @@ def test_restoring_a_deleted_object_warns_of_an_old_null_version(
     atoll("put", "-", f"{bucket}/k", stdin=b"newer")
     atoll("rm", f"{bucket}/k")
     atoll("bucket", "versioning", bucket, "--suspend")
-    ran = atoll("restore", "-r", bucket) if tree else atoll("restore", f"{bucket}/k")
-    assert ran.code == 0 and "for good" in ran.err
+    restore = ("restore", "-r", bucket) if tree else ("restore", f"{bucket}/k")
+    ran = atoll(*restore)
+    assert ran.code == 6 and "for good" in ran.err
+    assert atoll(*restore, "--yes").code == 0
     assert atoll("cat", f"{bucket}/k", "--version", "null").raw == b"newer"
 
 

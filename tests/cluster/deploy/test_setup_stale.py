@@ -91,7 +91,7 @@ def test_confirm_compares_a_store_only_with_its_credentials_and_says_so(site):
     keys, ca = other.disk / "root.json", other.disk / "ca.pem"
     place = f"https://{other.address}:{other.port}/copy"
     server.setup("--backup", place, "--backup-credentials-file", keys, "--backup-ca-file", ca)
-    confirm = ("backup", "add", "main", "--confirm")
+    confirm = ("backup", "add", "main", "--confirm", "--yes")
     assert "without --to-credentials-file" in server.atoll(*confirm)
     assert "cannot tell" not in server.atoll(*confirm, "--to-credentials-file", keys, "--to-ca-file", ca)
 
@@ -158,7 +158,7 @@ def with_a_second_backup_of_photos(site):
     server, kit, usb = found(site)
     (site.home / "nas").mkdir()
     server.setup("--from", "-", "--backup", nas := site.home / "nas/atoll", stdin=kit)
-    server.atoll("backup", "add", "main", "photos")
+    server.atoll("backup", "add", "main", "photos", "--yes")
     server.atoll("mb", "docs")
     server.atoll("backup", "status", "--wait")
     return server, take_kit(server, "atoll-kit-2"), usb, nas

@@ -95,6 +95,6 @@ def test_the_right_disks_bring_every_file_back(
         assert not made.wrong_files()
         if made.world.atoll("backup", "status", "--wait").returncode:
             assert made.backup_state() == "held"  # the wrong disks have written to it
-            made.run("backup", "add", "usb", "--confirm")
+            made.run("backup", "add", "usb", "--confirm", "--yes")
             made.run("backup", "status", "--wait")
         assert made.files_in_backup() == made.files

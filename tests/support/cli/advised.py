@@ -119,7 +119,7 @@ class Operator(ExitStack):
         program, *words = self.command(advice, start, **blanks)
         if program != "atoll":
             return subprocess.check_output([program, *words], text=True)
-        if words[0] in ("node", "ring") or words[:2] == ["backup", "remove"]:
+        if words[0] in ("node", "ring") or words[:2] in (["backup", "add"], ["backup", "remove"]):
             words += ["--confirm", words[-1]] if words[:2] == ["node", "remove"] else ["--yes"]
         return self.run(*words)
 

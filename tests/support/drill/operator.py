@@ -84,7 +84,7 @@ class Operator:
             return
         if words[:2] == ["node", "remove"]:
             words += ["--confirm", words[2]]
-        elif words[0] in ("node", "ring") or words[:2] == ["backup", "remove"]:
+        elif words[0] in ("node", "ring") or words[:2] in (["backup", "add"], ["backup", "remove"]):
             words += ["--yes"]
         blanks = {"TARGET": self.rig.source[1], "FILE": self.rig.source[3]}
         done = self.rig.atoll(*(blanks.get(word, word) for word in words), on=on)

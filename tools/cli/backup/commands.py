@@ -30,7 +30,7 @@ from tools.clikit.limits import Size
 from tools.clikit.output import clean, emit, emit_one, write
 from tools.clikit.progress import Waiting
 from tools.clikit.rules import COMMAND, Case, excludes, needs
-from tools.clikit.session import BucketName, confirm, confirm_or_warn, connect, note, store_credentials
+from tools.clikit.session import BucketName, confirm, connect, note, store_credentials
 
 if TYPE_CHECKING:
     from peer.reports.records import Backup
@@ -138,6 +138,7 @@ backup.add_command(get)
     "--confirm", "confirmed", is_flag=True,
     help="Resume a backup that is held, or take over the target that this cluster was restored from.",
 )  # fmt: skip
+@confirms
 @lists
 @connects
 def add(
@@ -154,10 +155,11 @@ def add(
     with _connected() as client:
         old = _existing(client, name) if buckets or confirmed else None
         if old and buckets and (narrowing := backup_text.narrowing(_record(old), buckets)):
-            confirm_or_warn(clean(narrowing))
+            confirm(clean(f"{narrowing}. Go on?"))
         danger = _takeover_warning(client, old, to, credentials) if confirmed else ""
         if danger:
-            confirm_or_warn(clean(danger))
+            note(clean(f"warning: {danger}"))  # also with --yes, as it says how to get the files back
+            confirm("Go on?")
         saved = client.set_backup(
             name, to and _place(client, to), credentials=credentials, encrypt_to=encrypt_to, plain=plain,
             buckets=buckets or ([] if every else None), keep_s=None if keep is None else round(keep),

@@ -23,7 +23,7 @@ from tools.cli.data.share import cannot_rename, links_following
 from tools.cli.root import tell
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import objects
-from tools.clikit.common_options import connects, current, lists
+from tools.clikit.common_options import confirms, connects, current, lists
 from tools.clikit.output import Records, clean, size_text
 from tools.clikit.parallel import Tally, run_parallel, terminable
 from tools.clikit.progress import Steps, has_terminal
@@ -130,6 +130,7 @@ def cp(
     is_flag=True,
     help="Keep the object's time, and leave no old version behind that would count towards quotas.",
 )
+@confirms
 @_shared_options
 def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs: int, rename: bool) -> int:
     """Move or rename objects within the cluster. The data does not pass through this machine.

@@ -19,7 +19,7 @@ from tools.clikit.common_options import current
 from tools.clikit.exits import DONE, PARTLY, code_of
 from tools.clikit.output import clean, count_text, size_text
 from tools.clikit.progress import Steps
-from tools.clikit.session import can_ask, confirm_or_warn, note
+from tools.clikit.session import can_ask, confirm, note
 
 BACKUP_WARNING_BYTES = 100_000_000
 MAX_LISTED = 1000
@@ -37,7 +37,7 @@ def move_folder(client: Client, source: Below, target: Below, *, replace: bool) 
         running = [move for move in client.moves() if move.state == "running"]
         move = next((move for move in running if (move.bucket, move.to_bucket, move.steps) == wanted), None)
         if move is None:
-            _warn_of_backup(client, source, target)
+            _confirm_backup_traffic(client, source, target)
     except AtollError as error:
         if is_unknown(error) or isinstance(error, Denied):
             return None
@@ -59,11 +59,11 @@ def move_folder(client: Client, source: Below, target: Below, *, replace: bool) 
     return _report(_follow(client, move), [target.prefix + key.removeprefix(source.prefix) for key in public])
 
 
-def _warn_of_backup(client: Client, source: Below, target: Below) -> None:
+def _confirm_backup_traffic(client: Client, source: Below, target: Below) -> None:
     preview = client.preview_move(source.bucket, {source.prefix: target.prefix}, to_bucket=target.bucket)
     if preview.backup_bytes >= (BACKUP_WARNING_BYTES if preview.complete else 1):
         amount = ("" if preview.complete else "more than ") + size_text(preview.backup_bytes)
-        confirm_or_warn(f"the backup will send {amount} after this move")
+        confirm(f"The backup will send {amount} after this move. Go on?")
 
 
 def _follow(client: Client, move: MoveInfo) -> MoveInfo:

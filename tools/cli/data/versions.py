@@ -21,7 +21,7 @@ from tools.clikit.output import Records, clean, count_text, size_text, time_text
 from tools.clikit.parallel import terminable
 from tools.clikit.progress import Steps
 from tools.clikit.rules import excludes
-from tools.clikit.session import confirm_or_warn, connect, need_key, note
+from tools.clikit.session import confirm, connect, need_key, note
 
 NULL = "null"
 """The id of the version that is stored while a bucket keeps no versions. A key has at most one."""
@@ -90,8 +90,7 @@ def _of_object(client: Client, bucket: str, key: str) -> list[VersionInfo]:
 def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int:
     """Restore a deleted object or an old version. The current version is kept as an old one, with one exception.
 
-    While versioning is suspended, the restored object replaces the version "null" for good. On a terminal you are asked
-    first; elsewhere or with --yes there is a warning. The same holds if you may not read the bucket's settings.
+    While versioning is suspended, the restored object replaces the version "null" for good. You are asked first.
 
     Links and shares that ended with the deletion work again: for their files, the delete markers are removed.
 
@@ -131,8 +130,8 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
     return 0
 
 
-def _suspension_warning(client: Client, bucket: str) -> str:
-    """The beginning of a warning if versioning is suspended, or if the credentials may not read that; otherwise ""."""
+def _suspension_text(client: Client, bucket: str) -> str:
+    """The beginning of a question if versioning is suspended, or if the credentials may not read that; otherwise ""."""
     try:
         return "versioning is suspended, so" if client.bucket(bucket).versioning == "suspended" else ""
     except Denied:
@@ -146,24 +145,24 @@ def _drops_null(versions: Iterable[VersionInfo], restored: str | None) -> bool:
 
 
 def _guard_null(client: Client, bucket: str, key: str, version: str) -> None:
-    if (why := _suspension_warning(client, bucket)) and _drops_null(_of_object(client, bucket, key), version):
-        confirm_or_warn(clean(_null_warning(why, bucket, f"{bucket}/{key}")))
+    if (why := _suspension_text(client, bucket)) and _drops_null(_of_object(client, bucket, key), version):
+        confirm(clean(_null_question(why, bucket, f"{bucket}/{key}")))
 
 
 def _guard_nulls(client: Client, place: Below) -> None:
-    if why := _suspension_warning(client, place.bucket):
+    if why := _suspension_text(client, place.bucket):
         keys = groupby(client.versions(place.bucket, place.prefix), key=lambda info: info.key)
         histories = (list(history) for _, history in keys)
         if count := sum(
             history[0].marker and _drops_null(history, _newest_restorable(history)) for history in histories
         ):
-            confirm_or_warn(_null_warning(why, place.bucket, count_text(count, "object")))
+            confirm(_null_question(why, place.bucket, count_text(count, "object")))
 
 
-def _null_warning(why: str, bucket: str, objects: str) -> str:
+def _null_question(why: str, bucket: str, objects: str) -> str:
     return (
         f'{why} restoring drops the version "{NULL}" of {objects} for good; to keep it, first run'
-        f" `atoll bucket versioning {bucket} --enable`"
+        f" `atoll bucket versioning {bucket} --enable`. Go on?"
     )
 
 
