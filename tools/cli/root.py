@@ -233,8 +233,9 @@ def load(name: str, target: str) -> click.Command:
 
 def adopt(command: click.Command) -> click.Command:
     """Add --config to a command, an ATOLL_<OPTION> variable to each long option that has no variable, let choices
-    ignore the case of letters, and expand `~` in paths. Does the same for the commands of a group, except lazy ones. The
-    group's help then lists each with its whole first sentence, which click would cut off. Idempotent."""
+    ignore the case of letters, take a variable as one value, and expand `~` in paths. Does the same for the commands of a
+    group, except lazy ones. The group's help then lists each with its whole first sentence, which click would cut off.
+    Idempotent."""
     if not any(param.name == "config" for param in command.params):
         command.params.append(config_option())
     for option in command.params:
@@ -243,6 +244,11 @@ def adopt(command: click.Command) -> click.Command:
         is_path = isinstance(option.type, click.Path) or option.metavar == "FILE"
         if isinstance(option, click.Option) and is_path and not (option.multiple or option.callback):
             option.callback = _expand_home
+        if option.multiple and not isinstance(
+            option.type, click.Path
+        ):  # directories are separated as in PATH
+            option.type = copy.copy(option.type)
+            option.type.envvar_list_splitter = "\0"  # type: ignore[misc]  # click would split a variable at spaces
         if isinstance(option, click.Option) and option.envvar is None:
             names = [name for name in option.opts if name.startswith("--")]
             option.envvar = "ATOLL_" + names[0][2:].upper().replace("-", "_") if names else None

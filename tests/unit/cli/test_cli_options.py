@@ -258,6 +258,15 @@ def test_a_flag_beats_a_variable_unless_that_sets_a_mode(
     assert dry.code == 0 and "--follow has no effect with --dry-run" in dry.err
 
 
+def test_the_variable_of_an_option_that_can_be_repeated_is_one_value(monkeypatch: pytest.MonkeyPatch) -> None:
+    repeated = [(command, one) for command in COMMANDS.values() for one in command.params if one.multiple]
+    assert len(repeated) > 20
+    for command, option in repeated:
+        monkeypatch.setenv(str(option.envvar), "My Photos:2026")
+        expected = ["My Photos", "2026"] if isinstance(option.type, click.Path) else ["My Photos:2026"]
+        assert option.value_from_envvar(click.Context(command)) == expected, option
+
+
 def _line(name: str, mode: str, given: dict[click.Option, list[str]]) -> str:
     """A line with these options. Those that only `atoll` itself has stand before the command."""
     before = [word for one, words in given.items() if one not in _options(name) for word in words]
