@@ -150,7 +150,8 @@ def refusal(problem: BaseException, url: str, tls: ssl.SSLContext | None) -> Ato
             said = problem.verify_message
         return Unavailable(f"the certificate of {url} is not trusted: {said}", code=UNTRUSTED)
     if isinstance(problem, ssl.SSLError) and problem.reason in _NO_TLS:
-        return Unavailable(f"{url} does not speak TLS; is it http://?", code="NoTls")
+        advice = "if you trust the network with your secret key, begin the address with http://"
+        return Unavailable(f"{url} does not speak TLS; {advice}", code="NoTls")
     return None
 
 

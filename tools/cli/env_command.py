@@ -121,7 +121,8 @@ def s3_access(command: str, profile: Profile | None = None) -> tuple[Profile, li
             if any(url.startswith("https:") for url in urls):
                 nodes = client.members()  # these have the name for which the certificate is valid
     addresses = s3_addresses(nodes, profile.endpoints)
-    if addresses[0].startswith("http:") and all(url.startswith("https:") for url in profile.endpoints):
+    uses_tls = all(normal_url(url).startswith("https:") for url in profile.endpoints)
+    if addresses[0].startswith("http:") and uses_tls:
         click.echo(f"warning: S3 is reached at {addresses[0]}, past the proxy and without TLS", err=True)
     return profile, addresses
 

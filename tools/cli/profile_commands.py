@@ -88,7 +88,7 @@ def add(name: str, default: bool | None, add_endpoint: tuple[str, ...], ca_finge
         note(f"profile {name} has the new authority, and keeps its endpoints and keys")
         return
     if settings.endpoint is None:
-        raise Invalid("give the cluster's address: --endpoint http://HOST:7401 (the API port of any peer)")
+        raise Invalid("give the cluster's address: --endpoint https://HOST:7401 (the API port of any peer)")
     access_key, secret_key = given_keys(settings) or (None, None)
     first = not known.usable and not known.broken
     endpoints = [normal_url(url) for url in (settings.endpoint, *add_endpoint)]

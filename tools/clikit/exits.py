@@ -93,7 +93,7 @@ def remedy(error: BaseException) -> str | None:
     if error.code == "NoSuchProfile":
         return (
             "start a local cluster with `atoll dev`, or add a running one:\n"
-            "  atoll profile add NAME --endpoint http://HOST:7401 --credentials-file DIR/root.json"
+            "  atoll profile add NAME --endpoint https://HOST:7401 --credentials-file DIR/root.json"
         )
     if error.code == "SessionEnded":
         return (

@@ -17,7 +17,7 @@ from ipaddress import ip_address
 from random import Random
 from urllib.parse import urlsplit
 
-from peer.base.addresses import redacted
+from peer.base.addresses import host_of, is_loopback, redacted
 from peer.base.backoff import Backoff
 from peer.client.forks import in_child
 from peer.client.model import NodeInfo
@@ -44,14 +44,16 @@ def _is_host(text: str) -> bool:
 
 
 def normal_url(url: str) -> str:
-    """Normalise an endpoint to `http://host:port` or `https://host:port`. The scheme defaults to http, the port to 80
-    or 443. Raises Invalid if it is malformed, or has credentials, a path, a query or a fragment."""
+    """Normalise an endpoint to `http://host:port` or `https://host:port`. The scheme defaults to https, except on
+    loopback: the first request carries the secret, before a port with TLS could refuse it. The port defaults to 80 or
+    443. Raises Invalid if it is malformed, or has credentials, a path, a query or a fragment."""
     wrong = Invalid(
         f"{redacted(url)!r} is not an endpoint: that is one address, like http://127.0.0.1:7401",
         code="InvalidEndpoint",
     )
     try:
-        parts = urlsplit(url if "://" in url else f"http://{url}")
+        default = "http" if is_loopback(host_of(f"//{url}")) else "https"
+        parts = urlsplit(url if "://" in url else f"{default}://{url}")
         host, port = parts.hostname or "", parts.port
     except ValueError:
         raise wrong from None

@@ -298,14 +298,19 @@ def test_a_trouble_is_told_again_only_if_it_is_of_another_kind_or_after_30_s() -
 
 
 def test_endpoints_are_normalised_and_invalid_ones_refused() -> None:
-    """Goal: addresses are normalised, and invalid ones are refused."""
+    """Goal: an address without a scheme gets TLS unless it is on loopback, and invalid ones are refused."""
     for text, url in {
         "http://H:7401/": "http://h:7401",
         "127.0.0.1:7401": "http://127.0.0.1:7401",
         "http://[::1]:7401": "http://[::1]:7401",
         "https://h": "https://h:443",
-        "h": "http://h:80",
-        "node_1.rack-2.example.:7401": "http://node_1.rack-2.example.:7401",
+        "h": "https://h:443",
+        "10.0.0.1:7401": "https://10.0.0.1:7401",
+        "[fd00::1]:7401": "https://[fd00::1]:7401",
+        "localhost.example:7401": "https://localhost.example:7401",
+        "LocalHost": "http://localhost:80",
+        "[::1]:7401": "http://[::1]:7401",
+        "node_1.rack-2.example.:7401": "https://node_1.rack-2.example.:7401",
         "http://bücher.example": "http://bücher.example:80",
         "http://[fe80::1%eth0]:7401": "http://[fe80::1%eth0]:7401",
     }.items():

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from peer.client.protocol.peers import normal_url
 from tools.clikit import common_options
 from tools.clikit.rules import COMMAND, Case, excludes, needs, overrides
 from tools.lab.bench.workloads import BY_NAME, COMPARED, USUAL, WORKLOADS, Plan
@@ -161,12 +162,12 @@ def run_and_print(options: Options) -> None:
                 "--credentials-file FILE, or run `atoll logout` if the profile has keys"
             )
         keys = (profile.access_key or "", profile.secret_key or "")
-        tls = None
-        if all(url.startswith("https:") for url in profile.endpoints):
+        tls, urls = None, tuple(map(normal_url, profile.endpoints))
+        if all(url.startswith("https:") for url in urls):
             from peer.client.trust import trust
 
             tls = profile.tls_context() or trust()
-        access = Access(profile.endpoints, *keys, pinned=asked.endpoint is not None, tls=tls)
+        access = Access(urls, *keys, pinned=asked.endpoint is not None, tls=tls)
 
     async def measure() -> Report:
         """Run the bench; SIGTERM cancels it."""
