@@ -40,6 +40,8 @@ DIRECTIVE_KEY: Final = "s3:x-amz-metadata-directive"
 PAYLOAD_KEY: Final = "s3:x-amz-content-sha256"
 AUTH_KEY, SIGNATURE_KEY, AGE_KEY = "s3:authtype", "s3:signatureversion", "s3:signatureage"
 SIGNED_BY_HEADER: Final = {AUTH_KEY: "REST-HEADER", SIGNATURE_KEY: V4}
+HIDDEN: Final = "atoll:hidden:"
+"""Before a condition key among a request's stored facts: the value says why a proxy hides that fact (PROXY-3)."""
 SETS_ACL: Final = (Action.PutObject, Action.PutObjectAcl, Action.PutBucketAcl, Action.CreateBucket)
 _LIKE_AN_ID: Final = re.compile(f"[0-9a-fA-F]{{{2 * ID_BYTES}}}")
 """Users may choose their names, so a name must not pass for another user's id."""

@@ -9,7 +9,7 @@ from typing import Any, ClassVar, Generic, TypeVar
 from aiohttp import web
 
 from peer.access.actions import Action
-from peer.access.facts import NO_PARAMS, Params
+from peer.access.facts import HIDDEN, NO_PARAMS, Params
 from peer.access.gate import Gate, Permit
 from peer.access.received import gate_with_shares
 from peer.accounts.networks import Origin, network_of
@@ -19,7 +19,7 @@ from peer.errors import AtollError, UnknownArgument
 from peer.http.accounting import OTHER, Requests
 from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits
-from peer.http.proxies import Proxies
+from peer.http.proxies import SOURCE_IP, Proxies
 from peer.http.sites import Sites
 from peer.objects.store import Deleted, Objects
 from peer.oidc.service import Oidc
@@ -56,7 +56,7 @@ SLOW_BODY_S = 1.0
 months, and outlive a revoked key.
 """
 HEADER_KEYS = {"aws:referer": "Referer", "aws:useragent": "User-Agent"}
-CONNECTION_KEYS = {name.lower(): name for name in ("aws:SourceIp", "aws:SecureTransport", "s3:TlsVersion")}
+CONNECTION_KEYS = {name.lower(): name for name in (SOURCE_IP, "aws:SecureTransport", "s3:TlsVersion")}
 Subject = tuple[str, bytes, str | None]
 """Bucket, key and version."""
 ContextT_co = TypeVar("ContextT_co", bound=Context, covariant=True)
@@ -141,15 +141,19 @@ class Call(Generic[ContextT_co]):
 
     def fact(self, key: str) -> str | tuple[str, ...] | None:
         """Return the value of a policy condition key from the connection or the headers (`peer.access.facts`)."""
-        if key in CONNECTION_KEYS:
-            self.context.proxies.warn_if_hidden(self.request, CONNECTION_KEYS[key], believed=self.forwarded)
+        if key in CONNECTION_KEYS and (reason := self._why_hidden(key)):
+            raise self.context.proxies.refusal(reason)
         return self._fact(key)
 
     def facts(self) -> dict[str, str]:
         """Return the values of all condition keys, for work that outlives the request."""
-        return {
+        known = {
             key: fact for key in (*CONNECTION_KEYS, *HEADER_KEYS) if (fact := self._fact(key)) is not None
         }
+        return known | {HIDDEN + key: reason for key in CONNECTION_KEYS if (reason := self._why_hidden(key))}
+
+    def _why_hidden(self, key: str) -> str:
+        return self.context.proxies.why_hidden(self.request, CONNECTION_KEYS[key], believed=self.forwarded)
 
     def _fact(self, key: str) -> str | None:
         if key == "aws:sourceip":

@@ -3,6 +3,8 @@
 PROXY-1  X-Forwarded-For, -Proto and -Prefix count only if the connection comes from a trusted proxy.
 PROXY-2  Each proxy appends the address of its own client to X-Forwarded-For, and the client may have sent anything. So the
     list is read from its end, up to the first entry that is not a trusted proxy.
+PROXY-3  A policy never judges a proxy in place of its client. If a request shows that it has passed a proxy that hides what
+    a condition asks for, it is refused.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from typing import Final
 from aiohttp import hdrs, web
 
 from peer.base.addresses import Network
+from peer.errors import Invalid
 
 log = logging.getLogger(__name__)
 
@@ -28,6 +31,7 @@ MAX_HOPS: Final = 32
 WARN_EVERY_S: Final = 3600.0
 PROXY_HEADERS: Final = (hdrs.X_FORWARDED_FOR, hdrs.X_FORWARDED_PROTO, hdrs.FORWARDED, "X-Real-IP")
 """Headers that show that a request has passed a proxy."""
+SOURCE_IP: Final = "aws:SourceIp"
 _MAX_ENTRY_LENGTH: Final = 80
 _WITH_PORT: Final = re.compile(r"\[([^\]]+)\](?::[0-9]+)?|([0-9.]+):[0-9]+")
 
@@ -69,29 +73,37 @@ class Proxies:
             scheme = "https" if schemes[-max(hops, 1) :][0].lower() == "https" else "http"
         return request.clone(remote=client, scheme=scheme)
 
-    def warn_if_hidden(self, request: web.BaseRequest, key: str, *, believed: bool) -> None:
-        """Warn, at most every WARN_EVERY_S, if the policy condition `key` would be evaluated against a proxy's connection
-        instead of the client's. `believed` is whether `request` is a copy from `seen_through`."""
-        headers = request.headers
-        if (believed and hdrs.X_FORWARDED_FOR in headers) or not any(
-            name in headers for name in PROXY_HEADERS
-        ):
-            return
-        if self._now() < self._quiet_until_s:
-            return
-        self._quiet_until_s = self._now() + WARN_EVERY_S
+    def why_hidden(self, request: web.BaseRequest, key: str, *, believed: bool) -> str:
+        """Why the condition `key` would judge a proxy instead of the client (PROXY-3); "" if it would not. `believed` is
+        whether `request` is a copy from `seen_through`."""
+        hops = _list_header(request, hdrs.X_FORWARDED_FOR)
+        if key != SOURCE_IP:
+            schemes = [] if believed else _list_header(request, hdrs.X_FORWARDED_PROTO)
+            is_hidden = any(scheme.lower() != request.scheme for scheme in schemes)
+        elif believed and hops:  # every entry but the first has forwarded the request
+            is_hidden = not all(self._hop(entry[:_MAX_ENTRY_LENGTH])[1] for entry in hops[1:][-MAX_HOPS:])
+        else:
+            is_hidden = any(name in request.headers for name in PROXY_HEADERS)
+        if not is_hidden:
+            return ""
         sender, trusted = self._hop(request.remote or UNKNOWN)
         remedy = (
             "make that proxy send X-Forwarded-For and X-Forwarded-Proto"
             if trusted
             else "if that is a proxy of yours, name it in --trusted-proxies"
         )
-        warning = (
-            f"a bucket policy with {key} judged a forwarded request by the connection from {sender},"
-            f" not by its client; {remedy}"
+        return (
+            f"a policy with {key} cannot judge a request that {sender or 'a proxy'} has forwarded; {remedy}"
         )
-        log.warning("%s", warning)
-        self._note(warning)
+
+    def refusal(self, reason: str) -> Invalid:
+        """The error for a result of `why_hidden`. The operator learns of it, too, at most every WARN_EVERY_S."""
+        if self._now() >= self._quiet_until_s:
+            self._quiet_until_s = self._now() + WARN_EVERY_S
+            log.warning("%s", reason)
+            self._note(reason)
+        # Not Denied: listings leave out what is denied, and a client that syncs would take those files for deleted.
+        return Invalid(reason, code="UntrustedProxy", status=403)
 
     def _parse_hop(self, entry: str) -> tuple[str, bool]:
         """Return the entry's address without brackets, port and zone, and whether it is a trusted proxy."""

@@ -67,7 +67,8 @@ class Run:
 
     async def run(self) -> None:
         """Returns early while peers are missing. The move is then taken over like that of a dead peer."""
-        ADDRESS.set(self._sender.fact("aws:sourceip") or "")  # events report the address and the request id
+        # Events report the address and the request id.
+        ADDRESS.set(self._move.order.facts.get("aws:sourceip", b"").decode())
         requestid.CURRENT.set(self._move.order.request_id)
         beats = partial(every, self._env, BEAT_S, self._save, "the beat of a move", at_once=False)
         beating = self._env.spawn(beats(), "beats of a move")

@@ -6,12 +6,12 @@ from collections.abc import AsyncIterator
 from typing import ClassVar, Final
 
 from peer.access.actions import Action
-from peer.access.facts import NO_PARAMS, Params
+from peer.access.facts import HIDDEN, NO_PARAMS, Params
 from peer.access.following import LinkContext
 from peer.access.gate import Gate, Permit, separate_permits
 from peer.accounts.principal import ANONYMOUS, Principal
 from peer.accounts.service import Accounts
-from peer.errors import NotFound
+from peer.errors import Denied, NotFound
 from peer.moves import links
 from peer.moves.records import File, Order, Step, is_folder
 from peer.objects import callers
@@ -35,6 +35,8 @@ class Sender:
         """Refreshed for each permit."""
 
     def fact(self, key: str) -> str | None:
+        if reason := self.order.facts.get(HIDDEN + key):
+            raise Denied(reason.decode(), code="UntrustedProxy")
         value = self.order.facts.get(key)
         return None if value is None else value.decode(errors="surrogateescape")
 

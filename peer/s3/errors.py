@@ -131,6 +131,7 @@ TRANSLATIONS = {
     "ObjectLocked": "AccessDenied",
     "RequestHeaderFieldsTooLarge": "RequestHeaderSectionTooLarge",
     "TlsRequired": "InvalidRequest",
+    "UntrustedProxy": "AccessDenied",
 }
 """Atoll's code of an error -> S3's, where it cannot be derived from the code or the class of the error."""
 

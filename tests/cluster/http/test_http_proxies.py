@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import http.client
 import json
 from collections.abc import Iterator
@@ -101,19 +102,36 @@ def test_the_scheme_is_what_the_clients_own_proxy_says(
     assert (request.scheme, request.secure) == ("https" if secure else "http", secure)
 
 
-def test_warnings_of_hidden_clients_are_bounded_and_name_the_remedy() -> None:
+@pytest.mark.parametrize(
+    ("sender", "key", "headers", "remedy"),
+    [
+        (ANN, "aws:SourceIp", {}, ""),
+        (ANN, "aws:SourceIp", {FOR: BOB}, "--trusted-proxies"),
+        (ANN, "aws:SourceIp", {"Forwarded": "for=x"}, "--trusted-proxies"),
+        ("10.0.0.1", "aws:SourceIp", {FOR: f"{ANN}, 10.0.0.2"}, ""),
+        ("10.0.0.1", "aws:SourceIp", {FOR: f"{ANN}, {BOB}, {ANN}"}, "--trusted-proxies"),
+        ("10.0.0.1", "aws:SourceIp", {PROTO: "https"}, "send X-Forwarded-For"),
+        ("10.0.0.1", "aws:SourceIp", {"X-Real-IP": ANN}, "send X-Forwarded-For"),
+        ("10.0.0.1", "aws:SecureTransport", {PROTO: "https"}, ""),
+        (ANN, "aws:SecureTransport", {FOR: BOB, PROTO: "http"}, ""),
+        (ANN, "aws:SecureTransport", {PROTO: "https"}, "--trusted-proxies"),
+    ],
+)
+def test_what_a_proxy_hides(sender: str, key: str, headers: dict[str, str], remedy: str) -> None:
+    proxies, request = Proxies(NETWORKS), request_from(sender, *headers.items())
+    seen = proxies.seen_through(request) if {FOR, PROTO} & set(headers) else request
+    reason = proxies.why_hidden(seen, key, believed=seen is not request)
+    assert remedy in reason and bool(reason) == bool(remedy)
+
+
+def test_warnings_of_hidden_clients_are_bounded() -> None:
     warnings: list[str] = []
     clock = [0.0]
     proxies = Proxies(NETWORKS, warnings.append, lambda: clock[0])
-    proxies.warn_if_hidden(request_from(ANN), "aws:SourceIp", believed=False)
-    proxies.warn_if_hidden(request_from(ANN, (FOR, ANN)), "aws:SourceIp", believed=True)
-    assert not warnings
-    for sender in (ANN, BOB):
-        proxies.warn_if_hidden(request_from(sender, ("Forwarded", "for=x")), "aws:SourceIp", believed=False)
+    assert [proxies.refusal(reason).status for reason in "ab"] == [403, 403]
     clock[0] += WARN_EVERY_S
-    proxies.warn_if_hidden(request_from("10.0.0.1", (PROTO, "https")), "aws:SourceIp", believed=True)
-    first, second = warnings
-    assert ANN in first and "--trusted-proxies" in first and "send X-Forwarded-For" in second
+    proxies.refusal("c")
+    assert warnings == ["a", "c"]
 
 
 # --- options
@@ -199,15 +217,57 @@ def test_policies_judge_the_client_and_warn_of_a_proxy_that_is_not_trusted(peer:
 
     opened(peer, "near", {"IpAddress": {"aws:SourceIp": ["127.0.0.0/24", ANN]}})
     opened(peer, "tls", {"Bool": {"aws:SecureTransport": "true"}})
-    clients = [("/near/a", {FOR: one}) for one in (ANN, BOB, f"{ANN}, {BOB}", "unknown")]
-    assert unsigned(peer, PROXY, "GET", *clients, ("/near/a", {})) == [200, 403, 403, 403, 200]
+    clients = [("/near/a", {FOR: one}) for one in (ANN, BOB, "unknown")]
+    assert unsigned(peer, PROXY, "GET", *clients, ("/near/a", {})) == [200, 403, 403, 200]
     schemes = [("/tls/a", {FOR: ANN, PROTO: one}) for one in ("https", "http")]
     assert unsigned(peer, PROXY, "GET", *schemes, ("/tls/a", {})) == [200, 403, 403]
     assert unsigned(peer, STRANGER, "GET", ("/near/a", {})) == [403] and not warnings()
-    assert unsigned(peer, STRANGER, "GET", *clients, *schemes) == [403] * 6
+    assert unsigned(peer, STRANGER, "GET", *clients, *schemes) == [403] * 5
     (warning,) = warnings()
     assert STRANGER in warning and "aws:SourceIp" in warning
     wait_until(lambda: warning in peer.place(0).log.read_text(), "it is logged")
+
+
+def test_the_address_of_a_proxy_that_is_not_trusted_passes_no_policy(peer: ClusterWorld) -> None:
+    opened(peer, "lan", {"IpAddress": {"aws:SourceIp": STRANGER}})
+    assert unsigned(peer, STRANGER, "GET", ("/lan/a", {}), ("/lan/a", {FOR: BOB})) == [200, 403]
+    chains = [("/lan/a", {FOR: chain}) for chain in (STRANGER, f"{BOB}, {STRANGER}")]
+    assert unsigned(peer, PROXY, "GET", *chains) == [200, 403]
+
+
+def test_nor_does_it_pass_in_the_api_in_webdav_in_links_or_in_moves(peer: ClusterWorld) -> None:
+    """Goal: that holds for a bucket's policy and for a key's, and WebDAV does not take the refusal for a missing file."""
+    hidden = {"X-Real-IP": BOB}
+    s3 = boto(peer)
+    s3.create_bucket(Bucket="office")
+    s3.put_object(Bucket="office", Key="in/a", Body=b"hello")
+    share = post(peer, "/v1/shares", {"bucket": "office", "key": "in/a"}, {}).json
+    link = share["url"].removeprefix(peer.api_url())
+    here = {"aws:SourceIp": PROXY}
+    allow = {"Effect": "Allow", "Action": "s3:*", "Resource": "*", "Condition": {"IpAddress": here}}
+    assert post(peer, "/v1/users", {"name": "cy", "tenant": "operators"}, {}).status == 201
+    key = post(peer, "/v1/keys", {"user": "cy", "policy": json.dumps({"Statement": [allow]})}, {}).json
+    limited = {"Authorization": f"Bearer {key['access_key']}:{key['secret_key']}"}
+
+    def check(method: str, path: str, headers: dict[str, str]) -> None:
+        assert peer.call(method, path, None, headers, authorised=not headers).status < 400
+        assert peer.call(method, path, None, headers | hidden, authorised=not headers).status == 403
+
+    check("GET", "/v1/buckets/office/objects/in/a", limited)
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Condition": {"NotIpAddress": here}}
+    policy = {"Statement": [deny | {"Resource": "arn:aws:s3:::office/in/a"}]}
+    s3.put_bucket_policy(Bucket="office", Policy=json.dumps(policy))
+    check("GET", "/v1/buckets/office/objects/in/a", {})
+    check("GET", link, {"Accept": "*/*"})
+    dav = {"Authorization": "Basic " + base64.b64encode(":".join(peer.credentials).encode()).decode()}
+    check("GET", "/dav/office/in/a", dav)
+
+    def move(to: str, headers: dict[str, str]) -> int:
+        """Move the folder, and return the status of its file under the old name."""
+        peer.call("MOVE", "/dav/office/in/", None, headers | {"Destination": to}, authorised=False)
+        return peer.call("GET", "/v1/buckets/office/objects/in/a").status
+
+    assert [move("/dav/office/b/", dav | hidden), move("/dav/office/c/", dav)] == [200, 404]
 
 
 def test_https_through_a_proxy_counts_as_the_oldest_version_of_tls(peer: ClusterWorld) -> None:
