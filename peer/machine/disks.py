@@ -37,7 +37,7 @@ from peer.machine.roster_check import RosterCheck
 from peer.machine.settings import MachineConfig
 from peer.machine.triage import Triage
 from peer.reports.disk_fault import DATABASE_IS_OLDER, DiskFault
-from peer.runtime import older_database
+from peer.runtime import cluster_file, older_database
 from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import FAILED_FILE, MACHINE_FILE, PEER_FILE, USE_FILE, unusable
 from peer.storage.durable import sync_directory
@@ -219,8 +219,9 @@ def prepare(disk: DiskPlan, plan: MachinePlan) -> None:
         if disk.state == "new" or exists(path / USE_FILE):
             _link_rows(disk, plan.machine.rows)
         _write_record(disk, disk.record)
-        # The approval of an older database must stay until the peer has read it (OLDER-3).
-        for name in (FAILED_FILE,) if older_database.was_asked(path) else (FAILED_FILE, USE_FILE):
+        # The approval of an older database, or of a return, must stay until the peer has read it (OLDER-3, REJOIN-5).
+        is_for_peer = older_database.was_asked(path) or cluster_file.has_left(path)
+        for name in (FAILED_FILE,) if is_for_peer else (FAILED_FILE, USE_FILE):
             if exists(path / name):
                 (path / name).unlink()
                 sync_directory(path)

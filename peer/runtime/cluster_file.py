@@ -47,7 +47,7 @@ class Known:
     leaving: bool = False
     """An operator has asked this peer to leave."""
     left: bool = False
-    """It has done so, and `atoll serve` does not start it again."""
+    """It has done so, and starts again only with the operator's approval (REJOIN-5)."""
     code: str = ""
     order: tuple[int, ...] = ()
     """Generation and number of the ring."""
@@ -162,9 +162,19 @@ def note_cluster(
         directory.write_json(CLUSTER_FILE, content | more)
 
 
-def note_left(directory: DataDir) -> None:
-    """Note in DIR/cluster.json that this peer has left the ring as an operator wished. A failure is only logged."""
+def has_left(data: Path) -> bool:
+    """`Known.left`; False if the file is missing, damaged or unreadable."""
     try:
-        directory.write_json(CLUSTER_FILE, {**(directory.read_json(CLUSTER_FILE) or {}), "left": True})
+        return known_cluster(data).left
+    except StartupError:
+        return False
+
+
+def note_left(directory: DataDir, *, left: bool = True) -> None:
+    """Note in DIR/cluster.json that this peer has left the ring as an operator wished, or that it may now return. A
+    failure is only logged."""
+    note = {"left": True} if left else {"left": False, "leaving": False}
+    try:
+        directory.write_json(CLUSTER_FILE, {**(directory.read_json(CLUSTER_FILE) or {}), **note})
     except (OSError, StartupError, TypeError) as error:
         log.warning("cannot note the removal in %s: %s", directory.path, error)

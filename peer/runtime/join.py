@@ -15,6 +15,7 @@ import random
 import secrets
 import socket
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Any, Protocol
 
 from gossip.record import Record
@@ -36,6 +37,8 @@ from peer.membership.service import Membership
 from peer.replication import messages
 from peer.replication.agreement.removal import admit_all
 from peer.replication.env import Reply
+from peer.replication.healing.departure import Removed
+from peer.replication.healing.former import change_and_record, was_removed
 from peer.replication.messages import JOIN, EpochOk, Failed, Join
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
@@ -219,7 +222,8 @@ async def ask(
     peers: Caller, host: str, port: int, message: tuple[Any, ...], within_s: float
 ) -> Epoch | AtollError:
     """Send one seed a `request`. Return the epoch in which it admits the members, or why it does not yet. Raises
-    StartupError if it refuses them, unless it is only busy or answers with one of _LATER."""
+    StartupError if it refuses them, unless it is only busy or answers with one of _LATER; Removed for a returning peer
+    that an operator has removed."""
     seed = address_text(host, port)
     try:
         reply = Join.reply_in(await peers.call_address(host, port, message, within_s))
@@ -233,6 +237,8 @@ async def ask(
         return Epoch.decode(reply.epoch)
     if not isinstance(reply, Failed):
         return Unavailable(f"status {reply.status}")
+    if reply.code == Removed.code:
+        raise Removed(reply.text)
     if reply.code not in _LATER:
         raise NotAdmitted(f"{seed} refused this peer: {reply.text}", reply.code)
     return Unavailable(str(reply.text), code=reply.code)
@@ -413,13 +419,17 @@ async def admit(
             )
         if again and ring.member(replaces) is not None:
             forgot(replaces)
+        elif again:
+            await _refuse_removed(replica, ring, asked[0])
         arrivals = [_resolved(ring, one) for one in asked]
         for one in arrivals:
             if one.instead:
                 await _refuse_living(one.instead, one.same, replica, peers, gossip)
         _refuse_lost_majority(ring, arrivals, gossip)
         may_rise = ring.wanted_replicas > ring.replicas
-        epoch = await admit_all(decide, ring, arrivals, await replica.copy_bytes() if may_rise else 0)
+        change = partial(admit_all, decide, ring, arrivals, await replica.copy_bytes() if may_rise else 0)
+        replaced = [] if again else [one.instead for one in arrivals]
+        epoch = await change_and_record(replica, ring, replaced, change, on_request=True)
         ARRIVALS.admitted(one.member.name for one in asked)
         reply(EpochOk(epoch.encode()))
     except (AtollError, ValueError) as error:  # ValueError: no ring can be made with this member
@@ -427,6 +437,15 @@ async def admit(
         if code == UNDER_WAY:
             ARRIVALS.expect(((one.member.name, one.member.zone) for one in asked), ASKS_AGAIN_S)
         reply(Failed(code, str(error)))
+
+
+async def _refuse_removed(replica: Replica, ring: Epoch, back: Arrival) -> None:
+    """Raise Removed if an operator has removed this returning peer: under its former id, or under the new one, of
+    whose admission it has not learned."""
+    ids = () if ring.member(back.member.id) else (back.instead, back.member.id)
+    for member_id in ids:
+        if await was_removed(replica, member_id):
+            raise Removed(f"{back.member.name} was removed from the cluster on request")
 
 
 def _of_level(base: Epoch, level: int) -> Epoch:

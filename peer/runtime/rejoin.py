@@ -15,6 +15,8 @@ REJOIN-2  The former database stays in place until the ring has admitted the pee
 REJOIN-3  If a member still answers under the former id, it is not replaced (`join.admit`). So a copied directory does
     not become a second peer.
 REJOIN-4  If the directory has no `peer.json`, the database does not count as lost, because the disk may not be mounted yet.
+REJOIN-5  A peer that an operator has removed or replaced is refused (`healing.former`). It returns only if it is started
+    with DIR/use-this-disk, and then asks as a new member.
 """
 
 from __future__ import annotations
@@ -36,6 +38,7 @@ from peer.errors import AtollError, StartupError, Unavailable
 from peer.membership.addressbook import Address, AddressBook
 from peer.recovery.override import write_ring
 from peer.replication import meta
+from peer.replication.healing.departure import Removed
 from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.peers import Peers
 from peer.runtime import divergence
@@ -143,14 +146,16 @@ def check_owner(directory: DataDir, member_id: str) -> None:
 
 
 async def come_back(
-    config: PeerConfig, directory: DataDir, keys: list[bytes], why: AtollError, *, keep: bool = False
-) -> None:
+    config: PeerConfig, directory: DataDir, keys: list[bytes], why: AtollError, *, keep: bool = False,
+    is_approved: bool = False,
+) -> None:  # fmt: skip
     """Ask to be admitted under a new id, for as long as it takes, then prepare the directory for a start under that id.
     The task may be cancelled at any time; a later call continues from there.
 
     `keys` are the cluster keys, and `why` the reason for the return. With `keep`, the former database is kept after the
     return. Raises StartupError if a seed refuses this peer, if no address is known, or if a JSON file of the directory
-    is damaged, and as `divergence.refuse`. Raises Invalid if the only known address is this peer's own.
+    is damaged, and as `divergence.refuse`. Raises Invalid if the only known address is this peer's own. Raises
+    Removed if an operator has removed this peer, unless its return `is_approved` (REJOIN-5).
     """
     back = _begin(directory, keep=keep)
     known = known_cluster(directory.path)
@@ -177,7 +182,12 @@ async def come_back(
             " admit it. %s",
             why, back.id, back.former, IF_NOT_ADMITTED,
         )  # fmt: skip
-        epoch = await _admitted(asked, member, peers, back.former)
+        try:
+            epoch = await _admitted(asked, member, peers, back.former)
+        except Removed:
+            if not is_approved:
+                raise
+            epoch = await _admitted(replace(asked, replace=""), member, peers, former="")
     finally:
         await peers.close()
     await _exchange(directory, back, epoch)

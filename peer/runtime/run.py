@@ -21,6 +21,7 @@ from peer.base import logs
 from peer.base.addresses import address_text
 from peer.base.failures import FAILURES
 from peer.base.machine import Shared
+from peer.base.system import exists
 from peer.base.tasks import cancel_all
 from peer.errors import AtollError, Corrupt, Full, StartupError
 from peer.http.accesslog import ACCESS_LOG
@@ -45,7 +46,7 @@ from peer.runtime.peer import Peer
 from peer.runtime.rejoin import Forgot
 from peer.runtime.selftest import try_packages
 from peer.runtime.settings import PEER_FILE, PeerConfig
-from peer.storage.datadir import DataDir
+from peer.storage.datadir import USE_FILE, DataDir
 from peer.storage.rows import UNREADABLE
 from peer.storage.syscalls import used_inodes
 from peer.tls.certificates import ignore_hangup
@@ -69,7 +70,7 @@ COLLECT_EVERY_S = 600.0
 
 def run_peer(config: PeerConfig, shared: Shared | None = None, supervisor: Supervisor | None = None) -> None:
     """Run one peer in the foreground until SIGTERM, SIGINT or, without TLS, SIGHUP, or until it has left the ring at an
-    operator's request. After any other removal it joins again under a new id, unless it was still joining. Raises
+    operator's request. After an eviction it joins again under a new id, unless it was still joining. Raises
     StartupError and other AtollErrors.
 
     With `shared` the peer is one of a machine: it accepts clients from these sockets, and SIGHUP never stops it.
@@ -142,6 +143,11 @@ async def _serve(
         for warning in directory.warnings:
             log.warning("%s", warning)
         await life(config, directory, stop, supervisor)
+        if not shares and cluster_file.has_left(config.data):  # `serve` gives its own advice
+            log.warning(
+                "this peer was removed on request; to let it join again, run `%s` and start it",
+                older_database.approval(config.data),
+            )
     finally:
         _ignore_signals(loop)
         directory.close()
@@ -183,6 +189,11 @@ async def _run_until_signal(
     """
     loop = asyncio.get_running_loop()
     returns_s = loop.time() + (RETURNS_EVERY_S if shared is not None and shared.has_returned else 0.0)
+    is_approved = exists(directory.path / USE_FILE)  # REJOIN-5; the start of a peer removes the file
+    if cluster_file.has_left(directory.path):
+        if not is_approved:
+            return
+        cluster_file.note_left(directory, left=False)
     while not stop.is_set():
         present = config
         if shared is None:
@@ -193,7 +204,10 @@ async def _run_until_signal(
         except advertise.Moved:
             continue
         except older_database.Older as older:
-            await _unless(stop, _settle_older_database(present, directory, older, stop, supervisor))
+            await _unless(
+                stop, _settle_older_database(present, directory, older, stop, supervisor, is_approved)
+            )
+            is_approved = False
             if shared is not None:
                 return  # `serve` may have closed the clients' ports; it opens them and starts the peer again
             continue
@@ -201,14 +215,14 @@ async def _run_until_signal(
             why = error.with_traceback(None)  # the traceback would keep the former peer's buffers in memory
         except Removed:  # an operator asked it to leave; the log has said so
             cluster_file.note_left(directory)
-            if shared is None:  # `serve` gives its own advice
-                log.warning(
-                    "if `atoll peer` is started again on this directory, it joins again, under a new id"
-                )
             return
         pause_s = returns_s - loop.time()
         returns_s = max(returns_s, loop.time()) + RETURNS_EVERY_S
-        was_slow = await _come_back_and_report(present, directory, why, stop, supervisor, pause_s)
+        is_approved &= isinstance(why, LeftOut | Forgot)  # it is not meant for a removal since the start
+        was_slow = await _come_back_and_report(
+            present, directory, why, stop, supervisor, pause_s, is_approved
+        )
+        is_approved = False
         if shared is not None and was_slow:
             return  # as above: `serve` may have closed the clients' ports
 
@@ -220,8 +234,10 @@ async def _come_back_and_report(
     stop: asyncio.Event,
     supervisor: Supervisor,
     pause_s: float = 0.0,
+    is_approved: bool = False,
 ) -> bool:
-    """Pause, and `_come_back`. If that takes over SLOW_RETURN_S, report why this peer waits, and return True."""
+    """Pause, and `_come_back`. If that takes over SLOW_RETURN_S, report why this peer waits, and return True. Sets
+    `stop` if the peer was removed on request."""
     is_slow = False
 
     def report_wait() -> None:
@@ -233,9 +249,12 @@ async def _come_back_and_report(
     timer = asyncio.get_running_loop().call_later(SLOW_RETURN_S, report_wait)
     try:
         await _pause(pause_s, stop)
-        if await _come_back(config, directory, why, stop):
+        if await _come_back(config, directory, why, stop, is_approved):
             supervisor.set_peer(lambda: [rejoin.ADMITTED])
             supervisor.report()
+    except Removed:
+        cluster_file.note_left(directory)
+        stop.set()
     finally:
         timer.cancel()
     return is_slow
@@ -247,6 +266,7 @@ async def _settle_older_database(
     older: older_database.Older,
     stop: asyncio.Event,
     supervisor: Supervisor,
+    is_approved: bool,
 ) -> None:
     """Return once the operator has accepted the database, or the peer has rejoined with a new one or has left."""
     supervisor.set_peer(lambda: [f"{DATABASE_IS_OLDER}. {older_database.remedy(directory.path)}"])
@@ -258,7 +278,7 @@ async def _settle_older_database(
         cluster_file.note_left(directory)
         stop.set()
     elif why is not None:
-        await _come_back_and_report(config, directory, why, stop, supervisor)
+        await _come_back_and_report(config, directory, why, stop, supervisor, is_approved=is_approved)
 
 
 async def _pause(delay_s: float, stop: asyncio.Event) -> None:
@@ -301,7 +321,9 @@ async def _run_once(
             await peer.stop()
 
 
-async def _come_back(config: PeerConfig, directory: DataDir, why: AtollError, stop: asyncio.Event) -> bool:
+async def _come_back(
+    config: PeerConfig, directory: DataDir, why: AtollError, stop: asyncio.Event, is_approved: bool
+) -> bool:
     """Rejoin the ring under a new id. The peer keeps its chunks, and gets a new database. `why` is the error that ended
     the peer; the ring of a LeftOut is first written to DIR/cluster.json. Return True once admitted, False if `stop` was
     set first. Raises as `rejoin.come_back`, and StartupError if only this disk has what it served alone."""
@@ -311,7 +333,8 @@ async def _come_back(config: PeerConfig, directory: DataDir, why: AtollError, st
             raise StartupError(f"{directory.path} does not join again: {problem}; {remedy}")  # DISK-6
         cluster_file.note_cluster(directory, "", why.epoch)
     keys = identity_files.cluster_keys(config, directory)
-    return await _unless(stop, rejoin.come_back(config, directory, keys, why, keep=_overrules(why)))
+    work = rejoin.come_back(config, directory, keys, why, keep=_overrules(why), is_approved=is_approved)
+    return await _unless(stop, work)
 
 
 def _overrules(why: AtollError) -> bool:

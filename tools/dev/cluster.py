@@ -257,6 +257,9 @@ class DevCluster:
     async def launch(self, peer: Peer) -> None:
         """Start a peer that is not running. Returns as soon as its process holds the lock on its directory, before it
         is ready. Raises DevError if it ends or takes longer than LAUNCH_S; a slow process is left running."""
+        if peer.place.directory.exists() and peer.place not in self.layout.read_members():
+            # To start a removed peer by its name is to approve its return.
+            (peer.place.directory / "use-this-disk").touch()
         self._spawn(peer)
         try:
             async with asyncio.timeout(LAUNCH_S):

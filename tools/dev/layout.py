@@ -103,7 +103,7 @@ class Place:
         if not self.directory.exists():
             # Its log shows that it has run. If no member's folder is missing, the peer is none of them.
             return all_have_folders and self.log.exists()
-        if live_pid(self) is not None or (self.directory / "return.json").exists():
+        if live_pid(self) is not None or ((self.directory / "return.json").exists() and not self.removed):
             return False
         # A peer that was dead when it was removed does not know of it.
         own_id = self.document("peer.json").get("id")

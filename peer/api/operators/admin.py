@@ -84,7 +84,8 @@ async def undrain_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) -
 async def remove_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) -> RingChange:
     """Remove a peer or machine from the ring.
 
-    A living peer leaves once it has handed over its data. A dead peer leaves at once, but joins again if it is started.
+    A living peer leaves once it has handed over its data. A dead peer leaves at once. Neither joins again by
+    itself. That also holds if you name a peer that the cluster has already evicted.
     """
     return await _change_node(call, "remove", call.context.ring.remove, node, plan)
 

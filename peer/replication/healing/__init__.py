@@ -20,6 +20,7 @@ transition      a change of the ring: moves partitions to their new owners, and 
 merging         how a new owner takes over registers from the old ones
 witness         records for status whether the last changes of the ring were planned
 eviction        removes members that have been dead for too long
+former          records why a member has left, so that one that was removed on request stays out
 departure       stops this peer when the ring has removed it
 mirror          decides when one of two members may continue without the other
 release         decides when a peer whose disk is read-only or hangs may exit

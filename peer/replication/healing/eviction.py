@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from peer.base.roundtrips import FAR_S
@@ -24,6 +25,7 @@ from peer.jobs.workers import Worker
 from peer.replication import messages
 from peer.replication.agreement.removal import remove_dead
 from peer.replication.agreement.sizes import Sizes, reports_of, sizes
+from peer.replication.healing.former import change_and_record
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from ring.epoch import Epoch
@@ -230,10 +232,10 @@ class Eviction(Worker):
                 "removing %s (id %s) from the ring: it has been dead for %s",
                 _name(epoch, removal.member), removal.member, duration_text(removal.dead_s),
             )  # fmt: skip
+        replica = self._replica
+        remove = partial(remove_dead, replica.change_ring, epoch, *members, copy_bytes=self._sizes.copy_bytes)
         try:
-            decided = await remove_dead(
-                self._replica.change_ring, epoch, *members, copy_bytes=self._sizes.copy_bytes
-            )
+            decided = await change_and_record(replica, epoch, members, remove, on_request=False)
         except AtollError as error:
             self._postpone(f"{names} could not be removed: {error}")
             return

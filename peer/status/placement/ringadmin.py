@@ -15,6 +15,7 @@ from peer.base.words import counted, names
 from peer.errors import NotFound, invalid_argument
 from peer.replication.agreement.proposals import RingRefused
 from peer.replication.agreement.removal import remove_dead, without_dead
+from peer.replication.healing import former
 from peer.replication.replica import Replica
 from peer.reports.records import Node, RingChange, Terms
 from peer.status.capacity import forecast, plans
@@ -50,10 +51,6 @@ That is long enough for gossip to decide in a cluster of ten peers (`gossip.conf
 LOOK_S = 0.1
 """How often the suspect's state is checked during that wait."""
 _SURVIVAL_FIELDS: Final = ("survives_disks", "survives_machines")
-REJOIN_WARNING: Final = (
-    "A dead disk joins again if it is started. To prevent that, take its path out of `data` in /etc/atoll/atoll.toml,"
-    " or start its machine without a network and run `systemctl disable --now atoll`."
-)
 
 
 class RingAdmin:
@@ -98,8 +95,15 @@ class RingAdmin:
         If all the named peers are dead, a change under way may be waiting for them. That earlier change is then
         restarted without them, or aborted if too few peers would be left. Suppose that it removes the peer X. Aborting it
         would bring X back, so in that case the command is refused.
+
+        A removed peer joins again only with the operator's approval. So `name` may also stand for evicted peers.
         """
-        nodes = await self._find_all(name)
+        try:
+            nodes = await self._find_all(name)
+        except NotFound:
+            if evicted := await self._evicted(name):
+                return await self._keep_out(evicted, plan)
+            raise
         ids, title = [node.id for node in nodes], f"remove {self._describe_target(name, nodes)}"
         living = await self._living_members(ids)
         dead = [node for node in nodes if node.id not in living]
@@ -111,13 +115,41 @@ class RingAdmin:
             _refuse_undoing(base, wanted)
             return wanted
 
-        # `_remove_dead` can take several steps, because it may have to abort a change under way first.
-        make = None if living else partial(self._remove_dead, dead)
-        answer = await self._run(title, change, plan, make=make, leaving=ids)
-        if dead:  # the ring does not store why a member left, so it returns as after an eviction
-            outlook = answer["outlook"]
-            outlook["afterwards"] = f"{outlook['afterwards']} {REJOIN_WARNING}".strip()
-        return answer
+        async def make(base: Epoch) -> Epoch:
+            # `_remove_dead` can take several steps, because it may have to abort a change under way first.
+            remove = (
+                partial(self._replica.change_ring, change)
+                if living
+                else partial(self._remove_dead, dead, base)
+            )
+            if base.kind == "final":  # only a change under way is a reason to remove without a record
+                await former.record(
+                    self._replica, base, [*nodes, *await self._evicted(name)], on_request=True
+                )
+                return await remove()
+            changed = await former.change_and_record(self._replica, base, ids, remove, on_request=True)
+            await former.record(self._replica, changed, await self._evicted(name), on_request=True)
+            return changed
+
+        return await self._run(title, change, plan, make=make, leaving=ids)
+
+    async def _evicted(self, name: str) -> list[former.Former]:
+        """The evicted peers that `name` stands for. As in `find_all`, a peer's name goes before a machine's."""
+        if any(name in (member.id, member.name, "self") for member in self._replica.epoch.members):
+            return []
+        rows = await former.evicted(self._replica)
+        peers = [row for row in rows if name in (row.id, row.name)]
+        return peers or [row for row in rows if name in (row.zone, f"machine:{row.zone}")]
+
+    async def _keep_out(self, evicted: Sequence[former.Former], plan: bool) -> RingChange:
+        """Remove peers that the ring has evicted already, so that they do not return by themselves."""
+
+        async def make(base: Epoch) -> Epoch:
+            await former.record(self._replica, base, evicted, on_request=True)
+            return base
+
+        title = f"remove {', '.join(sorted({row.name for row in evicted}))} (already out of the ring)"
+        return await self._run(title, lambda base: base, plan, make=make)
 
     async def change_member(
         self, name: str, capacity: int | None, zone: str | None, *, plan: bool

@@ -112,33 +112,29 @@ def test_a_machine_is_drained_and_removed_by_name_and_the_third_one_stays_when_d
 
 
 @pytest.mark.slow
-def test_the_removal_of_the_dead_warns_that_they_join_again(tmp_path: Path) -> None:
+def test_what_was_removed_while_it_was_dead_waits_for_approval(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, machines=4, disks=2, options=FEW) as world:
         first, _, _, fourth = world.machines
-
-        def warning(name: str) -> str:
-            return world.atoll("node", "remove", name, "--plan").stderr
 
         def kill_and_remove(name: str, left: int) -> None:
             fourth.kill()
             wait_until(lambda: nodes(first)["m4-disk1"]["state"] == "dead", "the machine is dead")
-            assert "take its path out of `data`" in warning("m4-disk1")
-            assert "systemctl disable --now atoll" in warning("m4")
-            assert "joins again" in world.atoll("node", "remove", name, "--confirm", name).stderr
+            assert world.atoll("node", "remove", name, "--confirm", name).returncode == 0
             wait_until(lambda: len(nodes(first)) == left, "it is removed")
 
-        assert "joins again" not in warning("m4")
         kill_and_remove("m4", left=6)
+        assert fourth.start().exit_code() == 0 and len(nodes(first)) == 6
+        for disk in fourth.disks:
+            assert f"touch {disk / USE_FILE}" in fourth.log
+            (disk / USE_FILE).touch()
         fourth.start()
         world.wait_healthy(8)
 
         kill_and_remove("m4-disk2", left=7)
-        removed = fourth.disks.pop()  # as advised
         fourth.start()
+        wait_until(lambda: fourth.log.count("m4-disk2 was removed on request") == 2, "it stays out")
         world.wait_healthy(7)
-        assert fourth.stop() == 0
-        fourth.disks.append(removed)
-        fourth.start()
+        (fourth.disks[1] / USE_FILE).touch()
         world.wait_healthy(8)
 
 

@@ -37,7 +37,9 @@ class Fates:
         monkeypatch.setattr(rejoin, "check_database", lambda _: None)
         monkeypatch.setattr(identity_files, "cluster_keys", lambda *_: [])
 
-    async def _come_back(self, config: Any, directory: Any, key: bytes, why: Any, *, keep: bool) -> None:
+    async def _come_back(
+        self, config: Any, directory: Any, key: bytes, why: Any, *, keep: bool, is_approved: bool
+    ) -> None:
         self.story.append(f"{type(why).__name__}{' kept' * keep}")
 
 

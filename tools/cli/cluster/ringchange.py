@@ -65,8 +65,8 @@ def remove(name: str, typed: str | None, plan: bool) -> None:
     """Remove a peer or a machine from the ring. You must type its name again or give --confirm, even with --yes.
 
     A running peer first moves its data to others, and is removed when that is done. A dead peer is removed at once, and
-    its data is copied from other replicas. That is refused if the data has lost a majority of its replicas. A peer that
-    was removed while it was dead joins again when it is started. The command says how to prevent that.
+    its data is copied from other replicas. That is refused if the data has lost a majority of its replicas. A removed
+    peer does not join again by itself. So also remove a dead peer that the cluster has already dropped.
 
     NAME is a peer, or else a machine (zone) with all its peers; machine:NAME is always the machine.
     """

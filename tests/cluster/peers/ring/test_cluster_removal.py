@@ -5,10 +5,12 @@ Whichever peer dies, the change completes or is undone without an operator, and 
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
 
+from peer.storage.datadir import USE_FILE
 from tests.support.cluster.ring_changes import (
     CHANGE_S,
     LATER,
@@ -47,11 +49,42 @@ def test_a_peer_that_was_killed_a_moment_ago_is_removed(tmp_path: Path) -> None:
         audit(world, [0, 2, 3])
 
 
+@pytest.mark.parametrize("how", only(["evicted first"], ["removed", "replaced", "without its database"]))
+def test_a_dead_peer_that_an_operator_took_out_returns_only_with_approval(tmp_path: Path, how: str) -> None:
+    """Goal (REJOIN-5): also if the cluster had evicted it before, and at every later start."""
+    environment = SOON if how == "evicted first" else {}
+    with filled(tmp_path, 5, OBJECTS, environment=environment, first=4) as world:
+        others, directory = [0, 2, 3], world.place(1).directory
+        world.kill(1)
+        if how == "evicted first":
+            wait_settled(world, others, 3)
+        if how == "replaced":
+            world.start(4, "--replace", "peer-2")
+            world.wait_ready(4)
+            others.append(4)
+        else:
+            assert world.atoll("node", "remove", "peer-2", "--confirm", "peer-2").returncode == 0
+        if how == "without its database":
+            shutil.rmtree(directory / "rows")
+        wait_settled(world, others, len(others))
+        epoch = world.json_of("/v1/cluster")["epoch"]
+        for _ in range(2):
+            world.start(1)
+            wait_until(lambda: not world.running(1), "it ends", CHANGE_S)
+            assert world.stop(1) == 0 and world.json_of("/v1/cluster")["epoch"] == epoch
+        assert world.place(1).log.read_text().count(f"touch {directory / USE_FILE}") == 2
+        (directory / USE_FILE).touch()
+        world.restart(1)
+        wait_settled(world, [1, *others], len(others) + 1)
+        assert not (directory / USE_FILE).exists()
+        check_old(world, 1, OBJECTS)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("worker", ["transition", "anti-entropy"])
 def test_a_peer_that_dies_while_it_leaves_is_still_removed(tmp_path: Path, worker: str) -> None:
     """Goal: a peer that dies while it leaves is removed, whether it dies in the joint epoch or while the others fetch its
-    chunks. Started again it exits, as it was told to leave. Started once more it joins under a new id."""
+    chunks. Started again it exits, as it was told to leave. With approval it joins under a new id."""
     with filled(tmp_path, 4, OBJECTS, first=4) as world:
         old = node_of(world, "peer-2")["id"]
         with paused(world, worker, "peer-1", "peer-3", "peer-4"):
@@ -70,6 +103,7 @@ def test_a_peer_that_dies_while_it_leaves_is_still_removed(tmp_path: Path, worke
         world.start(1)
         wait_until(lambda: not world.running(1), "it ends as it was asked to", CHANGE_S)
         assert world.stop(1) == 0
+        (world.place(1).directory / USE_FILE).touch()
         world.restart(1)
         wait_settled(world, [0, 1, 2, 3], 4)
         assert node_of(world, "peer-2")["id"] != old

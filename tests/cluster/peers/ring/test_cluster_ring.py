@@ -124,7 +124,7 @@ def uptime_s(world: ClusterWorld, peer: int) -> float:
 
 @pytest.mark.slow
 def test_a_dead_peer_removed_by_an_operator_rejoins_under_a_new_id(tmp_path: Path) -> None:
-    """Goal: a dead peer is removed, and its data are copied to the others. When it returns, it joins under a new id."""
+    """Goal: a dead peer is removed, and its data are copied to the others. With approval, it joins under a new id."""
     with filled(tmp_path, 4, first=4) as world:
         old = node_of(world, "peer-2")["id"]
         world.kill(1)
@@ -135,6 +135,7 @@ def test_a_dead_peer_removed_by_an_operator_rejoins_under_a_new_id(tmp_path: Pat
             wait_settled(world, [0, 2, 3], 3)
         check_old(world, 3)
         audit(world, [0, 2, 3])
+        (world.place(1).directory / "use-this-disk").touch()
         world.restart(1)
         wait_settled(world, [0, 1, 2, 3], 4)
         assert node_of(world, "peer-2")["id"] != old
