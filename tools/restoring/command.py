@@ -26,6 +26,7 @@ from tools.clikit.output import Records, clean, count_text, size_text
 from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import can_ask, confirm, note
 from tools.restoring import decisions
+from tools.restoring.access.ended import withhold_ended
 from tools.restoring.access.grants import revived_access
 from tools.restoring.access.object_acls import FirstNames, RevokedAcls, version_is_public
 from tools.restoring.access.readers import report_readers
@@ -135,6 +136,7 @@ class RestoreCommand(BaseCommand):
             return PARTLY
         to_delete = delete_later_objects(plan, client, dry=True, names_all=dry_run) if delete else 0
         has_warned = self._print_early_warnings(client, dry_run)
+        self._withhold_ended_access()
         dry_sender, preview, refusal = self._preview(client, jobs, dry_run)
         # This prints who can read the destination. A reader is new if they could not read the original files.
         has_new_readers = not refusal and report_readers(plan, client, self._revoked_acls)
@@ -173,10 +175,18 @@ class RestoreCommand(BaseCommand):
         print_notes([f"warning: {self._unversioned_warning}"] if self._unversioned_warning else [])
         return prints_caveats
 
+    def _withhold_ended_access(self) -> None:
+        ended = withhold_ended(self._plan)
+        if files := self._revoked_acls.withhold():
+            ended.append(f"the public ACL of {files}")
+        if ended:
+            print_notes(["this was ended or changed since that time, and is left out:"])
+            print_notes(f"  {name}" for name in ended)
+
     def _warn_of_revived_access(self) -> bool:
-        """Warn if revoked accounts or links may work again, and return whether to ask about that."""
+        """Warn if users and policies go back to an earlier state, and return whether to ask about that."""
         if revived := join_names(list(revived_access(self._plan)), MAX_LISTED):
-            text = "this was revoked or changed since that time, and works again unless you revoke it anew"
+            text = "this was deleted or changed since that time, and comes back as it was"
             print_notes([f"warning: {text}: {revived}"])
         if target_at_us := self._source.target_at_us:
             print_notes([f"warning: {target_at_text(target_at_us)}"])
@@ -448,7 +458,7 @@ def _count_preview(
         preview.add(action, version.name, version.size)
         steps.advance(1)
         if action is Action.REPLACE and version_is_public(version):
-            acls.add_name(version.name)  # its ACL may have been revoked after the backup last copied it
+            acls.suspected.add(version.name)  # its ACL may have been revoked after the backup last copied it
         if action is Action.CONTENT_LOST:
             action, reason = Action.REJECTED, "the target has lost its content, or a part of it"
         if dry_run and action is not Action.ALREADY_THERE:

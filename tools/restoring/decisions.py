@@ -84,7 +84,7 @@ class Question(Enum):
 def questions(risks: Risks, *, in_terminal: bool) -> list[Question]:
     """Return the questions to ask. The caller prints all risks before the first one, because --yes answers them all.
 
-    Only a terminal is asked about revived access, and a script just gets the warning: going back to the accounts and
+    Only a terminal is asked about revived access, and a script just gets the warning: going back to the users and
     policies of an earlier time is the very purpose of a recovery from ransomware."""
     needed = {
         Question.DELETE: risks.deleted > 0,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 
 from peer.backup.target.claims import ClaimHistory, encrypted_bucket_phrase
-from peer.backup.target.names import ACCOUNTS, BUCKETS, prefix_of
+from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, prefix_of
 from peer.errors import Invalid, NotFound
 from tools.restoring.formatting import join_names, key_label
 from tools.restoring.parts import Amount, Part, Scope
@@ -68,8 +68,10 @@ class RestorePlan:
         """The top-level directories (a bucket, ACCOUNTS or BUCKETS) in which the backup has lost files."""
         self.lost_accounts: list[str] = []
         """The directories of the accounts that the backup has lost entirely."""
-        self.withheld_links: set[str] = set()
-        """The directories of the public links and shares (grants of access, stored among the accounts) to leave out."""
+        self.withheld_accounts: set[str] = set()
+        """The directories of the access keys, links and shares to leave out."""
+        self.overrides: dict[Record, dict[str, object]] = {}
+        """Fields that are sent in place of those in a record's state, because these would give too much access."""
         self.on_key: Callable[[Part, History], None] = lambda part, history: None
 
     def add_everything(self, on_progress: Callable[[], None]) -> None:
@@ -177,7 +179,7 @@ class RestorePlan:
         """Return the versions of a key that are restored. Accounts are stored as keys, too; their `part` is None.
 
         As a side effect, set `backup_has_changed` if the key has a change that the backup lacked when it was counted."""
-        if history.name in self.withheld_links:
+        if history.name in self.withheld_accounts:
             return iter(())
         if deletion := self.undone_deletion(history, part):
             return versions_before(history, deletion)

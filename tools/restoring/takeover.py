@@ -71,7 +71,7 @@ def _earlier_state_warning(source: Source, restore: RestoreState | None) -> str:
     plan = RestorePlan(source, restore.at_us, claims=None)  # plan that restore again, to see what it brought
     plan.add_everything(on_progress=lambda: None)
     revived = join_names(list(revived_access(plan)), MAX_LISTED)
-    detail = f", so this works here although it was revoked or changed since: {revived}" if revived else ""
+    detail = f", also of this, which was deleted or changed since: {revived}" if revived else ""
     return f"this cluster has the state of {human_time(restore.at_us)}{detail}"
 
 

@@ -224,7 +224,7 @@ def question_text(question: Question, risks: Risks) -> str:
         Question.REPLACE: f"Replace {count_text(risks.replaced, 'object')}?",
         # A warning has just named the people who could read the restored files, but not the original ones.
         Question.NEW_READERS: "Restore for the new readers?",
-        # A warning has just said that revoked accounts, links or policies would work again.
+        # A warning has just said that users or policies would come back as they were.
         Question.OLD_ACCESS: "Restore that access as it was?",
     }[question]
 

@@ -163,27 +163,27 @@ def test_an_older_and_larger_group_is_named_with_the_command_that_gets_it(docs, 
     assert docs.files() == TRIP | other
 
 
-def test_a_file_that_was_made_private_becomes_public_only_after_a_question(docs):
+def test_a_file_that_was_made_private_comes_back_private(docs):
     docs.s3.put_object(Bucket=docs.name, Key="a", Body=b"a", ACL="public-read")
     then = backed_up(docs.world).isoformat()
     docs.s3.put_object_acl(Bucket=docs.name, Key="a", ACL="private")
     backed_up(docs.world)
     docs.delete("a")
-    assert is_asked(docs.restore("a", "--at", then)) and not docs.files()
     assert docs.restore("a", "--at", then, "--into", f"{docs.name}-copy").code == 0
-    ran = docs.restore("a", "--at", then, "--yes")
-    assert ran.code == 0 and f"the public can read these by their own ACL: {docs.name}/a" in ran.err, ran.err
+    ran = docs.restore("a", "--at", then)
+    assert ran.code == 0 and f"the public ACL of {docs.name}/a" in ran.err, ran.err
+    assert "AllUsers" not in str(docs.s3.get_object_acl(Bucket=docs.name, Key="a")["Grants"])
 
 
 @pytest.mark.slow
-def test_a_bucket_that_was_made_private_and_removed_comes_back_private_unless_asked(docs):
+@pytest.mark.parametrize("undeletes", [False, True])
+def test_a_bucket_that_was_made_private_and_removed_comes_back_private(docs, undeletes):
     docs.put(TRIP)
     then = docs.publish(True)
     docs.delete(*TRIP)
     docs.publish(False)
     docs.remove()
-    assert is_asked(docs.restore("", "--at", then))
-    ran = docs.restore("", "--undelete")
+    ran = docs.restore("", *(["--undelete"] if undeletes else ["--at", then]))
     assert ran.code == 0 and docs.files() == TRIP and not docs.client.bucket(docs.name).public, ran.err
 
 
@@ -209,7 +209,7 @@ def test_everything_at_a_time_names_the_access_that_has_ended_since(docs, tmp_pa
     docs.publish(False)
     with site(tmp_path / "new") as new:
         ran = new.atoll(*docs.target.restore, "--at", then)
-    assert f"the policy, ACL or tenant of bucket {docs.name}" in ran.stderr, ran.stderr
+    assert f"the policy or ACL of bucket {docs.name}" in ran.stderr, ran.stderr
     assert f"access key {key.access_key} (laptop-{docs.name})" in ran.stderr
 
 

@@ -119,7 +119,7 @@ def test_a_drill_does_not_end_while_another_disk_has_later_changes(site):
 
 
 @pytest.mark.slow
-def test_the_end_of_a_drill_to_a_time_names_what_it_lacks_and_revives(site):
+def test_a_drill_to_a_time_revives_no_key_and_its_end_names_what_it_lacks(site):
     server, kit, _ = found(site)
     with server.client() as client:
         client.create_user("ann")
@@ -130,9 +130,10 @@ def test_the_end_of_a_drill_to_a_time_names_what_it_lacks_and_revives(site):
     store(server, "later")
     server.power_off()
     spare = site.machine("spare")
-    spare.attempt("setup", spare.disk, "--from", "-", "--drill", "--at", then, "--yes", stdin=kit)
+    _, said = spare.attempt("setup", spare.disk, "--from", "-", "--drill", "--at", then, "--yes", stdin=kit)
+    assert "is left out" in said and key in said, said
     code, said = spare.attempt("setup", "--from", "-", "--no-drill", stdin=kit)
-    assert code == 6 and key in said and "such as photos/later" in said, said
+    assert code == 6 and key not in said and "such as photos/later" in said, said
 
 
 @pytest.mark.slow

@@ -168,7 +168,7 @@ class MemoryCluster:
             return EntryResult("missing", wants_content=bool(entry["size"]))
         if not bucket.versioned and (entry["size"] is None or not entry["current"]):
             return EntryResult("left", "the bucket keeps no old versions")
-        public, shown = "acl" in state and not entry["elsewhere"], bucket.current(key)
+        public, shown = bool(state.get("acl")) and not entry["elsewhere"], bucket.current(key)
         versions = bucket.keys.get(key, [])
         same = next((one for one in versions if one.id == entry["version"]), None)
         is_below = bucket.versioned and bool(versions) and versions[-1].id > entry["version"]

@@ -170,13 +170,18 @@ def test_files_are_not_undeleted_for_the_bucket_s_next_tenant():
     [
         [("put", "x", True), NOW, X, ("rm", "x")],
         [("put", "x", True), NOW, ("acl", "x", False), ("put", "x", True)],
-        [("put", "x", True), NOW, AWAY, ("acl", "x", False)],
         [("policy", True), X, NOW, ("policy", False), ("rb",), ("mb",), ("policy", True)],
     ],
-    ids=["replaced", "private in between", "not copied yet", "namesake"],
+    ids=["replaced", "private in between", "namesake"],
 )
-def test_revoked_access_is_asked_for(steps):
+def test_revoked_access_is_left_out(steps):
     story = Story(*steps)
+    ran = story.restore("docs", *story.at)
+    assert "is left out" in ran.said and not story.cluster.objects()["docs", "x"].public
+
+
+def test_a_public_version_that_replaces_one_that_is_not_copied_yet_is_asked_for():
+    story = Story(("put", "x", True), NOW, AWAY, ("acl", "x", False))
     assert "Restore for the new readers?" in story.restore("docs", *story.at).asked
 
 
@@ -185,10 +190,11 @@ def test_a_file_that_was_deleted_before_its_bucket_was_opened_is_asked_for():
     assert story.undelete(agrees=False).code == 6 and "x" not in story.keys
 
 
-def test_a_restore_of_everything_asks_before_a_revoked_policy_returns():
+def test_a_restore_of_everything_leaves_out_a_revoked_policy():
     story = Story(("policy", True), X, NOW, ("policy", False))
     story.burn()
-    assert story.restore(*story.at, agrees=False).code == 6 and not story.cluster.buckets
+    ran = story.restore(*story.at)
+    assert (ran.code, ran.asked, story.keys) == (0, [], ["x"]) and not story.cluster.buckets["docs"].public
 
 
 @pytest.mark.parametrize(("step", "question"), [(A, "Delete 1 object?"), (X, "Replace 1 object?")])

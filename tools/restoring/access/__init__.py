@@ -1,7 +1,8 @@
 """Keeps a restore from exposing files unasked.
 
-grants       withholds recent grants, and finds revoked access that a restore brings back
+grants       withholds recent grants, and finds the changed users and policies that a restore takes back
+ended        withholds the keys, links and rights of buckets that were ended after the restored time
 readers      reports who can read the restored files
-object_acls  finds the objects whose own ACL would make them public again
+object_acls  withholds the ACLs that would make objects public again
 shares       prints the commands that recreate the shares of a removed bucket
 """

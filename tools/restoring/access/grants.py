@@ -4,7 +4,7 @@
 parallel, so if the cluster is lost just then, it may have only the share. A full restore therefore applies all revocations,
 but restores no share, link, bucket policy or ACL from after the covered time.
 
-`revived_access` handles the opposite case: a restore to an earlier time brings back access that was revoked since.
+`revived_access` handles the opposite case: a restore to an earlier time brings back the users and policies of that time.
 
 An account's state holds its rows from the cluster's database, by id, under "rows". A bucket's state holds its "tenant" and
 its "rights": policy, ACL, public access block and ownership.
@@ -17,6 +17,7 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from peer.accounts.records import DISABLED
 from peer.backup.target.names import ACCOUNTS, BUCKETS, key_of, prefix_of
 from peer.backup.target.records import VersionDescription
 from tools.restoring.parts import Part
@@ -27,8 +28,8 @@ from tools.restoring.reading.key_versions import last_change_us
 from tools.restoring.reading.source import Damaged, Source
 
 Fields = dict[str, Any]
-LINK_PREFIX = b"4/"
-"""The keys of links and shares under ACCOUNTS begin with this."""
+USER_PREFIX, KEY_PREFIX, LINK_PREFIX = b"1/", b"3/key-", b"4/"
+"""The names of users, of access keys, and of links and shares, under ACCOUNTS begin with these."""
 _ACCOUNT_KINDS = {
     b"1/user": "user",
     b"3/key": "access key",
@@ -36,7 +37,17 @@ _ACCOUNT_KINDS = {
     b"3/policy": "policy",
     b"3/provider": "provider",
 }
-_HARMLESS_FIELDS = ("used", "seen", "generation", "moving", "email", "phone", "limits", "receive")
+_HARMLESS_FIELDS = (
+    "used",
+    "seen",
+    "generation",
+    "moving",
+    "email",
+    "phone",
+    "limits",
+    "receive",
+    "made with",
+)
 """The fields of accounts and links whose changes let nobody read more."""
 _RESTRICTING_FIELDS = ("revoked", "factors")
 """The fields of a row that only restrict access: the mark of a revoked access key, and a user's second factors."""
@@ -71,11 +82,10 @@ class LateGrants:
                 ]
 
     def _withhold_link_if_late(self, history: History) -> None:
-        for link in _rows_at(self._source, history, None).values():
+        for link in rows_at(self._source, history, None).values():
             if self._late_rows(history) or link["bucket"] in self._plan.recovered_buckets:
-                is_share = "to" in _granting_fields(link)  # a share names its recipient, and a link has none
-                self.withheld.append(f"a {'share of' if is_share else 'link to'} {_link_path(link)}")
-                self._plan.withheld_links.add(history.name)
+                self.withheld.append(row_name(link))
+                self._plan.withheld_accounts.add(history.name)
             else:
                 self.shared_buckets.add(link["bucket"])
 
@@ -83,8 +93,8 @@ class LateGrants:
         """Return the rows of an account or link whose change after the covered time may grant access."""
         if last_change_us(history) <= self._plan.covered_us:
             return []
-        before = _rows_at(self._source, history, self._plan.covered_us)
-        now = _rows_at(self._source, history, None)
+        before = rows_at(self._source, history, self._plan.covered_us)
+        now = rows_at(self._source, history, None)
         if not now and "/group-" in history.name:  # a deleted group may have denied something to its members
             return list(before.values())
         return [
@@ -132,12 +142,12 @@ def _state_at(source: Source, history: History, at_us: int | None) -> Fields:
     return {}
 
 
-def _rows_at(source: Source, history: History, at_us: int | None) -> dict[str, Fields]:
+def rows_at(source: Source, history: History, at_us: int | None) -> dict[str, Fields]:
     return dict(_state_at(source, history, at_us).get("rows", {}))
 
 
 def revived_access(plan: RestorePlan) -> Iterator[str]:
-    """Name the buckets, accounts and links whose revoked access a full restore to an earlier time brings back."""
+    """Name the changed buckets and accounts whose earlier state a full restore brings back. `ended` handles the rest."""
     if not plan.is_full_restore or plan.at_us is None:
         return
     for part in plan.parts:
@@ -146,18 +156,17 @@ def revived_access(plan: RestorePlan) -> Iterator[str]:
             continue
         if last := last_settings_if_changed(plan.bucket_states(part.scope.bucket), restored):
             last_state = last.description.state
-            if (
-                allows_more(restored.state, than=last_state)
-                or restored.state["tenant"] != last_state["tenant"]
-            ):
-                yield f"the policy, ACL or tenant of bucket {part.scope.bucket}"
+            lacks_denials = _lifts_denials(last_state["rights"], restored.state["rights"])
+            if lacks_denials or restored.state["tenant"] != last_state["tenant"]:
+                yield f"the policy or tenant of bucket {part.scope.bucket}"
     for history in plan.source.histories(prefix_of(ACCOUNTS)):
-        kind = "a link or share to" if _is_link(history) else _account_kind(history)
-        if kind and last_change_us(history) > plan.at_us:
-            then, now = _rows_at(plan.source, history, plan.at_us), _rows_at(plan.source, history, None)
+        kind = _account_kind(history)
+        if kind not in (None, "access key") and last_change_us(history) > plan.at_us:
+            then, now = rows_at(plan.source, history, plan.at_us), rows_at(plan.source, history, None)
             for id, row in then.items():
-                if _access_fields(row) != _access_fields(now.get(id, {})):
-                    yield f"{kind} {_row_name(row)}"
+                last_row = now.get(id, {})
+                if last_row.get("state") != DISABLED and _access_fields(row) != _access_fields(last_row):
+                    yield f"{kind} {row['name']}"
 
 
 def last_settings_if_changed(
@@ -191,7 +200,8 @@ def narrow_rights(before: dict[str, str], now: dict[str, str]) -> dict[str, str]
             rights["policy"] = json.dumps(
                 policy | {"Statement": statements}, ensure_ascii=False, separators=(",", ":")
             )
-    if now.get("acl", "private") not in ("private", before.get("acl")):
+    safe_acl = None if _lifts_denials(before, now) else before.get("acl")
+    if now.get("acl", "private") not in ("private", safe_acl):
         del rights["acl"]
     blocks = now.get("block", "").split()
     if lifted := [block for block in before.get("block", "").split() if block not in blocks]:
@@ -211,12 +221,10 @@ def _statements(rights: dict[str, str]) -> list[Fields]:
     return statements if isinstance(statements, list) else [statements]
 
 
-def _row_name(row: Fields) -> str:
-    """Name a link by its path, an access key by the id that `atoll key revoke` accepts, and anything else by its name."""
+def row_name(row: Fields) -> str:
+    """Name a link or share by its path, and an access key by its id."""
     if "bucket" in row:
-        return f"{_link_path(row)} (see `atoll share list`)"
-    if "number" not in row:
-        return str(row.get("name"))
+        return f"a {'share of' if 'to' in _granting_fields(row) else 'link to'} {_link_path(row)}"
     # An access key's id is usually derived from its user and its number. If the key's creator chose the id, the field
     # "number" holds a fixed prefix and then that id.
     user, number = (bytes.fromhex(row[field]["$hex"]) for field in ("user", "number"))
@@ -226,7 +234,7 @@ def _row_name(row: Fields) -> str:
         if is_given
         else base64.b32encode(user + number).decode().rstrip("=")
     )
-    return f"{id} ({row['label']})" if row.get("label") else id
+    return f"access key {id} ({row['label']})" if row.get("label") else f"access key {id}"
 
 
 def _link_path(link: Fields) -> str:
@@ -234,9 +242,9 @@ def _link_path(link: Fields) -> str:
     return f"{link['bucket']}/{key.decode(errors='replace')}"
 
 
-def _access_fields(row: Fields) -> tuple[Fields, object, object]:
+def _access_fields(row: Fields) -> tuple[Fields, object]:
     """Return the granting fields, plus the restricting ones, because going back in time can undo a restriction."""
-    return _granting_fields(row), row.get("factors"), (row.get("more") or {}).get("revoked")
+    return _granting_fields(row), row.get("factors")
 
 
 def _granting_fields(row: Fields) -> Fields:

@@ -1,7 +1,7 @@
-"""Finds the objects that a restore would make public again through their own ACLs.
+"""Keeps a restore from making objects public again through their own ACLs.
 
 A file was public on Monday. On Tuesday, its owner made it private, or replaced it with a private file. A restore of Monday's
-state brings the public ACL back, so the user must be warned first.
+state brings the file back without its public ACL.
 """
 
 from __future__ import annotations
@@ -39,10 +39,12 @@ class FirstNames:
 
 
 class RevokedAcls:
-    """The plan calls `check_key` for each key that it includes. Afterwards, `readers` gets the result from `all_names`."""
+    """The plan calls `check_key` for each key that it includes. Call `withhold` before anything is sent."""
 
     def __init__(self, plan: RestorePlan) -> None:
         self._plan, self._names = plan, FirstNames()
+        self.suspected = FirstNames()
+        """Public objects that would replace a newer one, whose ACL the backup may not have copied yet."""
         self._pending: list[tuple[Record, Record]] = []
         """Pairs (record to restore, later record) whose ACLs are still to be read. They are read in batches."""
 
@@ -61,25 +63,21 @@ class RevokedAcls:
             if len(self._pending) == MAX_BATCH_RECORDS:
                 self._compare_pending()
 
-    def add_name(self, name: str) -> None:
-        """Add an object whose ACL the caller suspects of having been revoked, although the backup does not show it."""
-        self._names.add(name)
-
-    def all_names(self) -> FirstNames:
+    def withhold(self) -> FirstNames:
+        """Remove the revoked ACLs from the plan, and return the names of their objects."""
         self._compare_pending()
         return self._names
 
     def _compare_pending(self) -> None:
         pairs, self._pending = self._pending, []
-        if self._names.has_more:  # further names would not be shown
-            pairs = []
         restored_acls = self._read_public_acls([restored for restored, _ in pairs])
         # A later record needs to be read only if the restored one is public.
-        public = [(later, acl) for (_, later), acl in zip(pairs, restored_acls, strict=True) if acl]
-        later_acls = self._read_public_acls([later for later, _ in public])
-        for (later, restored_acl), later_acl in zip(public, later_acls, strict=True):
+        public = [(*pair, acl) for pair, acl in zip(pairs, restored_acls, strict=True) if acl]
+        later_acls = self._read_public_acls([later for _, later, _ in public])
+        for (restored, later, restored_acl), later_acl in zip(public, later_acls, strict=True):
             stayed_as_open = later_acl in (restored_acl, MOST_OPEN_ACL)
             if not stayed_as_open:
+                self._plan.overrides[restored] = {"acl": ""}
                 self._names.add(key_label(later.folder))  # the backup has a folder for each key
 
     def _read_public_acls(self, records: list[Record]) -> list[str]:

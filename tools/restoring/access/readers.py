@@ -50,7 +50,7 @@ def report_readers(plan: RestorePlan, client: Client, acls: RevokedAcls) -> bool
                 [f"warning: this may show files of {part.scope} to new readers: {_join_readers(new)}"]
             )
             has_new_readers = True
-    if names := acls.all_names():
+    if names := acls.suspected:
         print_notes(
             [f"warning: this may show files to new readers: the public, by the former ACL of {names}"]
         )

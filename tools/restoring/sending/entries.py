@@ -135,7 +135,8 @@ class VersionReader:
         results = self._plan.source.read_records([listed.record for listed in batch])
         for listed, result in zip(batch, results, strict=True):
             if isinstance(result, VersionDescription):
-                yield listed, result
+                override = self._plan.overrides.get(listed.record)
+                yield listed, result._replace(state=result.state | override) if override else result
                 continue
             self._report.fail(key_label(listed.record.folder) + old_version_suffix(listed), result)
             if progress is not None:

@@ -1,0 +1,93 @@
+"""Keeps a restore to an earlier time from reviving the access keys, links and public access that were ended later.
+
+An attacker's deletions look like revocations, so those are left out as well. A key or link is cheap to make again, whereas
+a stolen one that works again goes unnoticed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from peer.accounts.records import DISABLED, REVOKED
+from peer.backup.target.names import ACCOUNTS, prefix_of
+from peer.backup.target.records import VersionDescription
+from tools.restoring.access.grants import (
+    KEY_PREFIX,
+    LINK_PREFIX,
+    USER_PREFIX,
+    Fields,
+    last_settings_if_changed,
+    narrow_rights,
+    row_name,
+    rows_at,
+)
+from tools.restoring.parts import Part
+from tools.restoring.plan import RestorePlan
+from tools.restoring.reading.history import History
+from tools.restoring.reading.key_versions import last_change_us
+
+_LIMITS = ("secret", "password", "grants", "unlock", "policies", "policy", "most", "edit")
+"""Besides its expiry, the fields that decide who can use a key or link, and for what."""
+
+
+def withhold_ended(plan: RestorePlan) -> list[str]:
+    """Remove from the plan what has ended since the restored time, and return its names."""
+    names = [name for part in plan.parts for name in _withhold_rights(plan, part)]
+    if plan.is_full_restore and plan.at_us is not None:
+        for prefix in (USER_PREFIX, KEY_PREFIX, LINK_PREFIX):
+            for history in plan.source.histories(prefix_of(ACCOUNTS, prefix)):
+                if last_change_us(history) > plan.at_us:
+                    withhold = _keep_disabled if prefix == USER_PREFIX else _withhold_rows
+                    names += withhold(plan, history)
+    return names
+
+
+def has_ended(then: Fields, last: Fields | None) -> bool:
+    """Whether a key or link was deleted, expires sooner, or has other limits in its `last` row."""
+    if (then["more"] or {}).get(REVOKED):  # this row keeps the id from being given again
+        return False
+    if last is None or 0 < last["until_us"] < (then["until_us"] or float("inf")):
+        return True
+    before, after = (row | (row["more"] or {}) for row in (then, last))
+    return any(before.get(name) != after.get(name) for name in _LIMITS)
+
+
+def _withhold_rights(plan: RestorePlan, part: Part) -> Iterator[str]:
+    restored = part.settings
+    if part.scope.into or plan.at_us is None or not isinstance(restored, VersionDescription):
+        return
+    if last := last_settings_if_changed(plan.bucket_states(part.scope.bucket), restored):
+        rights = narrow_rights(last.description.state["rights"], restored.state["rights"])
+        if rights != restored.state["rights"]:
+            part.settings = restored._replace(state=restored.state | {"rights": rights})
+            yield f"the access that the policy or ACL of bucket {part.scope.bucket} gave to others"
+
+
+def _keep_disabled(plan: RestorePlan, history: History) -> Iterator[str]:
+    """Disabling a user ends the user's keys and links without changing their rows."""
+    last = rows_at(plan.source, history, None)
+    for id, user in rows_at(plan.source, history, plan.at_us).items():
+        if user["state"] != DISABLED and last.get(id, {}).get("state") == DISABLED:
+            _override(plan, history, {id: user | {"state": DISABLED}})
+            yield f"all access of user {user['name']}, who stays disabled"
+
+
+def _withhold_rows(plan: RestorePlan, history: History) -> Iterator[str]:
+    then, last = rows_at(plan.source, history, plan.at_us), rows_at(plan.source, history, None)
+    kept = {}
+    for id, row in then.items():
+        if has_ended(row, last.get(id)):
+            yield row_name(row)
+        elif "used" in row:  # a link's later downloads count against its limit
+            kept[id] = row | {"used": last[id]["used"]}
+        else:
+            kept[id] = row
+    if kept:
+        _override(plan, history, kept)
+    elif then:
+        plan.withheld_accounts.add(history.name)
+
+
+def _override(plan: RestorePlan, history: History, rows: dict[str, Fields]) -> None:
+    for record in history.records_at(plan.at_us):
+        plan.overrides[record] = {"rows": rows}
