@@ -22,7 +22,7 @@ from click.core import ParameterSource
 
 from peer.errors import AtollError
 from tools.clikit import common_options as shared
-from tools.clikit.config_file import SERVERS, defaults_for, mistakes_in, read_config
+from tools.clikit.config_file import defaults_for, read_config, refuse_mistakes
 from tools.clikit.exits import INTERRUPTED, OTHER, USAGE, code_of, need_linux, remedy, sentence
 from tools.clikit.output import JSON_FORMS, clean_lines, emit_done
 from tools.clikit.user_files import with_home
@@ -320,9 +320,7 @@ def _use_config(context: click.Context, param: click.Parameter, value: Path | No
     context.default_map = defaults_for(state.config, path, command)
     if isinstance(command, click.Group) and not (path and command.invoke_without_command):
         return  # the command of the group checks the file
-    state.mistakes = mistakes_in(state.config, path, command, context.find_root().command)
-    if state.mistakes and context.info_name not in SERVERS:
-        raise click.UsageError("\n".join(state.mistakes))
+    refuse_mistakes(state.config, path, command, context.find_root().command)
 
 
 @click.group(cls=Root, lazy=COMMANDS, context_settings={"help_option_names": ["-h", "--help"]})

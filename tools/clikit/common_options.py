@@ -81,8 +81,6 @@ class Settings:
     """The values of the options that all commands share."""
 
     config: ConfigFile | None = None
-    mistakes: list[str] = field(default_factory=list)
-    """Those of `config`. Only the commands that run a server begin with any."""
     endpoint: str | None = None
     profile: str | None = None
     access_key: str | None = None

@@ -11,7 +11,7 @@
 
 A key is an option's long name, with `-` or `_`. Flags override the environment, which overrides the file. A key that no
 command knows is an error, so that a misspelt option is not silently ignored. So is a value that has no equal on the
-command line. A server that has data only warns of most of these, because earlier versions let it run with them.
+command line.
 """
 
 from __future__ import annotations
@@ -33,7 +33,6 @@ COMMA_LISTS = ("alert", "buckets", "events", "registration_domains", "trusted_pr
 ONLY_AS_FLAG = "Only as a flag."
 """Ends the help of an option that is too dangerous to take from a file or a variable."""
 SERVERS = ("serve", "peer", "init")
-"""They decide by their disks whether a mistake in the file is an error (`tools.cli.machine.mistakes`)."""
 _EVERYWHERE = ("output", "yes", "no_input")
 """Every command takes these, whether it declares them or not."""
 _SERVER_TOPICS = (
@@ -49,6 +48,15 @@ class ConfigFile:
 
     path: Path
     values: dict[str, Any] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class Unread:
+    """A key or variable that a server does not read. `name` is "" if it was surely not meant for this server."""
+
+    message: str
+    name: str
+    value: str = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +98,7 @@ def defaults_for(config: ConfigFile, path: Sequence[str], command: click.Command
     overrides the same key in an outer table or at the top.
 
     `path` is the command's, as in ["node", "list"]. Raises click.UsageError if a table has two values for one option.
-    `mistakes_in` checks everything else.
+    `refuse_mistakes` checks everything else.
     """
     known = option_keys(command)
     values: dict[str, Any] = {}
@@ -113,11 +121,10 @@ def defaults_for(config: ConfigFile, path: Sequence[str], command: click.Command
     return values
 
 
-def mistakes_in(
+def refuse_mistakes(
     config: ConfigFile, path: Sequence[str], command: click.Command, root: click.Command
-) -> list[str]:
-    """Messages about the keys that no command reads, and the values that `command` would misread. Raises
-    click.UsageError instead for a mistake that no version has accepted, because no server runs with that."""
+) -> None:
+    """Raise click.UsageError with all keys that no command reads, and all values that `command` would misread."""
     known, own = option_keys(command), _own_table(config, path)
     mistakes = []
     for entry in _entries(_to_check(config, path), [], root):
@@ -127,26 +134,25 @@ def mistakes_in(
         # Other commands are looked at last, because importing them is slow.
         is_known = is_read or name in _EVERYWHERE or _has_option(owner, name)
         if not is_known or _is_table(entry.value):
-            message = f"{where} {_cause(entry, is_known)}{_hint(entry, entry.owner, own, known)}"
-            if _was_always_refused(entry, own, is_known):
-                raise click.UsageError(message)
-            mistakes.append(message)
+            mistakes.append(f"{where} {_cause(entry, is_known)}{_hint(entry, entry.owner, own, known)}")
         elif name == "config":
             mistakes.append(f"{where} cannot name another file; put all options into this one")
         elif is_read and entry.table == own and (known[name].help or "").endswith(ONLY_AS_FLAG):
             mistakes.append(f"{where} works only on the command line, as --{entry.key}")
         elif is_read and (problem := _misreading(known[name], entry.value)):
             mistakes.append(f"{where} {problem}")
-    return mistakes
+    if mistakes:
+        raise click.UsageError("\n".join(mistakes))
 
 
-def unread_by_server(config: ConfigFile, name: str, command: click.Command, root: click.Command) -> list[str]:
-    """Warnings about settings that look meant for the server `name`, but belong to other commands."""
+def unread_by_server(
+    config: ConfigFile, name: str, command: click.Command, root: click.Command
+) -> Iterator[Unread]:
+    """The settings that look meant for the server `name`, but belong to other commands."""
     own, known = _own_table(config, [name]), option_keys(command)
-    warnings = []
     for entry in _entries(config.values, [], root):
         if _key(entry.key) in option_keys(root) or _is_table(entry.value):
-            continue  # the former is for clients, and `mistakes_in` names the latter
+            continue  # the former is for clients, and `refuse_mistakes` names the latter
         if entry.table:
             is_unread = entry.table[0] in _SERVER_TOPICS and entry.table[:1] != own
             what = f"{entry}, which is for `atoll {' '.join(entry.table)}`"
@@ -154,8 +160,15 @@ def unread_by_server(config: ConfigFile, name: str, command: click.Command, root
             is_unread, what = _key(entry.key) not in known, entry.key
         if is_unread and _has_option(entry.owner, entry.key):
             hint = _hint(entry, command, own, known)
-            warnings.append(f"--config {config.path}: `atoll {name}` does not read {what}{hint}")
-    return warnings
+            message = f"--config {config.path}: `atoll {name}` does not read {what}{hint}"
+            yield Unread(message, "" if _is_for_another(entry, config) else str(entry), str(entry.value))
+
+
+def _is_for_another(entry: _Entry, config: ConfigFile) -> bool:
+    """Whether the entry's table surely configures a client, or a second server with its own disks."""
+    if len(entry.table) == 1 and entry.table[0] in SERVERS:
+        return "data" in config.values[entry.table[0]]
+    return entry.table not in ([], ["encryption"])
 
 
 def _to_check(config: ConfigFile, path: Sequence[str]) -> dict[str, Any]:
@@ -176,13 +189,6 @@ def _cause(entry: _Entry, is_known: bool) -> str:
     if is_known:
         return "cannot be a table"
     return "is no command" if _is_table(entry.value) and not entry.table else "is no option"
-
-
-def _was_always_refused(entry: _Entry, own: list[str], is_known: bool) -> bool:
-    """Versions up to 0.33 checked the names of tables at the top, and other keys there and in the command's own table."""
-    if isinstance(entry.value, dict):
-        return not entry.table
-    return not is_known and entry.table in ([], own)
 
 
 def _key(name: str) -> str:

@@ -1,5 +1,5 @@
 """Goal: no setting is ignored or misread silently. A key in the settings file has the result of the same option on the
-command line, or is refused with its cause. A server that has data warns instead, and starts."""
+command line, or is refused with its cause."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from peer.runtime.settings import PEER_FILE
 from tests.support.cli.option_world import commands
 from tests.support.cli.runner import Atoll, Ran, started_peers
 from tools.cli.root import cli, load
-from tools.cli.setup.options import NEW_FILE, edit_toml
+from tools.cli.setup.options import NEW_FILE, check_files, edit_toml
 from tools.clikit.common_options import Settings
 from tools.clikit.config_file import COMMA_LISTS, ONLY_AS_FLAG
 
@@ -70,10 +70,9 @@ def parsed(name: str, option: click.Option, *words: str) -> Any:
     for group in groups:
         context = click.Context(click.Group(group), context, group)
     try:
-        value = command.make_context(last, list(words), context).params[option.name]
+        return command.make_context(last, list(words), context).params[option.name]
     except click.UsageError as error:
         return error
-    return click.UsageError(context.obj.mistakes[0]) if context.obj.mistakes else value
 
 
 def as_typed(name: str, option: click.Option, flag: str, toml: str) -> Any:
@@ -153,6 +152,7 @@ class Server:
 
 serve = pytest.fixture(name="serve")(lambda atoll, monkeypatch: Server(atoll, monkeypatch))
 SERVE = '[serve]\ndata = ["disk"]\n'
+ODD_DISK = '[serve]\ndata = ["disk", "a, b/atoll"]\n'
 
 
 @pytest.mark.parametrize(
@@ -173,25 +173,27 @@ SERVE = '[serve]\ndata = ["disk"]\n'
         ("zone = 1.10", "in quotes"),
         ("alert = []", "empty list"),
         ('config = "more.toml"', "cannot name another file"),
+        ('[peer]\ntls = "auto"', "did you mean tls in [serve]?"),
+        ('[peer]\nencryption-key-file = "k"', "did you mean encryption-key-file in [serve]?"),
     ],
 )
-def test_a_new_server_refuses_and_a_member_warns(serve: Server, text: str, said: str) -> None:
+def test_a_server_refuses_a_mistake_with_or_without_data(serve: Server, text: str, said: str) -> None:
     refused = serve(SERVE + text)
     assert refused.code == 2 and said in refused.err and not serve.started
-    disk = serve.add_member()
-    warned = serve(SERVE + text)
-    assert warned.code == 0 and warned.err.count(said) == 1 and warned.err.startswith("warning: ")
-    machine, reread, _ = serve.started
-    assert machine.paths == reread() == (disk,)
+    serve.add_member()
+    refused = serve(SERVE + text)
+    assert refused.code == 2 and said in refused.err and not serve.started
+    with pytest.raises(click.UsageError, match=re.escape(said)):
+        check_files(serve.atoll.home / "atoll.toml", "")
 
 
 def test_a_server_whose_disks_are_not_mounted_yet_warns(
     serve: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("STATE_DIRECTORY", str(serve.atoll.home))
-    assert serve(SERVE + "[serve.tls]").code == 2
+    assert serve(ODD_DISK).code == 2
     (serve.atoll.home / "disks.json").write_text("{}")
-    assert serve(SERVE + "[serve.tls]").code == 0
+    assert serve(ODD_DISK).code == 0
 
 
 def test_a_disk_that_hangs_does_not_stop_a_server_that_warns(
@@ -207,7 +209,7 @@ def test_a_disk_that_hangs_does_not_stop_a_server_that_warns(
     monkeypatch.setattr("peer.runtime.settings.is_initialised", hang)
     monkeypatch.setattr("tools.cli.machine.serve_command.DISK_TIMEOUT_S", 0.01)
     try:
-        assert serve(SERVE + "[serve.tls]").code == 0 and not answered.is_set()
+        assert serve(ODD_DISK).code == 0 and not answered.is_set()
     finally:
         released.set()
 
@@ -222,13 +224,13 @@ def test_a_client_that_shares_its_file_with_a_server_does_not_import_the_server(
     assert atoll("--config", "it.toml", "version").code == 0 and loaded == {"version"}
 
 
-def test_a_single_peer_refuses_or_warns_alike(serve: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_single_peer_refuses_alike(serve: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     started, atoll = started_peers(monkeypatch), serve.atoll
     monkeypatch.setattr("peer.runtime.settings.remembered", lambda data: {})
     (atoll.home / "it.toml").write_text('[peer]\ndata = "disk"\nfound = true\n[encryption]\nkey-file = "k"\n')
     assert atoll("peer", "--config", "it.toml").code == 2 and not started
     serve.add_member()
-    assert "encryption-key-file in [peer]" in atoll("peer", "--config", "it.toml").err and started
+    assert "encryption-key-file in [peer]" in atoll("peer", "--config", "it.toml").err and not started
     assert "looks like a list" in atoll("peer", "--found", "--data", "a,b").err
     assert "[encryption] key-file is no option" in atoll("ls", "--config", "it.toml").err
 
@@ -244,9 +246,10 @@ def test_a_single_peer_refuses_or_warns_alike(serve: Server, monkeypatch: pytest
         (SERVE + "secure = true\ninsecure = true", "secure is given twice, also as insecure"),
         ('[Serve]\ndata = "disk"', "did you mean serve?"),
         ('[[serve]]\ndata = "disk"', "cannot be a list of tables"),
+        ("encrypt = true\n" + SERVE, "does not read encrypt"),
     ],
 )
-def test_what_no_version_has_accepted_stops_a_member_too(serve: Server, text: str, said: str) -> None:
+def test_a_misspelt_key_stops_a_member(serve: Server, text: str, said: str) -> None:
     serve.add_member()
     refused = serve(text)
     assert refused.code == 2 and said in refused.err
@@ -256,8 +259,9 @@ def test_what_no_version_has_accepted_stops_a_member_too(serve: Server, text: st
     ("text", "said"),
     [
         (SERVE + '[backup]\nto = "/mnt/usb"', "does not read [backup] to, which is for `atoll backup`"),
-        (SERVE + '[peer]\ntls = "auto"', "did you mean tls in [serve]?"),
-        ("encrypt = true\n" + SERVE, "does not read encrypt"),
+        (SERVE + '[peer]\ndata = "other"\ntls = "auto"', "did you mean tls in [serve]?"),
+        ("encrypt = true\n" + SERVE + 'encryption-key-file = "k"', "does not read encrypt"),
+        ("encrypt = false\n" + SERVE, "does not read encrypt"),
     ],
 )
 def test_settings_of_other_commands_are_named(serve: Server, text: str, said: str) -> None:
@@ -269,16 +273,45 @@ def test_settings_of_other_commands_are_named(serve: Server, text: str, said: st
     ("variable", "said"),
     [
         ("ATOLL_ENCRYPTION_KEYFILE", "did you mean ATOLL_ENCRYPTION_KEY_FILE?"),
-        ("atoll_zone", "did you mean ATOLL_ZONE?"),
+        ("ATOLL_ENCRIPTION_KEY", "did you mean ATOLL_ENCRYPTION_KEY?"),
+        ("atoll_encryption_key_file", "did you mean ATOLL_ENCRYPTION_KEY_FILE?"),
+        ("ATOLL_MASTER_KEY", "remove it"),
+        ("ATOLL_TLS_CERT_FILE", "is not read"),
+        ("ATOLL_TLS_CRT", "did you mean ATOLL_TLS_CERT?"),
+        ("ATOLL_EVICTAFTER", "did you mean ATOLL_EVICT_AFTER?"),
         ("ATOLL_SECURE", "did you mean ATOLL_INSECURE, with the opposite value?"),
     ],
 )
-def test_a_misspelt_variable_is_named(
+def test_a_variable_that_is_meant_for_the_server_is_refused_by_it_and_by_setup(
     serve: Server, monkeypatch: pytest.MonkeyPatch, variable: str, said: str
 ) -> None:
-    monkeypatch.setenv(variable, "true")
+    serve.add_member()
+    monkeypatch.setenv(variable, "hush")
+    refused = serve(SERVE)
+    assert refused.code == 2 and said in refused.err and "hush" not in refused.err
+    with pytest.raises(click.UsageError, match=re.escape(said)):
+        check_files(serve.atoll.home / "atoll.toml", f"{variable}='hush'\n")
+
+
+def test_variables_of_other_programs_stop_no_server(serve: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    for service in ("ATOLL", "ATOLL_TLS", "ATOLL_ENCRYPTION", "ATOLL_S_3"):
+        monkeypatch.setenv(f"{service}_SERVICE_HOST", "127.0.0.1")
+        monkeypatch.setenv(f"{service}_SERVICE_PORT_S3", "7400")
+        monkeypatch.setenv(f"{service}_PORT_7400_TCP_ADDR", "127.0.0.1")
+    monkeypatch.setenv("ATOLL_S_3_PORT", "tcp://127.0.0.1:7400")
+    ran = serve(SERVE)
+    assert (ran.code, ran.err) == (0, "")
+    others = {
+        "atoll_zone": "a",
+        "ATOLL_HOSTS": "a",
+        "ATOLL_ENCRYPTION_KEY_OLD": "1",
+        "ATOLL_ENCRYPTION_KEY": "2",
+    }
+    for variable, value in others.items():
+        monkeypatch.setenv(variable, value)
     warned = serve(SERVE)
-    assert warned.code == 0 and said in warned.err
+    assert warned.code == 0 and "did you mean ATOLL_ZONE?" in warned.err
+    check_files(serve.atoll.home / "atoll.toml", "\n".join(map("=".join, others.items())))
 
 
 def test_no_variable_is_suggested_for_an_option_that_has_none(

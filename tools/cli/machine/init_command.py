@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from tools.cli.machine.mistakes import warn_of_unread_settings
+from tools.cli.machine.mistakes import check_unread_settings
 from tools.cli.machine.peer_command import Choice, Sectioned, peer_options
 from tools.clikit.common_options import Folder
 from tools.clikit.output import clean, write
@@ -43,6 +43,6 @@ def init(secrets: Path, others: tuple[Path, ...], **given: Any) -> None:
         "replace": None,
         "cluster_key_file": None,
     }  # variables for peers must not change these
-    warn_of_unread_settings()
+    check_unread_settings()
     decided = Choice(given, ()).config()
     write(clean(import_module("peer.runtime.bootstrap").found_once(decided, secrets, others)))

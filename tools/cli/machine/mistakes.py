@@ -1,18 +1,17 @@
-"""Mistakes in the settings of a server. A new server refuses them. One that has data warns and starts, because an
-earlier version may have run with them."""
+"""Finds the settings that a server would ignore or misread, apart from the mistakes that `refuse_mistakes` finds."""
 
 from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 import click
 
 from peer.runtime import settings
 from tools.clikit.common_options import current, warn
-from tools.clikit.config_file import closest, option_keys, unread_by_server
+from tools.clikit.config_file import ConfigFile, Unread, closest, option_keys, unread_by_server
 
 _NOT_A_NAME = {
     # A comma; a separator at the end, before the next path's /, ~/ or ./; or a quote or bracket at the start.
@@ -23,6 +22,12 @@ _NOT_A_NAME = {
     r"\*|^\$": "has a * or a variable, which only a shell expands; write the names out",
 }
 """What a part of a path looks like if it was not meant as the name of a directory, and the advice."""
+_PROTECTIONS = (r"(?i)encrypt|master.?key", r"(?i)(\b|_)(tls|ssl)(.?(ce?rt|key|enable)|$)")
+"""They match the names of settings for encryption at rest, and for TLS."""
+_MASTER_KEY = "ATOLL_ENCRYPTION_KEY"
+_OFF = ("0", "false", "no", "off")
+_SERVICE_LINK = r"\w+_(SERVICE_(HOST|PORT\w*)|PORT_\d+_\w+)=.*|\w+_PORT=\w+://.*"
+"""The variables that Kubernetes and Docker set for a service whose name begins with `atoll`."""
 
 
 def directory_mistake(path: Path) -> str:
@@ -40,28 +45,71 @@ def refuse_wrong_directories(paths: Iterable[Path]) -> None:
             raise click.UsageError(mistake)
 
 
-def refuse_or_warn(mistakes: list[str], *, has_data: bool) -> None:
-    if mistakes and not has_data:
-        raise click.UsageError("\n".join(mistakes))
-    warn(mistakes)
+def check_unread_settings() -> None:
+    """`refuse_unread` for the running command."""
+    context = click.get_current_context()
+    given = [name for name, value in context.params.items() if value]
+    refuse_unread(context.command, context.find_root().command, current().config, os.environ, given)
 
 
-def warn_of_unread_settings() -> None:
-    """Name the keys and variables that look meant for the running command, which does not read them."""
-    context, config = click.get_current_context(), current().config
-    name, root = str(context.info_name), context.find_root().command
-    unread = unread_by_server(config, name, context.command, root) if config else []
-    warn([*unread, *_misnamed_variables(context.command, root)])
+def refuse_unread(
+    server: click.Command,
+    root: click.Command,
+    config: ConfigFile | None,
+    environment: Mapping[str, str],
+    given: Iterable[str],
+) -> None:
+    """Raise UsageError if a key or variable is clearly meant for the server, which does not read it. `given` are the
+    names of the options that it does get.
+
+    Other programs share the environment, and other commands the file. So what merely resembles an option is only named,
+    unless the server would run without the encryption or TLS that it asks for.
+    """
+    names = [*given, *(["encryption"] if environment.get(_MASTER_KEY) else [])]
+    lacking = [topic for topic in _PROTECTIONS if not any(re.search(topic, name) for name in names)]
+    unread = list(unread_by_server(config, str(server.name), server, root)) if config else []
+    refused = []
+    for variable, near in _unread_variables(server, root, environment):
+        message = f"the variable {variable} is not read; {_advice(near, server)}"
+        if variable.replace("_", "") == f"ATOLL{near}".replace("_", ""):
+            refused.append(message)
+        else:
+            unread.append(Unread(message, f"{variable} {near}".strip(), environment[variable]))
+    for setting in unread:
+        if setting.value.lower() not in _OFF and any(re.search(topic, setting.name) for topic in lacking):
+            refused.append(setting.message)
+    if refused:
+        raise click.UsageError("\n".join(refused))
+    warn(setting.message for setting in unread)
 
 
-def _misnamed_variables(command: click.Command, root: click.Command) -> Iterator[str]:
-    meant = {key.upper(): str(option.envvar) for key, option in option_keys(command).items() if option.envvar}
-    secrets = (*settings.SECRETS.values(), "ATOLL_ENCRYPTION_KEY")
-    meant |= {variable.removeprefix("ATOLL_"): variable for variable in secrets}
+def _variables_of(server: click.Command) -> dict[str, str]:
+    """The variable for each name of an option, in capitals. Both names of a switch have the same one."""
+    variables = {
+        key.upper(): str(option.envvar) for key, option in option_keys(server).items() if option.envvar
+    }
+    return variables | {
+        name.removeprefix("ATOLL_"): name for name in (*settings.SECRETS.values(), _MASTER_KEY)
+    }
+
+
+def _unread_variables(
+    server: click.Command, root: click.Command, environment: Mapping[str, str]
+) -> Iterator[tuple[str, str]]:
+    """Each variable that resembles a setting, with the closest name in `_variables_of`, or ""."""
+    meant = _variables_of(server)
     read = {*meant.values(), "ATOLL_SECRET_KEY", *(option.envvar for option in root.params)}
-    for variable in sorted(os.environ.keys() - read):
+    for variable, value in sorted(environment.items()):
+        if variable in read or not value or re.fullmatch(_SERVICE_LINK, f"{variable}={value}"):
+            continue
         prefix, _, name = variable.upper().replace("-", "_").partition("_")
-        if prefix == "ATOLL" and os.environ[variable] and (near := closest([name], meant, 0.8)):
-            is_opposite = meant[near] != f"ATOLL_{near}"
-            advice = ", with the opposite value" if is_opposite else ""
-            yield f"the variable {variable} is not read; did you mean {meant[near]}{advice}?"
+        near = closest([name], meant, 0.8) if prefix == "ATOLL" else ""
+        if near or (prefix == "ATOLL" and any(re.search(topic, name) for topic in _PROTECTIONS)):
+            yield variable, near
+
+
+def _advice(near: str, server: click.Command) -> str:
+    if not near:
+        return f"remove it, and look up the option in `atoll {server.name} --help`"
+    variable = _variables_of(server)[near]
+    return f"did you mean {variable}{'' if variable == f'ATOLL_{near}' else ', with the opposite value'}?"

@@ -17,7 +17,7 @@ from peer.base.imports import import_server
 from peer.base.system import exists, is_file
 from peer.runtime import settings
 from peer.runtime.option import Option
-from tools.cli.machine.mistakes import refuse_or_warn, refuse_wrong_directories, warn_of_unread_settings
+from tools.cli.machine.mistakes import check_unread_settings, refuse_wrong_directories
 from tools.clikit.common_options import Folder, current, lists, read_secret, to_be_set, warn
 from tools.clikit.exits import USAGE
 from tools.clikit.output import Column, emit, note
@@ -122,7 +122,7 @@ def peer(print_config: bool, more_seeds: tuple[str, ...], **options: Any) -> int
     Another peer for a cluster:        atoll peer --data DIR --join HOST:PEERPORT --cluster-key-file F
     Start a peer again:                atoll peer --data DIR
     """
-    warn_of_unread_settings()
+    check_unread_settings()
     choice = Choice(options, more_seeds)
     if print_config:
         choice.show()
@@ -205,11 +205,8 @@ class Choice:
     def __init__(self, options: dict[str, Any], more_seeds: tuple[str, ...]) -> None:
         """The arguments are those of `Given`. Also reads the stored settings."""
         if options["data"] is None:
-            refuse_or_warn(current().mistakes, has_data=False)
             raise click.UsageError("give the peer's directory: --data DIR")
         refuse_wrong_directories([options["data"]])
-        if current().mistakes:
-            refuse_or_warn(current().mistakes, has_data=settings.is_initialised(options["data"]))
         now = Given(options, more_seeds)
         given, self.sources = now.values, now.sources
         kept = settings.remembered(given["data"])

@@ -21,16 +21,11 @@ from peer.machine.settings import MachineConfig, parse_code
 from peer.runtime import settings
 from tools.cli.apply.command import apply_at_start, startup_spec
 from tools.cli.machine import braces
-from tools.cli.machine.mistakes import (
-    directory_mistake,
-    refuse_or_warn,
-    refuse_wrong_directories,
-    warn_of_unread_settings,
-)
+from tools.cli.machine.mistakes import check_unread_settings, directory_mistake, refuse_wrong_directories
 from tools.cli.machine.peer_command import Given, Sectioned, peer_options
 from tools.cli.root import cli
-from tools.clikit.common_options import Folder, confirms, current
-from tools.clikit.config_file import defaults_for, mistakes_in, read_config
+from tools.clikit.common_options import Folder, confirms, current, warn
+from tools.clikit.config_file import defaults_for, read_config, refuse_mistakes
 from tools.clikit.local_peer import local_client
 from tools.clikit.rules import excludes
 from tools.clikit.user_files import with_home
@@ -168,15 +163,20 @@ def _absolute(*paths: Path) -> tuple[Path, ...]:
 
 
 def _checked(paths: tuple[Path, ...], rows: Path | None, state: Path | None) -> tuple[Path, ...]:
-    """Refuse the mistakes in the settings, or warn of them. Returns the directories that are not mistakes themselves."""
+    """Refuse the mistakes in the settings, and return the directories to serve.
+
+    A server with data only leaves out an odd directory that does not exist, because that may be a disk that has died.
+    """
+    check_unread_settings()
     wrong = {path: mistake for path in (*paths, rows) if path and (mistake := directory_mistake(path))}
     usable = tuple(path for path in paths if path not in wrong)
-    if mistakes := [*current().mistakes, *wrong.values()]:
+    if wrong:
         # The state knows of members whose disks are not mounted yet.
         has_state = state is not None and os.path.exists(state / "disks.json")
         has_served = has_state or any(map(_may_hold_a_peer, usable))
-        refuse_or_warn(mistakes, has_data=bool(usable) and has_served)
-    warn_of_unread_settings()
+        if not (usable and has_served):
+            raise click.UsageError("\n".join(wrong.values()))
+        warn(wrong.values())
     return usable
 
 
@@ -220,7 +220,7 @@ def _listed_in(file: Path) -> tuple[Path, ...]:
     """The directories that a config file names now."""
     try:
         config = read_config(file)
-        refuse_or_warn(mistakes_in(config, ["serve"], serve, cli), has_data=True)
+        refuse_mistakes(config, ["serve"], serve, cli)
         listed = defaults_for(config, ["serve"], serve).get("data", ())
         if not listed or "" in listed:
             raise click.UsageError(f"--config {file}: `data` lacks a directory")

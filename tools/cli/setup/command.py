@@ -18,14 +18,14 @@ import click
 from peer.backup.target.ciphers import for_identities
 from peer.base.addresses import is_loopback
 from peer.errors import AtollError, Conflict, Denied, Invalid
-from tools.cli.machine.mistakes import refuse_or_warn, refuse_wrong_directories
+from tools.cli.machine.mistakes import refuse_wrong_directories
 from tools.cli.setup import checks, firewall, system
 from tools.cli.setup import kit as kits
 from tools.cli.setup.facts import observe
 from tools.cli.setup.host import Host, machine_addresses, observe_host
 from tools.cli.setup.kit import INVITATION, MASTER, ROOT, Kit, read_input
 from tools.cli.setup.messages import INVITE_COMMAND, RESTORE_REFUSED
-from tools.cli.setup.options import KEY_COMMAND, SHARED, SMTP_PASSWORD, mistakes_in_file
+from tools.cli.setup.options import KEY_COMMAND, SHARED, SMTP_PASSWORD, check_files
 from tools.cli.setup.plan import Answers, SetupPlan
 from tools.cli.setup.plan_answers import apply_answers
 from tools.cli.setup.questions import RETRY_HINT, Questions, receivers
@@ -142,9 +142,8 @@ def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers,
 
 def _checked_host(directories: tuple[Path, ...]) -> Host:
     """Read the machine, and refuse the settings that the service would refuse at its start."""
-    mistakes = mistakes_in_file(system.ETC / "atoll.toml")
+    check_files(system.ETC / "atoll.toml", system.read_if_exists(system.ETC / "environment") or "")
     host = observe_host(directories)
-    refuse_or_warn(mistakes, has_data=host.is_installed)
     refuse_wrong_directories(host.disks)
     return host
 

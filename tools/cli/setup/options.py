@@ -18,10 +18,11 @@ from typing import Any
 
 from peer.errors import Invalid
 from peer.runtime.settings import OPTIONS, PeerConfig
+from tools.cli.machine.mistakes import refuse_unread
 from tools.cli.machine.serve_command import serve
-from tools.cli.root import cli
+from tools.cli.root import adopt, cli
 from tools.cli.setup.kit import CLUSTER, MASTER, toml_assignment
-from tools.clikit.config_file import defaults_for, mistakes_in, option_keys, read_config
+from tools.clikit.config_file import defaults_for, option_keys, read_config, refuse_mistakes
 
 Options = dict[str, Any]
 SMTP_PASSWORD, KEY_COMMAND = "smtp-password", "encryption-key-command"
@@ -65,23 +66,33 @@ def from_file(path: Path) -> Options:
     return {name.replace("_", "-"): value for name, value in values.items()}
 
 
-def mistakes_in_file(path: Path) -> list[str]:
-    return mistakes_in(read_config(path), ["serve"], serve, cli) if path.exists() else []
+def check_files(path: Path, environment: str) -> None:
+    """Raise UsageError if the service would refuse atoll.toml, or the text of its environment file."""
+    config, server = read_config(path) if path.exists() else None, adopt(serve)
+    if config is not None:
+        refuse_mistakes(config, ["serve"], server, cli)
+    names = [name.replace("-", "_") for name in from_file(path) | from_environment(environment)]
+    given = option_keys(server).keys() & names
+    refuse_unread(server, cli, config, _variables_in(environment), given)
 
 
 def from_environment(text: str) -> Options:
     """Parse the ATOLL_* variables in the text of a systemd environment file."""
     options: Options = {}
-    assignment = (
-        r"""(?m)^\s*ATOLL_(\w+)\s*=[ \t]*("(?:\\.|[^"])*"|'[^']*'|.*)"""  # the value is "x", 'x' or x
-    )
-    for variable, raw_value in re.findall(assignment, text):
-        name = variable.lower().replace("_", "-")
-        is_quoted = re.fullmatch(r"""(?s)(["']).*\1""", raw_value)
-        value = "".join(shlex.split(raw_value)) if is_quoted else raw_value.strip()
-        if value:
+    for variable, value in _variables_in(text).items():
+        if variable.startswith("ATOLL_") and value:
+            name = variable.removeprefix("ATOLL_").lower().replace("_", "-")
             options[name] = value.split(":") if name == "data" else value
     return options
+
+
+def _variables_in(text: str) -> dict[str, str]:
+    variables = {}
+    assignment = r"""(?mi)^\s*(ATOLL_\w+)\s*=[ \t]*("(?:\\.|[^"])*"|'[^']*'|.*)"""  # the value is "x", 'x' or x
+    for variable, raw_value in re.findall(assignment, text):
+        is_quoted = re.fullmatch(r"""(?s)(["']).*\1""", raw_value)
+        variables[variable] = "".join(shlex.split(raw_value)) if is_quoted else raw_value.strip()
+    return variables
 
 
 def from_disk(remembered: Mapping[str, Any]) -> Options:
