@@ -42,11 +42,3 @@ def code_problem(config: PeerConfig, code: str, disk_count: int) -> str:
         except Invalid as error:
             return str(error)
     return ""
-
-
-def ignored_code_warning(code: str, cluster_code: str) -> str:
-    """Return a warning if `--code` differs from the code of the existing cluster, which is "" for plain copies."""
-    if not code or code == (cluster_code or OFF) or (code == AUTO and cluster_code):
-        return ""
-    actual = f"has the erasure code {cluster_code}" if cluster_code else "keeps copies"
-    return f"the cluster {actual}, and --code counts only at its founding; to change that: `atoll ring set-code {code}`"

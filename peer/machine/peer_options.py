@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Any
 
 from peer.machine.disk_scan import DiskScan
-from peer.machine.first_epoch import ignored_code_warning
 from peer.machine.mounts import Location
 from peer.machine.network_identity import NetworkIdentity
 from peer.machine.numbering import PeerNumbering
@@ -21,12 +20,13 @@ from peer.machine.roster import RosterEntry
 from peer.machine.roster_check import MIN_SIZE_RATIO, RosterCheck
 from peer.machine.settings import MachineConfig
 from peer.machine.zone import choose_zone
+from peer.runtime import founding
 from peer.runtime.advertise import Readdressed
 from peer.runtime.settings import DEFAULT_PORT, PeerConfig, merged
 
 SHARED = (
     "host", "advertise", "tls", "tls_cert", "tls_key", "insecure", "domain", "site_domain", "public_url",
-    "trusted_proxies", "metrics_public",
+    "trusted_proxies",
 )  # fmt: skip
 """The options that must be the same for all peers, because they serve clients on the same ports."""
 _PORT_OPTIONS = ("s3_port", "api_port", "peer_port")
@@ -128,6 +128,7 @@ class PeerOptions:
             **dict(zip(_PORT_OPTIONS, self.ports, strict=True)),
         }
         overrides |= {"zone": self.zone, "join": self._machine.join, "replace": ""}
+        overrides["founding"] = founding.given_in(self._machine.given, self._machine.code)
         return merged(given=overrides, kept=stored)
 
     def _member_to_replace(self, path: Path) -> str:
@@ -144,12 +145,7 @@ class PeerOptions:
         return sum(_file_system(other).pool == _file_system(scan).pool for other in self._served.values())
 
     def warnings(self) -> Iterator[str]:
-        """Warn where the ring has another erasure code, zone or capacity than the machine would choose."""
-        # `scan.known` is the ring as that member last saw it.
-        rings = (scan.known for scan in self._served.values() if scan.member and scan.known.cluster_id)
-        ring = next(rings, None)
-        if ring is not None and (warning := ignored_code_warning(self._machine.code, ring.code)):
-            yield warning
+        """Warn where the ring has another zone or capacity than the machine would choose."""
         for path, scan in self._served.items():
             command = f"atoll node set {shlex.quote(scan.name)}"
             yield from self._zone_warning(path, scan, command)

@@ -145,6 +145,8 @@ class MasterKeys(TypedDict, total=False):
     """Why the keys could not be read."""
     checked: NotRequired[str]
     """`BucketKeys.checked`."""
+    obstacle: NotRequired[str]
+    """Why new buckets are not encrypted, although this peer has a master key and nobody has turned that off."""
 
 
 class Backlog(TypedDict):

@@ -11,6 +11,7 @@ option          the kinds of options, and how sizes and times are written
 
 Before and during a start:
 preflight       refuses options and ports that cannot work
+founding        refuses a change of the options that only create a cluster
 selftest        tests the installed packages
 examine         checks a machine and a data directory without a start: `atoll doctor`
 duplicate       refuses to start a copy of a running peer's directory

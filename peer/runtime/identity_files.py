@@ -5,11 +5,12 @@ from __future__ import annotations
 
 import logging
 import os
+import sys
 
 from peer.base.rootkey import ROOT_OFF
 from peer.base.system import exists
 from peer.errors import StartupError
-from peer.runtime import advertise
+from peer.runtime import advertise, founding
 from peer.runtime.settings import PEER_FILE, PeerConfig
 from peer.storage.datadir import CLUSTER_FILE, KEY_BYTES, KEY_FILE, ROOT_FILE, DataDir, read_cluster_keys
 from ring.epoch import Epoch
@@ -60,27 +61,17 @@ def cluster_keys(config: PeerConfig, directory: DataDir) -> list[bytes]:
 
 def write_files(directory: DataDir, config: PeerConfig, me: str, epoch: Epoch) -> None:
     """Write the member id `me` and the options for a restart to DIR/peer.json. With `--found`, if DIR/root.json is
-    missing, also write the root key there, and print it with its secret to standard output."""
+    missing, also write the root key there, and print it; its secret only to a terminal."""
     if directory.read_json(ROOT_FILE) is None and config.found and epoch.root_access_key:
         write_root_key(directory, epoch)
+        secret = f"  secret key  {epoch.root_secret_key}\n" if sys.stdout.isatty() else ""
         print(
             f"founded cluster {epoch.cluster_id}\n  access key  {epoch.root_access_key}\n"
-            f"  secret key  {epoch.root_secret_key}\n  kept in     {directory.path / ROOT_FILE}",
+            f"{secret}  kept in     {directory.path / ROOT_FILE}",
             flush=True,
         )
     follow_root_key(directory, epoch)
     write_options(directory, config, me)
-
-
-def warn_of_ignored_root_key(config: PeerConfig, epoch: Epoch) -> None:
-    """Users of MinIO expect that another key in the options replaces the old one."""
-    given = config.root_access_key, config.root_secret_key
-    if config.root_access_key and given != (epoch.root_access_key, epoch.root_secret_key):
-        log.warning(
-            "the given root key (ATOLL_ROOT_ACCESS_KEY, ATOLL_ROOT_SECRET_KEY, or their options) is not this cluster's,"
-            " and is ignored: it only sets the key of a new cluster. To replace the cluster's key, run"
-            " `atoll key root --replace`. Then update or remove these settings"
-        )
 
 
 def write_root_key(directory: DataDir, epoch: Epoch) -> None:
@@ -105,5 +96,8 @@ def _root_file(epoch: Epoch) -> dict[str, str]:
 
 def write_options(directory: DataDir, config: PeerConfig, me: str) -> None:
     """Write DIR/peer.json. It comes last, because it shows that the peer has entered a ring."""
-    own = advertise.own_address_entry(config, directory.read_json(PEER_FILE))
-    directory.write_json(PEER_FILE, config.to_json() | {"id": me} | own)
+    before = directory.read_json(PEER_FILE)
+    own = advertise.own_address_entry(config, before)
+    directory.write_json(
+        PEER_FILE, config.to_json() | {"id": me} | own | founding.entry(config.founding, before)
+    )

@@ -14,9 +14,14 @@ from collections.abc import Sequence
 from typing import Final
 
 from peer.accounts.mail.hook import environment
+from peer.backup.records import Backup, BackupTable
+from peer.base.words import names
 from peer.errors import AtollError, Invalid, StartupError
 from peer.objects.encryption.masters import Masters, masters_in, read_masters
-from peer.runtime.settings import PeerConfig, is_initialised
+from peer.replication.replica import Replica
+from peer.runtime.settings import PeerConfig, remembered
+from peer.status.cluster import ClusterView
+from ring.levels import ENCRYPTION_LEVEL
 
 log = logging.getLogger(__name__)
 
@@ -28,14 +33,16 @@ COMMAND_EVERY_S: Final = 300.0
 
 
 def check(config: PeerConfig) -> None:
-    """Raise StartupError if the key file is inside the data directory, or if a new peer cannot read its keys."""
+    """Raise StartupError if the key file is inside the data directory, or if keys that are new to this peer cannot be
+    read. It would otherwise go on storing plain text."""
     file = config.encryption_key_file
     if file is not None and file.resolve().is_relative_to(config.data.resolve()):
         raise StartupError(
             f"--encryption-key-file {file} lies in the data directory {config.data}: whoever gets that disk could read"
             " everything; keep the key elsewhere, best on another medium"
         )
-    if not is_initialised(config.data):
+    before = remembered(config.data)
+    if not (before.get("encryption_key_file") or before.get("encryption_key_command")):
         try:
             _read(config)
         except AtollError as error:
@@ -60,6 +67,32 @@ def masters_of(config: PeerConfig) -> Masters:
     except AtollError as error:
         log.warning("this peer starts without master keys: %s", error)
         return Masters((), source, every_s=every_s, problem=str(error))
+
+
+async def find_obstacle(replica: Replica, cluster: ClusterView, master: str) -> str:
+    """`BucketKeys.find_obstacle`."""
+    if replica.epoch.format_level < ENCRYPTION_LEVEL:
+        return "the cluster's format is too old; run `atoll ring upgrade`"
+    if obstacle := backup_obstacle(await BackupTable(replica).all()):
+        return obstacle
+    reports = await cluster.poll_reports(force=True)
+    lacking = [
+        member.name
+        for member in replica.epoch.members
+        if master not in (reports.get(member.id, {}).get("encryption") or {}).get("masters", ())
+    ]
+    return f"start {names(lacking)} with the master key {master} (--encryption-key-file)" if lacking else ""
+
+
+def backup_obstacle(backups: Sequence[Backup]) -> str:
+    """A backup that lists its buckets would not copy new ones anyway."""
+    plain = [backup.name for backup in backups if not (backup.recipient or backup.buckets)]
+    if not plain:
+        return ""
+    return (
+        f"the plain backup {plain[0]} would leave them out. Add an encrypted one (`atoll backup add --encrypt-to`), and"
+        " run `atoll encryption on`. To keep them plain, run `atoll encryption off`"
+    )
 
 
 def _read(config: PeerConfig) -> list[bytes]:

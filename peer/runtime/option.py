@@ -11,6 +11,7 @@ from peer.errors import Invalid
 
 T = TypeVar("T")
 AUTO = "auto"
+_NO_FILES = ("off", "on", "none", "no", "yes", "false", "true", "stdout")
 
 
 class Option(NamedTuple):
@@ -52,20 +53,16 @@ class Option(NamedTuple):
             return [f"{typed}: a number alone means seconds; for days give {given}d"]
         if is_small_number and self.flag == "--capacity":
             return [f"{typed}: a number alone means bytes; give a unit, as in {given}GB"]
-        if self.metavar == "FILE" and given.lower() in (
-            "off",
-            "on",
-            "none",
-            "no",
-            "yes",
-            "false",
-            "true",
-            "stdout",
-        ):
-            return [f"{typed}: this names a file; to go without one, leave the option out"]
-        if self.metavar in ("NAME", "ZONE") and re.search(r"[$%][{(A-Za-z]", given):
-            return [f"{typed}: variables are not expanded; write the name out"]
         return []
+
+    def refuse_misreading(self, given: str) -> None:
+        """Raise Invalid for a word that would become a file's name, or a variable that would become a name. Machines
+        whose zones all read `$HOSTNAME` count as one, which could get all copies of an object."""
+        typed = f"{self.flag} {given}"
+        if self.metavar == "FILE" and given.lower() in _NO_FILES:
+            raise Invalid(f"{typed}: this names a file; to go without one, leave the option out")
+        if self.metavar in ("NAME", "ZONE") and re.search(r"[$%][{(A-Za-z]", given):
+            raise Invalid(f"{typed}: variables are not expanded; write the name out")
 
 
 def declare(default: T, option: Option, *, in_repr: bool = True) -> T:
@@ -76,8 +73,8 @@ def text(flag: str, metavar: str, help: str, default: str = "", *, remembered: b
     return declare(default, Option(flag, metavar, help, default=default, remembered=remembered))
 
 
-def choice(flag: str, help: str, default: str, choices: tuple[str, ...]) -> str:
-    return declare(default, Option(flag, "", help, default=default, choices=choices))
+def choice(flag: str, help: str, default: str, choices: tuple[str, ...], *, remembered: bool = True) -> str:
+    return declare(default, Option(flag, "", help, default=default, choices=choices, remembered=remembered))
 
 
 def switch(flag: str, help: str, *, remembered: bool = True) -> bool:
@@ -103,8 +100,10 @@ def count(flag: str, help: str, default: int, *bounds: int, remembered: bool = T
     return declare(default, Option(flag, "N", help, int, str(default), spelled, remembered=remembered))
 
 
-def time(flag: str, help: str, default: str, least: str, most: str) -> float:
-    return declare(parse_time(default), Option(flag, "TIME", help, float, default, (least, most)))
+def time(flag: str, help: str, default: str, least: str, most: str, *, remembered: bool = True) -> float:
+    return declare(
+        parse_time(default), Option(flag, "TIME", help, float, default, (least, most), remembered=remembered)
+    )
 
 
 def time_or_auto(flag: str, help: str, least: str, most: str) -> float | None:

@@ -28,17 +28,17 @@ from peer.replication.agreement.identity import Amnesia
 from peer.replication.env import durable
 from peer.replication.healing.departure import Removed
 from peer.replication.ownrows import OwnRows
-from peer.runtime import advertise, join, rejoin, summary, tls_options
+from peer.runtime import advertise, founding, join, masterkeys, rejoin, summary, tls_options
 from peer.runtime.assembly import Assembly
 from peer.runtime.chunk_trial import try_chunks
 from peer.runtime.cluster_file import joined_at
 from peer.runtime.drain import close_ports, drain, drain_before_removal
 from peer.runtime.duplicate import Search
 from peer.runtime.housekeeping import do_housekeeping
-from peer.runtime.identity_files import warn_of_ignored_root_key, write_files, write_root_key
+from peer.runtime.identity_files import write_files, write_root_key
 from peer.runtime.resignation import Resignation
 from peer.runtime.segment_check import in_thread, open_segments
-from peer.runtime.settings import PeerConfig, is_initialised
+from peer.runtime.settings import PEER_FILE, PeerConfig, is_initialised
 from peer.runtime.twin import Twin
 from peer.runtime.watermark_keeper import WatermarkKeeper
 from peer.status.local.about import activity, watched
@@ -98,6 +98,7 @@ class Peer:
         self._watermark = WatermarkKeeper(self._parts, directory, config.erase_after_s)
         self.me = self._parts.me
         self._parts.cluster_keys.on_change = self._use_keys
+        self._parts.keys.find_obstacle = partial(masterkeys.find_obstacle, self._replica, self._parts.cluster)
 
     def waits_for(self) -> list[str]:
         """A list with the first thing that this peer waits for before it can serve, in words; empty if it serves."""
@@ -129,6 +130,9 @@ class Peer:
         await parts.listener.start(config.host, config.peer_port)
         newest = None if before is None else await self._check_membership(before)
         await self._enter_ring()
+        stored = self._directory.read_json(PEER_FILE)
+        for warning in founding.check(config.founding, stored, newest or self._replica.epoch):
+            log.warning("%s", warning)
         await self._replica.begin()
         await self._watermark.begin()
         if newest is not None and _keys_of(newest) != _keys_of(self._replica.epoch):
@@ -147,7 +151,6 @@ class Peer:
         write_files(self._directory, config, self.me, self._replica.epoch)
         if parts.api_port is not None and self._directory.read_json(ROOT_FILE) is None:
             write_root_key(self._directory, self._replica.epoch)  # every disk of `atoll serve` has it
-        warn_of_ignored_root_key(config, self._replica.epoch)
         parts.keys.check_own_copy(OwnRows(self._replica, parts.rows))
         await parts.timekeeper.compare()  # before the first certificate and the first stamp
         self._secure()

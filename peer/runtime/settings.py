@@ -2,7 +2,7 @@
 
 `atoll peer` (tools/cli/machine/peer_command.py) makes a PeerConfig and passes it to `peer.runtime.run.run_peer`. The running
 peer writes its options to DIR/peer.json (`PeerConfig.to_json`), and `remembered` reads them for a restart. So a restart
-needs no option but the directory.
+needs no option but the directory. Options that let strangers in, or delete early, count only while they are given.
 
 Each field of PeerConfig declares its option (`peer.runtime.option`). The flag, its variable, its key in a configuration
 file, the check of its bounds or choices and its row in docs/settings.md follow from that. Other rules are in `_problems`.
@@ -115,6 +115,8 @@ class PeerConfig:
     root_secret_key: str = option.secret(
         "ATOLL_ROOT_SECRET_KEY", "--root-secret-key-file", "File with the root's secret key; `-` reads stdin."
     )
+    founding: tuple[tuple[str, str], ...] = field(default=(), repr=False, compare=False)
+    """No option: what the operator gave of the above and of `--code`, rather than their defaults (`founding.given_in`)."""
     first_user: str = option.text(
         "--first-user", "NAME", "Create this operator if the cluster has none.", remembered=False
     )
@@ -150,7 +152,9 @@ class PeerConfig:
     )
     insecure: bool = option.switch("--insecure/--secure", "Allow plain HTTP from other machines.")
     metrics_public: bool = option.switch(
-        "--metrics-public/--metrics-private", "Serve /metrics without credentials.  [private]"
+        "--metrics-public/--metrics-private",
+        "Serve /metrics without credentials.  [private]",
+        remembered=False,
     )
     log_level: str = option.choice("--log-level", "", "info", LOG_LEVELS)
     log_format: str = option.choice(
@@ -203,7 +207,12 @@ class PeerConfig:
     )
     """Also the pause between two searches for expired records of accounts."""
     lifecycle_day_s: float = option.time(
-        "--lifecycle-day", "The length of a day in lifecycle rules; shorter for tests.", "24h", "100ms", "24h"
+        "--lifecycle-day",
+        "The length of a day in lifecycle rules; shorter for tests.",
+        "24h",
+        "100ms",
+        "24h",
+        remembered=False,
     )
 
     session_idle_s: float = option.time(
@@ -243,6 +252,7 @@ class PeerConfig:
         "Who can create an account: only operators, anyone who confirms an e-mail, or anyone.",
         "off",
         REGISTRATION,
+        remembered=False,
     )
     registration_domains: str = option.text(
         "--registration-domains", "DOMAIN...", "Only e-mail addresses in these domains, separated by commas."
@@ -309,7 +319,9 @@ _FORMER_DEFAULTS = {"scrub_every_s": 86_400.0, "scrub_bytes_per_s": 20 << 20}
 """Up to 0.8.0 a peer wrote these to DIR/peer.json although nobody had chosen them, and no key _DEFAULTS."""
 _FORMER_EVICT_AFTER_S = 900.0
 """The same up to 0.25.0, with _DEFAULTS 2."""
-OPTIONS: dict[str, Option] = {item.name: item.metadata[Option] for item in fields(PeerConfig)}
+OPTIONS: dict[str, Option] = {
+    item.name: item.metadata[Option] for item in fields(PeerConfig) if item.metadata
+}
 _KINDS = {name: declared.kind for name, declared in OPTIONS.items() if declared.remembered}
 REMEMBERED = frozenset(_KINDS)
 """The fields that a restart takes from DIR/peer.json, unless new options replace them."""

@@ -322,6 +322,11 @@ class ClusterView:
         notes = room.unused_space_notes(snapshot.epoch, room.free_bytes(snapshot.epoch, last_reports))
         if closed := restores.closed_names(snapshot):
             notes.append({"code": "buckets_closed", "message": f"Closed until they are restored: {closed}."})
+        keys = [snapshot.info(member.id).get("encryption") or {} for member in snapshot.answering]
+        if obstacle := max((one.get("obstacle", "") for one in keys), default=""):
+            notes.append(
+                {"code": "encryption_waits", "message": f"New buckets are not encrypted: {obstacle}."}
+            )
         if not (buckets := self.widened_deny_buckets()):
             return notes
         message = (

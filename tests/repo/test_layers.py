@@ -213,6 +213,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.base.addresses",
         "peer.base.imports",
         "peer.base.system",
+        "peer.runtime.founding",
         "peer.runtime.option",
         "peer.runtime.settings",
         "peer.errors",

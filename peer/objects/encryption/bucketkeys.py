@@ -125,6 +125,10 @@ class BucketKeys:
         """`backfill.checked_mark`, which upkeep sets; "" while plain versions may be left."""
         self.founding = False
         """Whether the cluster was created with master keys, so that its first policy encrypts new buckets."""
+        self.find_obstacle: Callable[[str], Awaitable[str]] | None = None
+        """Says why new buckets cannot be encrypted under this master key (in hex) unasked, or "". A peer sets it."""
+        self._obstacle = ""
+        self._has_policy = False
         self._replica = replica
         self._registers = replica.registers
         self._chunks = chunks
@@ -191,6 +195,7 @@ class BucketKeys:
             "affects": self._affects,
             "problem": self.masters.problem,
             "checked": self.checked,
+            "obstacle": self._obstacle,
         }
 
     async def watch(
@@ -207,6 +212,8 @@ class BucketKeys:
                 with suppress(AtollError):  # `Masters.problem` has it
                     await self.masters.renew()
             await self.check_master()
+            if self.masters.fingerprints and not self._has_policy:
+                await self.policy_in_force()
             if self.lacking and buckets and (policy := await self.policy()):
                 page, more = await buckets()
                 encrypted = {policy.new_buckets, *(bool(bucket.key_number) for bucket in page)}
@@ -220,7 +227,25 @@ class BucketKeys:
     async def policy(self) -> Policy | None:
         """Return the policy; None if encryption was never set up."""
         current = await self._registers.read(self._row(_POLICY))
-        return None if current.payload is None else Policy.decode(current.payload)
+        if current.payload is None:
+            return None
+        self._has_policy, self._obstacle = True, ""
+        return Policy.decode(current.payload)
+
+    async def policy_in_force(self) -> Policy | None:
+        """As `policy`, but first store one that encrypts new buckets, if this peer has a master key and nothing is in
+        the way. Whoever gives all peers a key expects encryption."""
+        policy = await self.policy()
+        if policy is not None:
+            return policy
+        if not self.founding:
+            if not self.masters.fingerprints or self.find_obstacle is None:
+                return None
+            self._obstacle = await self.find_obstacle(self.masters.fingerprints[0].hex())
+            if self._obstacle:
+                return None
+            log.info("all peers have the master key, so new buckets are encrypted")
+        return await self._change_policy(lambda old: old, first_encrypts=True)
 
     def check_own_copy(self, rows: OwnRows) -> None:
         """Set `lacking` from the local policy row, before there is a quorum. `check_master` corrects a stale result."""
@@ -246,9 +271,12 @@ class BucketKeys:
     async def set_up(self) -> None:
         """Create the policy, if there is none, with this peer's newest master key. All peers must have that key."""
         need(self._replica.epoch, ENCRYPTION_LEVEL)
+        await self.policy_in_force()
         await self._change_policy(lambda old: old)
 
-    async def _change_policy(self, change: Callable[[Policy], Policy]) -> Policy:
+    async def _change_policy(
+        self, change: Callable[[Policy], Policy], *, first_encrypts: bool = False
+    ) -> Policy:
         fingerprints = self.masters.fingerprints
         if not fingerprints:
             raise missing_master()
@@ -257,7 +285,7 @@ class BucketKeys:
         def judge(current: Current) -> Assign | type[Keep]:
             nonlocal wanted
             old = (
-                Policy(self.founding, fingerprints[0])
+                Policy(first_encrypts or self.founding, fingerprints[0])
                 if current.payload is None
                 else Policy.decode(current.payload)
             )
@@ -265,6 +293,7 @@ class BucketKeys:
             return Keep if wanted == current.payload else Assign(wanted)
 
         await self._registers.change(self._row(_POLICY), judge)
+        self._obstacle = ""
         return Policy.decode(wanted)
 
     # --- making keys
@@ -273,9 +302,7 @@ class BucketKeys:
         """Create a new bucket's key if the policy says so. Return its number, or 0 for no encryption."""
         if self._replica.epoch.format_level < ENCRYPTION_LEVEL:
             return 0
-        policy = await self.policy()
-        if policy is None and self.founding:
-            policy = await self._change_policy(lambda old: old)
+        policy = await self.policy_in_force()
         if policy is None or not policy.new_buckets:
             return 0
         await self.make(KeyId(bucket, 1))
@@ -341,6 +368,7 @@ class BucketKeys:
         The caller must check that all peers have the master. Older masters are needed until a run succeeds.
         """
         need(self._replica.epoch, ENCRYPTION_LEVEL)
+        await self.policy_in_force()
         await self._change_policy(lambda old: old._replace(master=master))
         sealed, start = 0, b""
         while True:

@@ -226,7 +226,7 @@ def test_registration_is_limited_to_its_domains_and_closed_without_a_mail_server
         assert refused.code == "RegistrationClosed" and "mail server" in refused.message
         assert post(world, "/v1/console", {}).json["registration"] == "off"
         world.kill(0)
-        world.start(0, "--smtp", f"smtp://127.0.0.1:{port}")
+        world.start(0, "--registration", "open", "--smtp", f"smtp://127.0.0.1:{port}")
         world.wait_ready(0)
         for other in ("cat@straße.example", "cat%b.example@strasse.example", "b.example!cat@strasse.example"):
             assert register(other).code == "DomainNotAllowed"

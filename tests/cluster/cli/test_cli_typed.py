@@ -14,6 +14,7 @@ import pytest
 from tests.support.cli.runner import Atoll, on_cluster
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 from tests.support.s3.world import boto
+from tests.support.waiting import wait_until
 
 atoll = pytest.fixture(on_cluster)
 LINE_BREAK = "has a line break"
@@ -139,7 +140,7 @@ def test_curl_at_the_s3_port_is_told_the_port_of_the_api_and_no_answer_or_log_ha
     assert base64.b64encode(pair.encode()).decode() not in place.log.read_text()
 
 
-def test_a_changed_root_secret_is_reported_at_the_start_and_not_logged(tmp_path: Path) -> None:
+def test_a_changed_root_secret_is_refused_and_not_logged(tmp_path: Path) -> None:
     given = {"ATOLL_ROOT_ACCESS_KEY": "admin", "ATOLL_ROOT_SECRET_KEY": "the-first-secret"}
     with ClusterWorld(tmp_path, peers=1, environment=given) as world:
         log = world.place(0).log
@@ -148,7 +149,12 @@ def test_a_changed_root_secret_is_reported_at_the_start_and_not_logged(tmp_path:
         (tmp_path / "secret").write_text("the-second-secret")
         world.stop(0)
         world.start(0, "--root-secret-key-file", str(tmp_path / "secret"))
-        world.wait_ready(0)
+        wait_until(lambda: not world.running(0), "the peer refuses to start")
         assert log.read_text().count("`atoll key root --replace`") == 1
-        assert "second-secret" not in log.read_text()
+        world.start_again()
         assert world.credentials == ("admin", "the-first-secret")
+        assert world.atoll("key", "root", "--replace", "--yes").returncode == 0
+        world.stop(0)
+        world.start_again()  # with the settings that it has always had
+        assert "update or remove the setting" in log.read_text()
+        assert "second-secret" not in log.read_text() and "first-secret" not in log.read_text()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import stat
 import subprocess
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -331,3 +332,30 @@ def test_settings_that_the_service_would_refuse_change_nothing(machine, more, wo
     toml.write_text(toml.read_text() + more)
     before = machine.files()
     assert said in attempt(machine, *words, "--yes").said and machine.files() == before
+
+
+@pytest.mark.slow
+def test_a_running_service_is_not_stopped_for_settings_that_it_would_refuse(tmp_path):
+    with closing(LocalHosts(tmp_path)) as site:
+        (machine := site.machine("nas-1")).setup()
+        toml, environment = machine.etc / "atoll.toml", machine.etc / "environment"
+        right = toml.read_text()
+        for more, variables, said in (
+            ('[encryption]\nkey-file = "/k"\n', "", "encryption-key-file in [serve]"),
+            ("", "ATOLL_ENCRYPTION_KEYFILE=/k", "did you mean ATOLL_ENCRYPTION_KEY_FILE?"),
+            ("replicas = 5\n", "", "`atoll ring set-replicas 5`"),
+            (
+                "",
+                "ATOLL_ROOT_ACCESS_KEY=a\nATOLL_ROOT_SECRET_KEY=another-secret",
+                "`atoll key root --replace`",
+            ),
+        ):
+            toml.write_text(right + more)
+            environment.write_text(variables)
+            before = machine.files()
+            done = attempt(machine, "--yes")
+            assert done.code and said in done.said and machine.files() == before, done.said
+        environment.unlink()
+        machine.atoll("ring", "set-replicas", "1", "--yes")
+        toml.write_text(right + "replicas = 1\n")
+        assert attempt(machine, "--dry-run").code == 0

@@ -33,7 +33,7 @@ def test_a_machine_founds_with_a_code_which_only_the_command_changes_later(tmp_p
 
         machine.start("--code", "auto")
         world.wait_healthy()
-        assert code_of(world) == "2+1" and "counts only at its founding" not in machine.log
+        assert code_of(world) == "2+1" and "only applies to a new cluster" not in machine.log
         unasked = world.atoll("ring", "set-code", "OFF")
         assert unasked.returncode != 0 and code_of(world) == "2+1"
         table = [line.split() for line in unasked.stderr.splitlines()]
@@ -45,8 +45,9 @@ def test_a_machine_founds_with_a_code_which_only_the_command_changes_later(tmp_p
         assert coded.returncode == 0 and "share one file system" in coded.stderr
 
         assert machine.stop() == 0
-        machine.start("--code", "off").wait_ready()
-        says(machine, "the cluster has the erasure code 2+1, and --code counts only at its founding")
+        assert machine.start("--code", "off").exit_code() == 1
+        assert "--code is off, but this cluster has 2+1" in machine.log
+        machine.start("--code", "2+1").wait_ready()
         assert code_of(world) == "2+1"
 
 

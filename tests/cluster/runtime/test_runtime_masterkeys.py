@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from pathlib import Path
 
 import pytest
@@ -71,9 +72,9 @@ def test_keys_come_from_file_command_or_environment_and_renew_finds_new_ones(
         {"encryption_key_command": " "},
     ],
 )
-def test_only_a_peer_with_data_starts_without_its_keys(tmp_path: Path, wrong: dict[str, str]) -> None:
-    """Goal: if its keys cannot be read, a new peer refuses to start. A peer with data starts, as it keeps copies for others,
-    and reports the problem."""
+def test_only_a_peer_that_has_had_keys_starts_without_them(tmp_path: Path, wrong: dict[str, str]) -> None:
+    """Goal: if its keys cannot be read, a peer that has never had any refuses to start, as it would store plain text.
+    Any other starts, as it keeps copies for others, and reports the problem."""
     told = {name: tmp_path / value if name.endswith("file") else value for name, value in wrong.items()}
     data = tmp_path / "data"
     data.mkdir()
@@ -81,6 +82,9 @@ def test_only_a_peer_with_data_starts_without_its_keys(tmp_path: Path, wrong: di
     with pytest.raises(StartupError, match="--encryption-key"):
         check(config)
     (data / PEER_FILE).write_text("{}")
+    with pytest.raises(StartupError, match="--encryption-key"):
+        check(config)
+    (data / PEER_FILE).write_text(json.dumps(config.to_json()))
     check(config)
     masters = masters_of(config)
     assert not masters.fingerprints and "--encryption-key" in masters.problem

@@ -198,13 +198,44 @@ def test_the_steps_of_the_refusal_work_on_a_cluster_without_a_key(tmp_path: Path
         name, file = option.split()
         restart(0, name, str(tmp_path / file))
         assert "peer-2" in refusal(CONFLICT, switch_on, s3, bucket)
+        other = new_bucket(s3)
+        assert not encrypts(s3, other)
+        assert "start peer-2 with the master key" in world.atoll("status").stdout
         restart(1, name, str(tmp_path / file))
+        assert encrypts(boto(world, 1), new_bucket(s3))
         assert world.atoll(*command.split()[1:]).returncode == 0
         assert SSE in s3.put_object(**put)
-        other = new_bucket(s3)
         assert not encrypts(boto(world, 1), other)
         switch_on(s3, other)
         assert encrypts(boto(world, 1), other)
+
+
+def test_a_new_master_key_takes_no_bucket_from_a_plain_backup_and_overrides_no_choice(tmp_path: Path) -> None:
+    (master := tmp_path / "master").write_text("ab" * 32)
+    (tmp_path / "usb").mkdir()
+    with ClusterWorld(tmp_path / "peers", 1, replicas=1) as world:
+        added = world.atoll("backup", "add", "usb", "--to", str(tmp_path / "usb"), "--plain", "--yes")
+        assert added.returncode == 0, added.stderr
+        world.stop(0)
+        world.start(0, "--encryption-key-file", str(master))
+        world.wait_ready(0)
+        s3 = boto(world)
+        assert not encrypts(s3, new_bucket(s3))
+        assert "the plain backup usb would leave them out" in world.atoll("status").stdout
+        assert world.atoll("encryption", "off").returncode == 0
+        assert "not encrypted" not in world.atoll("status").stdout
+        assert world.atoll("backup", "remove", "usb", "--yes").returncode == 0
+        assert not encrypts(s3, new_bucket(s3))
+
+
+def test_a_new_master_key_turns_encryption_on_before_any_bucket_is_made(tmp_path: Path) -> None:
+    (master := tmp_path / "master").write_text("ab" * 32)
+    with ClusterWorld(tmp_path / "peers", 1, replicas=1) as world:
+        world.stop(0)
+        world.start(0, "--encryption-key-file", str(master))
+        world.wait_ready(0)
+        with world.client() as client:
+            wait_until(lambda: client.encryption()["new_buckets"], "encryption is on", 60)
 
 
 @pytest.mark.slow

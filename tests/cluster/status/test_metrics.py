@@ -66,15 +66,15 @@ def test_metrics_need_credentials_and_come_in_both_formats(cluster: ClusterWorld
 
 
 def test_metrics_public_opens_only_the_metrics_path(tmp_path: Path) -> None:
-    """Goal: `--metrics-public` opens /metrics and no other path to requests without credentials, also after a restart."""
+    """Goal: `--metrics-public` opens /metrics and no other path to requests without credentials, while it is given."""
     with ClusterWorld(tmp_path, 1, options=["--metrics-public"]) as world:
-        for _ in range(2):
-            assert world.call("GET", "/metrics", authorised=False).status == 200
-            for path in ("/v1/cluster", "/metrics/", "/metrics/x", "//metrics"):
-                assert world.call("GET", path, authorised=False).status == 401
-            assert world.stop(0) == 0
-            world.forget_connections()
-            world.restart(0)
+        assert world.call("GET", "/metrics", authorised=False).status == 200
+        for path in ("/v1/cluster", "/metrics/", "/metrics/x", "//metrics"):
+            assert world.call("GET", path, authorised=False).status == 401
+        assert world.stop(0) == 0
+        world.forget_connections()
+        world.restart(0)
+        assert world.call("GET", "/metrics", authorised=False).status == 401
 
 
 def test_metric_names_follow_the_prometheus_conventions(cluster: ClusterWorld) -> None:

@@ -24,7 +24,7 @@ def test_it_is_never_healthy_although_no_request_has_failed(tmp_path: Path) -> N
                 return "no file can be read" in str(status)
             return False
 
-        for command in ("", "false", f"echo {'cd' * 32}"):
+        for command in ("", f"echo {'cd' * 32}", "false"):
             machine.stop()
             machine.start(*(("--encryption-key-command", command) if command else ()))
             wait_until(says_no, "status says that nothing can be read")

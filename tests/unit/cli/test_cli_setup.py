@@ -29,7 +29,7 @@ from tools.cli.setup.plan_answers import apply_answers
 from tools.cli.setup.plan_backups import apply_backup_option
 from tools.cli.setup.plan_kit import decide_kit
 from tools.cli.setup.run import SetupRun
-from tools.cli.setup.state import SetupState, Task
+from tools.cli.setup.state import PendingWork, SetupState, Task
 
 TEXT = (ROOT / "tests/data/kit-1.txt").read_text()
 NEWER = "ee" * 32
@@ -238,6 +238,23 @@ def test_a_reinstalled_system_goes_by_its_disks_and_never_loses_a_master_key(mac
     kit.secrets[CLUSTER] = NEWER
     with pytest.raises(AtollError, match="another cluster"):
         machine.plan(kit)
+
+
+def test_an_old_kit_neither_opens_registration_again_nor_keeps_the_disks_from_starting(machine):
+    machine.hold(kit := old())
+    kit.options |= {"registration": "open", "replicas": "2"}
+    plan = machine.plan(kit)
+    assert plan.task is Task.REINSTALL and plan.changes.keys().isdisjoint({"registration", "replicas"})
+
+
+def test_an_invitation_passes_on_that_registration_was_removed(machine):
+    first = machine.begin(machine.plan())
+    first.state.work = PendingWork()
+    first.state.save()
+    toml = machine.etc / "atoll.toml"
+    toml.write_text(f'{toml.read_text()}\nregistration = "open"\n')
+    plan = machine.plan(structs.replace(first.kit, atoll=INVITATION))
+    assert plan.task is Task.UPDATE and plan.changes == {"registration": None}
 
 
 def test_an_address_is_written_even_if_the_disks_have_guessed_it(machine, monkeypatch):

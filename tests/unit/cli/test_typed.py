@@ -83,12 +83,13 @@ def test_a_peer_refuses_months_and_warns_of_passwords(
         ("--name", "${HOSTNAME}", "not expanded", "nas"),
     ],
 )
-def test_a_peer_warns_of_a_value_that_is_probably_not_meant(
+def test_a_peer_refuses_or_names_a_value_that_is_probably_not_meant(
     option, doubtful, cause, plain, tmp_path, monkeypatch
 ):
     atoll = Atoll(tmp_path, monkeypatch)
     started_peers(monkeypatch)
-    assert cause in atoll("peer", "--data", "new", "--found", option, doubtful).err
+    ran = atoll("peer", "--data", "new", "--found", option, doubtful)
+    assert cause in ran.err and ran.code == (0 if doubtful.isdigit() else 2)
     assert "warning" not in atoll("peer", "--data", "new", "--found", option, plain, "--drain", "30").err
 
 

@@ -48,3 +48,16 @@ def test_a_founding_that_fails_to_write_the_root_key_leaves_no_peer_json(
     with closing(DataDir.open(tmp_path)) as directory, pytest.raises(StartupError):
         write_files(directory, PeerConfig(data=tmp_path, found=True), "00" * 8, epoch)
     assert not (tmp_path / PEER_FILE).exists()
+
+
+@pytest.mark.parametrize("is_terminal", [True, False])
+def test_the_root_secret_is_printed_only_to_a_terminal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], is_terminal: bool
+) -> None:
+    epoch = SimpleNamespace(cluster_id="c", root_access_key="a", root_secret_key="hush")
+    monkeypatch.setattr("peer.runtime.identity_files.write_options", lambda *_: None)
+    monkeypatch.setattr("sys.stdout.isatty", lambda: is_terminal)
+    with closing(DataDir.open(tmp_path)) as directory:
+        write_files(directory, PeerConfig(data=tmp_path, found=True), "00" * 8, epoch)
+    printed = capsys.readouterr().out
+    assert ("hush" in printed) == is_terminal and ROOT_FILE in printed

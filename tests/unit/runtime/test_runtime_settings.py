@@ -36,6 +36,15 @@ def test_printable_options_are_remembered(tmp_path: Path) -> None:
     assert remembered(tmp_path)["code_hook"] == config.code_hook
 
 
+def test_options_that_open_or_delete_end_when_they_are_removed(tmp_path: Path) -> None:
+    """Goal: this also holds for a peer.json in which an earlier version has stored them."""
+    risky: dict[str, Any] = {"registration": "open", "metrics_public": True, "lifecycle_day_s": 0.3}
+    stored = PeerConfig(data=tmp_path, **risky).to_json()
+    assert stored.keys().isdisjoint(risky)
+    (tmp_path / PEER_FILE).write_text(json.dumps(stored | risky))
+    assert remembered(tmp_path).keys().isdisjoint(risky)
+
+
 @pytest.mark.parametrize(
     ("options", "warned"),
     [

@@ -15,7 +15,7 @@ from click.core import ParameterSource
 from peer.base.addresses import redacted
 from peer.base.imports import import_server
 from peer.base.system import exists, is_file
-from peer.runtime import settings
+from peer.runtime import founding, settings
 from peer.runtime.option import Option
 from tools.cli.machine.mistakes import check_unread_settings, refuse_wrong_directories
 from tools.clikit.common_options import Folder, current, lists, read_secret, to_be_set, warn
@@ -187,6 +187,7 @@ class Given:
             if value == "":
                 raise click.UsageError(f"{option.flag} is empty; give a value, or leave it out")
             given[field] = option.value(value) if option.unit else value
+            option.refuse_misreading(str(value))
             warn(option.warnings(str(value)))
             self.sources[field] = _source(name)
         for field, variable in reversed(settings.SECRETS.items()):  # the order in which stdin is read
@@ -211,14 +212,13 @@ class Choice:
         given, self.sources = now.values, now.sources
         kept = settings.remembered(given["data"])
         merged = settings.merged(given, kept)
-        for item in fields(settings.PeerConfig):
+        declared = [item for item in fields(settings.PeerConfig) if item.name in settings.OPTIONS]
+        for item in declared:
             if item.name not in given:
                 kept_here = item.name in merged
                 self.sources[item.name] = str(given["data"] / settings.PEER_FILE) if kept_here else "default"
-        self._arguments = merged
-        self.values: dict[str, Any] = {
-            item.name: merged.get(item.name, item.default) for item in fields(settings.PeerConfig)
-        }
+        self._arguments = merged | {"founding": founding.given_in(given)}
+        self.values: dict[str, Any] = {item.name: merged.get(item.name, item.default) for item in declared}
 
     def config(self) -> settings.PeerConfig:
         """The settings of the peer. Raises Invalid with the name of an option whose value is not valid."""

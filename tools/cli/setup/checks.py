@@ -31,11 +31,11 @@ from peer.machine.admission import plan_arrivals
 from peer.machine.first_epoch import first_epoch
 from peer.machine.mounts import FSTAB, location_of, shares_disk
 from peer.machine.settings import MachineConfig, parse_code
-from peer.runtime import examine, preflight
+from peer.runtime import examine, founding, preflight
 from peer.runtime.join import member_of
 from peer.runtime.mail import receivers_of
 from peer.runtime.settings import SMTP_LOG, PeerConfig
-from peer.storage.datadir import HARMLESS, MIRRORED_FILE, floor_bytes
+from peer.storage.datadir import HARMLESS, MIRRORED_FILE, PEER_FILE, floor_bytes, read_json
 from peer.storage.relocation import is_own_folder
 from peer.tls.certificates import Pair, Unusable, context_of, names_in
 from ring.changes import Arrival, admitted, completed, rebalanced
@@ -49,6 +49,7 @@ from tools.cli.setup.kit import CLUSTER, MASTER, KitTarget
 from tools.cli.setup.options import SMTP_PASSWORD
 from tools.cli.setup.plan import SetupPlan
 from tools.cli.setup.state import Task
+from tools.clikit.common_options import read_secret
 
 MIN_CLOCK_S = 1_767_225_600
 """2026-01-01. A clock that shows an earlier time has not been set."""
@@ -228,6 +229,7 @@ class Preflight:
     def _check_options(self) -> None:
         plan = self._plan
         preflight.refuse_options(self._config_with_secrets())
+        self._check_founding_options()
         if plan.work.operator:
             check_name(plan.work.operator)
         if not self.is_running:
@@ -239,6 +241,18 @@ class Preflight:
                 raise Conflict(f"{str(error).partition(': ')[0]}; {remedy}") from None
         if "tls-cert" in plan.secret_files:
             self._check_certificate(plan.secret_files["tls-cert"], plan.secret_files["tls-key"])
+
+    def _check_founding_options(self) -> None:
+        """Refuse what the service would refuse after its restart."""
+        member_dir, configured = self._plan.host.member_dir, self._plan.host.configured
+        if member_dir is None or self.ring is None:
+            return
+        file = configured.get("root-secret-key-file")
+        secret = read_secret(file) if file else configured.get("root-secret-key")
+        root_key = founding.given_in(
+            {"root_access_key": configured.get("root-access-key"), "root_secret_key": secret}
+        )
+        founding.check((*self._peer.founding, *root_key), read_json(member_dir / PEER_FILE), self.ring)
 
     def _check_certificate(self, certificate: str, key: str) -> None:
         try:

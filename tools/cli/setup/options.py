@@ -48,7 +48,11 @@ _NAME_BY_FIELD = {
 }
 REMEMBERED = {name for field, name in _NAME_BY_FIELD.items() if OPTIONS[field].remembered}
 """Options that a peer stores on its disk, and uses again at its next start."""
-SHARED = {*REMEMBERED, "port", "replicas", "chunk-size", "partition-power"}
+ONLY_WHILE_GIVEN = ("registration", "metrics-public", "lifecycle-day")
+"""Options that no disk stores, so that removing one ends it. An old kit must not bring it back."""
+FOUNDING = ("replicas", "chunk-size", "partition-power")
+"""Options that only create a cluster. A member refuses a change of them."""
+SHARED = {*REMEMBERED, *FOUNDING, *ONLY_WHILE_GIVEN, "port"}
 SHARED -= {"host", "advertise", "zone", "name", "capacity", *(option for option, _ in SECRET_FILES.values())}
 """Options that are the same on all machines of a cluster. Those that name a secret are not in this set."""
 IN_A_KIT = {*SHARED, *PER_MACHINE}
@@ -88,7 +92,9 @@ def from_environment(text: str) -> Options:
 
 def _variables_in(text: str) -> dict[str, str]:
     variables = {}
-    assignment = r"""(?mi)^\s*(ATOLL_\w+)\s*=[ \t]*("(?:\\.|[^"])*"|'[^']*'|.*)"""  # the value is "x", 'x' or x
+    assignment = (
+        r"""(?mi)^\s*(ATOLL_\w+)\s*=[ \t]*("(?:\\.|[^"])*"|'[^']*'|.*)"""  # the value is "x", 'x' or x
+    )
     for variable, raw_value in re.findall(assignment, text):
         is_quoted = re.fullmatch(r"""(?s)(["']).*\1""", raw_value)
         variables[variable] = "".join(shlex.split(raw_value)) if is_quoted else raw_value.strip()
@@ -123,6 +129,7 @@ def peer_config_fields(options: Options) -> dict[str, Any]:
         option, value = OPTIONS[field], options.get(name)
         if value is None or name in ("data", "join") or _FIRST_START_OPTIONS.match(name):
             continue
+        option.refuse_misreading(str(value))
         try:
             if name == "port":
                 config_fields[field] = int(value) + _PORT_OFFSETS[field]

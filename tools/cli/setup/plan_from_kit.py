@@ -7,8 +7,10 @@ from __future__ import annotations
 
 from tools.cli.setup.kit import KEYS
 from tools.cli.setup.options import (
+    FOUNDING,
     IN_A_KIT,
     KEY_COMMAND,
+    ONLY_WHILE_GIVEN,
     PATH_OPTIONS,
     REMEMBERED,
     SHARED,
@@ -25,7 +27,8 @@ def adopt_settings(plan: SetupPlan) -> None:
     from_kit = _bootstrap_options(plan, kit_options) | kit_options
     # `overlay(a, b)` is like `a | b`, but also drops the options of `a` that conflict with those of `b`.
     if _is_invited_again(plan):
-        plan.options = overlay(plan.options, from_kit)
+        kept = {name: value for name, value in plan.options.items() if name not in ONLY_WHILE_GIVEN}
+        plan.options = overlay(kept, from_kit)
     else:
         plan.options = overlay(from_kit, plan.options)
     _adopt_secrets(plan)
@@ -62,6 +65,8 @@ def _kit_options(plan: SetupPlan) -> Options:
     elif _lacks_settings(plan) or plan.input_kit.is_invitation:
         # SHARED names the options that are the same on all machines of a cluster.
         from_kit = {name: value for name, value in plan.input_kit.options.items() if name in SHARED}
+    if plan.host.member_dir is not None:  # the kit's values may be older than the ring's
+        from_kit = {name: value for name, value in from_kit.items() if name not in FOUNDING}
     if plan.state.is_restored_cluster and not plan.has_own_kit:
         # The kit is the old cluster's. The restored one has another master key, and may have another URL.
         from_kit.pop(KEY_COMMAND, None)  # the command that prints the master key
@@ -80,6 +85,11 @@ def _options_lost_in_reinstallation(plan: SetupPlan) -> Options:
     }
     for name in sorted(from_kit.keys() - IN_A_KIT):
         plan.warnings.append(f"the kit's option {name} is unknown, and left out; is it mistyped?")
+        del from_kit[name]
+    for name in sorted(from_kit.keys() & set(ONLY_WHILE_GIVEN)):
+        plan.warnings.append(
+            f"the kit's option {name} is left out; add it to atoll.toml if you still want it"
+        )
         del from_kit[name]
     for name in PATH_OPTIONS:
         if name in from_kit and from_kit[name] not in plan.facts.existing_files:
