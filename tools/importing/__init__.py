@@ -4,7 +4,7 @@ The *source* and the *target* (Atoll) are both accessed through S3. A run makes 
 `--follow`. A pass applies the settings that restrict access, copies the keys, and then applies the other settings. Until one
 completes, passes are *thorough*: they compare all metadata of every version. Later ones skip keys whose listings agree.
 
-Only the target keeps state between runs: a tag on the bucket (the *mark*), and two metadata entries on each copy.
+Only the target keeps state between runs: tags on the bucket (the *mark* and *checkpoints*), and metadata on each copy.
 
 IMPORT-1  Exit code 0 means that the target equals the source, and nobody has more access than at the source. Every other
     difference goes to the `Report`, as does everything that cannot be read. Equality ignores what no S3 client can set:
@@ -17,12 +17,15 @@ IMPORT-5  A key is deleted only if this run has seen it at the source, and the s
     is removed only after it was copied again.
 IMPORT-6  The source's current version becomes current, even if older ones cannot be copied.
 IMPORT-7  Locks and tags are requested explicitly, because stores silently omit those that the access key may not read.
+IMPORT-11  A later pass does not undo what was deleted or restricted at the target: it copies no version that a checkpoint
+    covers, and widens neither the ACL of a copy nor the access to a bucket that has a checkpoint.
 
 plan           which buckets there are, and how much they hold
 places         a connection to a store: addresses, keys, retries, errors as AtollError
 report         what differs
 passes         one bucket, pass after pass: start reading here
 marks          whether the import may set a bucket's settings
+checkpoints    which versions earlier runs have copied
 settings       each setting of a bucket: how it is read, compared and written
 setup          the order in which a bucket gets its settings
 target_bucket  reads and writes them at the target, with the mark; relaxes those that deny the import

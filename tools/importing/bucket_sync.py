@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 import sqlite3
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
+from datetime import UTC, datetime, timedelta
 from itertools import islice
 from tempfile import TemporaryFile
 from typing import IO, Any
@@ -14,13 +16,16 @@ from typing import IO, Any
 from tools.clikit.differences import merged
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Transfers
+from tools.importing.checkpoints import INSTANT, MAX_MISSED, NEVER, Checkpoint, copied_until, tag_name
 from tools.importing.copying import Progress
 from tools.importing.histories import Version, histories
-from tools.importing.keys import ONLY_AT_TARGET, KeySync, PassContext, Task, report_hidden_keys
+from tools.importing.keys import DELETED_HERE, ONLY_AT_TARGET, KeySync, PassContext, Task, report_hidden_keys
 from tools.importing.matching import looks_copied
 from tools.importing.report import Report
 
 DRY_RUN_KEYS = 1000
+MAX_CLOCK_SKEW = timedelta(minutes=15)
+"""S3 refuses the requests of a client whose clock is further off."""
 
 
 class _CopiedKeys:
@@ -71,6 +76,11 @@ class BucketSync:
         self._copied = _CopiedKeys()
         self._pass = 0
         self._thorough = True
+        self._newest = NEVER
+        """The latest time of a version that this pass has listed at the source."""
+        self._missed: dict[str, datetime] = {}
+        """For `Checkpoint.of`; only the oldest keys."""
+        self._missed_lock = threading.Lock()
 
     def run(self, context: PassContext, transfers: Transfers, tally: Tally, *, counted: bool = False) -> bool:
         """Run one pass. Return False if it gave up because a store stopped answering.
@@ -94,12 +104,29 @@ class BucketSync:
 
         self._context = context
         self._pass += 1
+        self._newest, self._missed = NEVER, {}
         name = context.copier.source.bucket
         complete = self._run_tasks(
             self._tasks(on_unchanged), work, lambda key, error: tally.count(f"{name}/{key}", error)
         )
         self._thorough &= not complete
         return complete
+
+    def new_checkpoint(self) -> tuple[str, str] | None:
+        """After a complete pass, the name and value of the tag to store; None if the target has it or needs none."""
+        source, versions = self._context.copier.source, self._context.versions
+        name = tag_name(source.bucket, self._prefix)
+        checkpoint = Checkpoint.of(self._newest, self._missed, versions=versions)
+        if self._newest == NEVER or checkpoint.text == self._context.checkpoints.get(name):
+            return None
+        if not self._newest.microsecond and abs(datetime.now(UTC) - self._newest) < MAX_CLOCK_SKEW:
+            time.sleep(1)  # the source gives whole seconds, so it could still store an object with that time
+        # What was stored behind the listing's cursor can be older than what the listing has found later.
+        listed = histories(source.place, source.bucket, self._prefix, versions=versions)
+        for _, (at_source, seen) in merged(listed, _read_seen(self._seen)):
+            if at_source and (seen is None or seen[0] != _stamp(at_source[-1])):
+                self._miss(at_source, copied_until(self._context.checkpoints, source.bucket, at_source[-1]))
+        return name, Checkpoint.of(self._newest, self._missed, versions=versions).text
 
     def dry_run(self, context: PassContext) -> None:
         """Dry run: report the differences that would remain among the first DRY_RUN_KEYS keys."""
@@ -153,22 +180,27 @@ class BucketSync:
                 merged(source, target if context.exists else ()), _read_seen(self._seen)
             ):
                 at_source, at_target = (side or [] for side in both or ([], []))
-                last_etag, was_at_target = last or (None, False)
+                _, last_etag, was_at_target = last or ("", None, False)
                 if (copied := self._copied.etag(key)) is not None:
                     last_etag, was_at_target = copied, True
                 if at_source:
                     self._warn_if_folder(key)
+                    if key != self._prefix:  # a key that is imported by its name needs no checkpoint
+                        self._newest = max(self._newest, *(version.modified for version in at_source))
                     copy_deleted = was_at_target and not at_target and at_source[-1].etag == last_etag
-                    seen.write(json.dumps([key, at_source[-1].etag, bool(at_target) or copy_deleted]) + "\n")
+                    row = [key, _stamp(at_source[-1]), at_source[-1].etag, bool(at_target) or copy_deleted]
+                    seen.write(json.dumps(row) + "\n")
                     matches = len(at_source) == len(at_target) and all(
                         map(looks_copied, at_source, at_target)
                     )
                     if copy_deleted:
-                        self._report.key(key, "differs: the copy was deleted, and stays so")
+                        self._report.key(key, DELETED_HERE)
                     if copy_deleted or (matches and not self._thorough):
                         on_unchanged(at_source)
                     else:
-                        yield Task(key, at_source, at_target, last_etag)
+                        yield Task(
+                            key, at_source, at_target, last_etag, self._copied_until(at_source[-1], last_etag)
+                        )
                 elif at_target and (last_etag is not None or self._thorough):
                     yield Task(key, [], at_target, last_etag)
                 elif at_target:
@@ -183,7 +215,31 @@ class BucketSync:
         def record(etag: str | None) -> None:
             self._copied.record(task.key, etag, self._pass)
 
-        return KeySync(task, self._context, self._report, record, progress, thorough=self._thorough).sync()
+        sync = KeySync(task, self._context, self._report, record, progress, thorough=self._thorough)
+        try:
+            changed = sync.sync()
+        except Exception:
+            self._miss(task.source, task.copied_until)
+            raise
+        if sync.has_gap:
+            self._miss(task.source, task.copied_until)
+        return changed
+
+    def _copied_until(self, current: Version, last_etag: str | None) -> datetime:
+        if current.key == self._prefix:  # the user has asked for this very key
+            return NEVER
+        until = copied_until(self._context.checkpoints, self._context.copier.source.bucket, current)
+        # Whatever its time, a version that the last pass did not see is new: S3 dates an upload by its beginning.
+        is_new = self._seen is not None and current.etag != last_etag
+        return min(until, current.modified - INSTANT) if is_new else until
+
+    def _miss(self, at_source: list[Version], copied_until: datetime) -> None:
+        """Keep the versions of a key that are later than `copied_until` out of the next checkpoint."""
+        if times := [version.modified for version in at_source if version.modified > copied_until]:
+            with self._missed_lock:
+                self._missed[at_source[-1].key] = min(times)
+                if len(self._missed) > MAX_MISSED + 1:
+                    del self._missed[max(self._missed, key=self._missed.__getitem__)]
 
     def _warn_if_folder(self, key: str) -> None:
         """Warn about a key that is named like a folder: no request can show whether it hides other keys."""
@@ -195,10 +251,15 @@ class BucketSync:
             )
 
 
-def _read_seen(file: IO[str] | None) -> Iterator[tuple[str, tuple[str, bool]]]:
-    """Yield (key, (ETag at the source, whether it was seen at the target)) from the last pass's file."""
+def _stamp(version: Version) -> str:
+    """A text that changes with every write of a key."""
+    return f"{version.modified.timestamp()} {version.etag} {version.id}"
+
+
+def _read_seen(file: IO[str] | None) -> Iterator[tuple[str, tuple[str, str, bool]]]:
+    """Yield (key, (`_stamp` and ETag at the source, whether it was seen at the target)) from the last pass's file."""
     if file is not None:
         file.seek(0)
         for line in file:
-            key, etag, was_at_target = json.loads(line)
-            yield key, (etag, was_at_target)
+            key, stamp, etag, was_at_target = json.loads(line)
+            yield key, (stamp, etag, was_at_target)

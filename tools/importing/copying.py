@@ -26,6 +26,8 @@ from tools.importing.descriptions import (
     Reader,
     Retention,
     canned,
+    grants_in,
+    tags_digest,
 )
 from tools.importing.histories import NULL, Version
 from tools.importing.places import UNSUPPORTED, Json
@@ -63,11 +65,12 @@ class Copier:
         self._options = options
         self._report = report
 
-    def copy(self, version: Version, replaces: str, progress: Progress) -> str:
+    def copy(self, version: Version, replaces: str, progress: Progress, previous: Version | None) -> str:
         """Store the version as the current one of its key, and return its new ETag. A delete marker deletes the key.
 
         `replaces` is the ETag of the target's current version, or "". If that has changed, nothing is stored, and the
-        error has a code in `keys.CHANGED`. A deletion with an empty `replaces` is unconditional.
+        error has a code in `keys.CHANGED`. A deletion with an empty `replaces` is unconditional. The copy's ACL grants no
+        more than that of `previous`, the last version that the target had before this pass.
         """
         new = version._replace(id=None)
         if version.marker:
@@ -78,7 +81,7 @@ class Copier:
         checksum = {"ChecksumMode": "ENABLED"}
         if sizes:
             response = self._read("head_object", version, **checksum)
-            description, wanted = self._inspect(version, response)
+            description, wanted = self._inspect(version, response, previous)
             params = self._put_arguments(version, description, wanted) | self._checksum_type(response)
             stored = self._copy_parts(version, sizes, response, params, condition, progress)
         else:
@@ -86,7 +89,7 @@ class Copier:
             response = self._read("get_object", version, **({} if "-" in version.etag else checksum))
             with self._read_body(response, version.size, progress) as body:
                 _verify(version, response, body.md5)
-                description, wanted = self._inspect(version, response)
+                description, wanted = self._inspect(version, response, previous)
                 params = (
                     self._put_arguments(version, description, wanted) | _checksum_in(response) | condition
                 )
@@ -114,12 +117,18 @@ class Copier:
         if at_source.storage_class not in ("", at_target.storage_class):
             self._report.key(key, "not copied: its storage class")
         requests: Json = {}
-        if wanted.tags is not None and actual.tags not in (None, wanted.tags):
-            tags = [{"Key": name, "Value": value} for name, value in wanted.tags.items()]
-            requests["put_object_tagging"] = {"Tagging": {"TagSet": tags}}
-        acl = self._acl(wanted)
-        if wanted.grants is not None and actual.grants not in (None, CANNED[acl]):
-            requests["put_object_acl"] = {"ACL": acl}
+        if wanted.tags is not None and actual.tags is not None and actual.tags != wanted.tags:
+            if tags_digest(actual.tags) == at_target.imported_tags:
+                tags = [{"Key": name, "Value": value} for name, value in wanted.tags.items()]
+                requests["put_object_tagging"] = {"Tagging": {"TagSet": tags}}
+            else:  # policies and lifecycle rules may depend on them
+                self._report.key(
+                    key, "differs: its tags have changed here since it was copied; they are kept"
+                )
+        if wanted.grants is not None and actual.grants is not None:
+            acl = self._no_wider(key, wanted, actual.grants)
+            if actual.grants != CANNED[acl]:
+                requests["put_object_acl"] = {"ACL": acl}
         if wanted.legal_hold and not actual.legal_hold:
             requests["put_object_legal_hold"] = {"LegalHold": {"Status": "ON"}}
         elif actual.legal_hold and wanted.legal_hold is False:
@@ -142,9 +151,22 @@ class Copier:
         retention = {"Mode": mode, "RetainUntilDate": _time_text(strictest)}
         return {"put_object_retention": {"Retention": retention} | bypass}
 
-    def _inspect(self, version: Version, response: Json) -> tuple[Description, Attributes]:
+    def _inspect(
+        self, version: Version, response: Json, previous: Version | None = None
+    ) -> tuple[Description, Attributes]:
         description = Description.of(response)
-        return description, self._source_attributes(version, description)
+        wanted = self._source_attributes(version, description)
+        if previous is not None and self._acl(wanted) != PRIVATE:
+            grants = grants_in(self.target.ask("get_object_acl", previous), self.target.place)
+            wanted = wanted._replace(grants=frozenset(CANNED[self._no_wider(version.key, wanted, grants)]))
+        return description, wanted
+
+    def _no_wider(self, key: str, wanted: Attributes, present: frozenset[str]) -> str:
+        """The source's canned ACL, reduced to the grants that are `present` at the target (IMPORT-11)."""
+        acl = canned(present & CANNED[self._acl(wanted)])
+        if acl != self._acl(wanted):
+            self._report.key(key, "differs: its ACL grants less here, and a later import never widens it")
+        return acl
 
     def _source_attributes(self, version: Version, description: Description) -> Attributes:
         """Read the attributes of the source's version, and report all that its copy cannot have."""
@@ -165,7 +187,7 @@ class Copier:
         return canned(wanted.grants) if wanted.grants and self._options.may_grant else PRIVATE
 
     def _put_arguments(self, version: Version, description: Description, wanted: Attributes) -> Json:
-        headers = description.copy_headers(version)
+        headers = description.copy_headers(version, wanted.tags)
         if description.encrypted and self._options.encrypts:
             headers[ENCRYPTION] = "AES256"  # a bucket policy may require the header
         if description.storage_class:

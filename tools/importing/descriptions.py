@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import NamedTuple
@@ -9,6 +10,7 @@ from typing import NamedTuple
 from peer.base.filetimes import MTIME, with_entry
 from peer.base.labels import LABELS
 from peer.errors import AtollError, Denied
+from tools.importing.checkpoints import digest
 from tools.importing.histories import Version
 from tools.importing.places import UNSUPPORTED, Json, Place
 from tools.importing.plan import owner_of
@@ -16,6 +18,8 @@ from tools.importing.plan import owner_of
 META = "x-amz-meta-"
 ETAG = "imported-etag"
 """The metadata entry with the original's ETag. With MTIME, it lets a later run match a copy to its original."""
+TAGS = "imported-tags"
+"""The metadata entry with the digest of the tags that a copy was stored with, if it had any."""
 REDIRECT = "x-amz-website-redirect-location"
 ENCRYPTION = "x-amz-server-side-encryption"
 STORAGE_CLASS = "x-amz-storage-class"
@@ -35,7 +39,7 @@ CANNED = {
 
 class Description(NamedTuple):
     headers: dict[str, str]
-    """STORED_HEADERS and user metadata, except ETAG. Names are in lower case."""
+    """STORED_HEADERS and user metadata, except ETAG and TAGS. Names are in lower case."""
     origin: str
     """The metadata entry ETAG; "" if there is none."""
     encrypted: bool
@@ -44,6 +48,8 @@ class Description(NamedTuple):
     """Properties that Atoll cannot store, worded for the report."""
     storage_class: str = ""
     """Empty unless it is one of LABELS. A missing storage class is no reason to copy a version again."""
+    imported_tags: str = ""
+    """The metadata entry TAGS; "" if there is none."""
 
     @staticmethod
     def of(response: Json) -> Description:
@@ -69,16 +75,19 @@ class Description(NamedTuple):
         if raw.get("x-amz-missing-meta", "0") != "0":
             lost.append("metadata that the source does not send")
         tagged = raw.get("x-amz-tagging-count", "0") != "0"
-        return Description(headers, headers.pop(META + ETAG, ""), ENCRYPTION in raw, tagged, lost, label)
+        origin, imported_tags = headers.pop(META + ETAG, ""), headers.pop(META + TAGS, "")
+        return Description(headers, origin, ENCRYPTION in raw, tagged, lost, label, imported_tags)
 
-    def copy_headers(self, version: Version) -> dict[str, str]:
-        """The headers for storing a copy. Adds the entries ETAG and MTIME if they fit, but keeps an existing MTIME."""
+    def copy_headers(self, version: Version, tags: dict[str, str] | None = None) -> dict[str, str]:
+        """The headers for storing a copy. Adds the entries ETAG, MTIME and TAGS if they fit, but keeps an existing MTIME."""
         metadata = {
             name.removeprefix(META): value for name, value in self.headers.items() if name.startswith(META)
         }
         metadata = with_entry(
             with_entry(metadata, ETAG, version.etag), MTIME, f"{version.modified.timestamp():.6f}"
         )
+        if tags:
+            metadata = with_entry(metadata, TAGS, tags_digest(tags))
         return self.headers | {META + name: value for name, value in metadata.items()}
 
 
@@ -145,6 +154,10 @@ class Reader:
             None if retention is None else _active_retention(retention.get("Retention", {})),
             None if hold is None else hold.get("LegalHold", {}).get("Status") == "ON",
         )
+
+
+def tags_digest(tags: dict[str, str]) -> str:
+    return digest(json.dumps(tags, sort_keys=True)) if tags else ""
 
 
 def _active_retention(retention: Json) -> Retention:

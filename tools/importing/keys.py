@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
+from datetime import datetime
 from typing import NamedTuple
 
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound, Unavailable
+from tools.importing.checkpoints import NEVER
 from tools.importing.copying import Copier, Progress
 from tools.importing.descriptions import ETAG, META, Reader
 from tools.importing.histories import NULL, Version, history
@@ -17,6 +19,7 @@ MAX_ATTEMPTS = 4
 CHANGED = frozenset(("PreconditionFailed", "412", "NoSuchKey", "NoSuchVersion", "404"))
 """Error codes for an object that was changed or deleted since it was listed."""
 ONLY_AT_TARGET = "differs: the source does not have this key; it is kept"
+DELETED_HERE = "differs: the copy was deleted or replaced here, and stays so"
 GAP = "not copied: an old version"
 
 
@@ -31,6 +34,7 @@ class PassContext(NamedTuple):
     hides_keys: bool
     """Whether the source omits `a/b` from listings while the key `a` exists, as MinIO does."""
     dry: bool
+    checkpoints: dict[str, str]
 
 
 class Task(NamedTuple):
@@ -41,6 +45,8 @@ class Task(NamedTuple):
     target: list[Version]
     last_etag: str | None = None
     """The ETag of the source's current version in the last pass, None if the key was not there."""
+    copied_until: datetime = NEVER
+    """The source's versions up to this time have been copied before."""
 
 
 def report_hidden_keys(key: str, context: PassContext, report: Report) -> None:
@@ -66,6 +72,8 @@ class KeySync:
         self._thorough = thorough
         self._matching = Matcher(context.copier.source, context.copier.target)
         self._changed = False
+        self.has_gap = False
+        """Whether an old version was left out."""
 
     def sync(self) -> bool:
         """Return whether the target was changed. If the key changes during the copy, list it again and retry."""
@@ -87,7 +95,7 @@ class KeySync:
         return history(side.place, side.bucket, self._task.key, versions=self._context.versions)
 
     def _attempt(self, *, last: bool) -> None:
-        _, source, target, _ = self._task
+        source, target = self._task.source, self._task.target
         if not source and target:
             source = self._probe_source()
             if not source:
@@ -96,6 +104,11 @@ class KeySync:
         if not source:
             return
         copies = self._matching.pairs(source, target, thorough=self._thorough)
+        # Without versions, a copy that differs from its original is outdated, not deleted.
+        if source[-1].id or not target or not self._matching.origin(target[-1]):
+            source, copies = self._without_deleted(source, copies)
+        if not source:
+            return
         extras = [extra for extra in target if extra not in copies]
         if self._store_missing(source, target, copies, last=last) and extras:
             # A new version replaces an old one unless the bucket keeps versions.
@@ -113,7 +126,7 @@ class KeySync:
 
     def _probe_source(self) -> list[Version]:
         """HEAD the key at the source. Return its current version, or [] after a 404."""
-        key, _, _, last_etag = self._task
+        key, last_etag = self._task.key, self._task.last_etag
         source = self._copier.source
         if last_etag is not None:
             self._record(last_etag)  # so that the next pass asks again
@@ -142,6 +155,17 @@ class KeySync:
 
     # --- versions
 
+    def _without_deleted(
+        self, source: list[Version], copies: list[Version | None]
+    ) -> tuple[list[Version], list[Version | None]]:
+        """Leave out the versions that an earlier pass has copied, and whose copies are gone (IMPORT-11)."""
+        key, until = self._task.key, self._task.copied_until
+        kept = [index for index, copy in enumerate(copies) if copy or source[index].modified > until]
+        if len(kept) < len(source):
+            name = f"{self._copier.source.bucket}/{key}"
+            self._report.key(key, DELETED_HERE, f"to copy it again, import {name} by its name")
+        return [source[index] for index in kept], [copies[index] for index in kept]
+
     def _store_missing(
         self, source: list[Version], target: list[Version], copies: list[Version | None], *, last: bool
     ) -> bool:
@@ -154,6 +178,7 @@ class KeySync:
         copied = max((index + 1 for index, copy in enumerate(copies) if copy is not None), default=0)
         start = copies.index(None) if None in copies else len(copies)
         if start < copied and not self._thorough:
+            self.has_gap = True
             self._report.key(self._task.key, GAP, source[start].id or "")
             start = copied
         rolled_back = copies[-1] is not None and copies[-1] != target[-1]
@@ -189,7 +214,8 @@ class KeySync:
         current, into = target[-1], self._copier.target.bucket
         imported = bool(self._matching.origin(current))
         newer = current.modified.replace(microsecond=0) > source[-1].modified  # listings may round
-        if (not newer and (imported or current.marker)) or self._matching.is_garbled(source[-1], current):
+        is_outdated = copies[-1] is None and not newer and (imported or current.marker)
+        if is_outdated or self._matching.is_garbled(source[-1], current):
             return True
         if copies[-1] is None:
             raise Conflict(
@@ -206,8 +232,9 @@ class KeySync:
         if self._context.dry:
             self._copier.preview(version)
             return version.etag
+        previous = next((copy for copy in reversed(self._task.target) if not copy.marker), None)
         with self._context.writing(version.id == NULL):
-            etag = self._copier.copy(version, replaces, self._progress)
+            etag = self._copier.copy(version, replaces, self._progress, previous)
         self._changed = True
         self._task = self._task._replace(last_etag=version.etag)
         self._record(version.etag)
@@ -225,6 +252,7 @@ class KeySync:
                     for side in (self._copier.source, self._copier.target):
                         self._list_versions(side)
                 if not again:
+                    self.has_gap = True
                     self._report.key(version.key, GAP, f"{version.id}: {error}")
         return None
 
@@ -249,7 +277,6 @@ class KeySync:
             return
         for operation, arguments in requests.items():
             what = operation.removeprefix("put_object_").replace("_", " ").replace("tagging", "tags")
-            # There is no way to know which side has changed.
             self._report.mention(version.key, f"gets the source's {what} in place of its own")
             if not self._context.dry:
                 try:

@@ -39,6 +39,8 @@ class Passes:
             ready = self._prepare()
             complete = self._sync.run(self._context(ready), transfers, tally, counted=counted)
             if complete:
+                if checkpoint := self._sync.new_checkpoint():
+                    self._setup.store_checkpoint(*checkpoint)
                 self._setup.after(ready)
             return complete
 
@@ -69,5 +71,11 @@ class Passes:
             self._report,
         )
         return PassContext(
-            copier, self._setup.versioning.writing, ready.versions, ready.exists, minio, self._dry
+            copier,
+            self._setup.versioning.writing,
+            ready.versions,
+            ready.exists,
+            minio,
+            self._dry,
+            ready.checkpoints,
         )

@@ -232,7 +232,7 @@ WEBSITE = Setting(
 TAGS = Setting(
     "tags",
     "bucket_tagging",
-    lambda answer: [tag for tag in answer.get("TagSet", ()) if tag["Key"] != TAG],
+    lambda answer: [tag for tag in answer.get("TagSet", ()) if not tag["Key"].startswith(TAG)],
     lambda parts: {"Tagging": {"TagSet": parts}},
     "delete_bucket_tagging",
 )

@@ -50,6 +50,7 @@ class Prepared(NamedTuple):
     """Whether access may be granted (IMPORT-2)."""
     default_retention: bool
     encrypts: bool
+    checkpoints: dict[str, str]
 
 
 class _Access(NamedTuple):
@@ -140,6 +141,7 @@ class Setup:
         self.versioning = Versioning(self._target, report)
         self._source_cache: dict[str, Parts | None] = {}
         self._is_first_pass = True
+        self._is_aws = False
         self._others: set[str] = set()
         """Those of `settings.OTHERS` that the source has, or may have."""
 
@@ -177,9 +179,8 @@ class Setup:
             self._others = self._report_others()
             for setting in (TAGS, CORS, LIFECYCLE, ACL):
                 self._read_source(setting)  # reports unsupported parts early
+        self._is_aws = _is_from_aws(versioning)
         may_grant = self._restrict()
-        if _is_from_aws(versioning):
-            self._warn_of_account_block()
         self._is_first_pass = False
         return Prepared(
             exists=self._target.exists,
@@ -189,6 +190,7 @@ class Setup:
             may_grant=may_grant,
             default_retention=locks and bool(self._target.read(RETENTION)),
             encrypts=self._is_set_at_target("encryption"),
+            checkpoints=self._target.checkpoints,
         )
 
     def after(self, prepared: Prepared) -> None:
@@ -209,6 +211,9 @@ class Setup:
         self._sync(POLICY, may_grant)
         if self._target.read(POLICY) is not None and self._read_source(POLICY) is not None:
             self._sync(BLOCK, may_grant)
+
+    def store_checkpoint(self, name: str, text: str) -> None:
+        self._target.store_checkpoint(name, text)
 
     def _enable_locks(self, keeps_versions: bool) -> bool:
         """Switch object lock on if that is possible. Returns whether the target has it."""
@@ -240,14 +245,6 @@ class Setup:
             return settings.is_set(self._target.find(settings.OTHERS[name]))
         return False
 
-    def _warn_of_account_block(self) -> None:
-        block = self._read_source(BLOCK) or ()
-        if not all(flag in block for flag in DENYING_FLAGS):
-            self._report.warn(
-                "the public access block of an AWS account is not copied, so public ACLs and policies take effect here;"
-                " if the account has one, give the source bucket its own, too"
-            )
-
     # --- access
 
     def _restrict(self) -> bool:
@@ -278,6 +275,8 @@ class Setup:
             return False
         if "requester pays" in self._others:  # it denies anonymous requests
             return False
+        if self._is_aws and access.denying_flags != set(DENYING_FLAGS):
+            return False  # the account may have a public access block, which S3 does not show
         if not access.denying_flags.issubset(self._target.read(BLOCK) or ()):
             return False
         if access.ownership == [ENFORCED] and self._target.read(OWNERSHIP) != [ENFORCED]:

@@ -10,15 +10,19 @@ from functools import cached_property
 
 from peer.errors import AtollError, Denied, Invalid, Unavailable
 from tools.importing import settings
+from tools.importing.checkpoints import TAG_PREFIX
 from tools.importing.marks import TAG, Mark
 from tools.importing.places import Json, Place
 from tools.importing.plan import bucket_exists, owner_of
 from tools.importing.report import Report
 from tools.importing.settings import (
+    ACL,
     BLOCK,
     CORS,
     DENYING_FLAGS,
+    ENFORCED,
     LIFECYCLE,
+    OWNERSHIP,
     POLICY,
     TAGS,
     Parts,
@@ -49,6 +53,10 @@ class TargetBucket:
         self.exists = False
         self.is_ours: bool | None = None
         """Whether the import may change the bucket's settings; None until `create_or_adopt` has decided."""
+        self.checkpoints: dict[str, str] = {}
+        """Their tags, as they were last read or written."""
+        self._was_imported = False
+        """Whether the bucket had a checkpoint when this pass began."""
         self._place = place
         self._report = report
         self._dry = dry
@@ -74,6 +82,7 @@ class TargetBucket:
             self.is_ours = True
         elif self.is_ours is None:
             self.is_ours = holds_only_copies()
+        self._was_imported = bool(self.checkpoints)
         self._write_mark()
 
     # --- reading
@@ -88,8 +97,9 @@ class TargetBucket:
             with reporting(self._report, setting.name):
                 parts, answer = setting.read(self._place, self.name) if self.exists else ([], {})
                 if setting is TAGS:
-                    tags = answer.get("TagSet", ())
-                    self._stored_mark = next((tag["Value"] for tag in tags if tag["Key"] == TAG), "")
+                    tags = {tag["Key"]: tag["Value"] for tag in answer.get("TagSet", ())}
+                    self._stored_mark = tags.get(TAG, "")
+                    self.checkpoints = {name: tags[name] for name in tags if name.startswith(TAG_PREFIX)}
             self._cache[setting.name] = parts
         return self._cache[setting.name]
 
@@ -109,6 +119,8 @@ class TargetBucket:
         if actual is None or not self.is_ours:
             return
         parts = self._without_refused(setting, parts)
+        if self._was_imported:
+            parts = self._no_wider(setting, parts, actual)
         with reporting(self._report, setting.name):
             if setting.form(parts) == setting.form(actual):
                 self.mark.record(setting.name, setting.form(actual))
@@ -120,6 +132,31 @@ class TargetBucket:
                     if setting not in (POLICY, LIFECYCLE, CORS, TAGS):
                         raise
                     self._put_singly(setting, parts)
+
+    def _no_wider(self, setting: Setting, parts: Parts, actual: Parts) -> Parts:
+        """`parts` without the grants that `actual` lacks, and with the restrictions that it has (IMPORT-11)."""
+        if setting is POLICY:
+            present, wanted = ({self._identity(POLICY, part) for part in side} for side in (actual, parts))
+            kept = [part for part in parts if denies(part) or self._identity(POLICY, part) in present]
+            kept += [part for part in actual if denies(part) and self._identity(POLICY, part) not in wanted]
+        elif setting is ACL:
+            kept = settings.usable_grants([grant for grant in parts if grant in actual])
+        elif setting is BLOCK:
+            kept = sorted({*parts, *actual})
+        else:
+            kept = actual if setting is OWNERSHIP and actual == [ENFORCED] else parts
+        if setting.form(kept) != setting.form(parts):
+            title = settings.TITLES.get(setting.name, setting.name)
+            self._report.not_copied(f"{title}: what would give more access to {self.name} than there is now")
+        return kept
+
+    def store_checkpoint(self, name: str, text: str) -> None:
+        self.clear_cache()  # clients may have changed the tags during the pass
+        if (tags := self.read(TAGS)) is not None:
+            with reporting(self._report, "the tag by which a later import leaves deleted objects deleted"):
+                self.checkpoints = self.checkpoints | {name: text}
+                self.send(TAGS, tags)
+        self.clear_cache()
 
     def _without_refused(self, setting: Setting, parts: Parts) -> Parts:
         """Drop the parts that the target has refused. If one of them is a Deny, drop every Allow, too (IMPORT-2)."""
@@ -178,13 +215,14 @@ class TargetBucket:
                 self.send(TAGS, tags, may_relax=may_relax)
 
     def send(self, setting: Setting, parts: Parts, *, may_relax: bool = True) -> None:
-        """Send a setting, without checking or changing the mark. Tags include the mark if it fits."""
+        """Send a setting, without checking or changing the mark. Tags include the checkpoints, and the mark if it fits."""
         if self._dry:
             return
         mark = ""
-        if setting is TAGS and len(parts) < MAX_TAGS:
-            mark = self.mark.text
-            parts = [*parts, {"Key": TAG, "Value": mark}]
+        if setting is TAGS:
+            parts = [*parts, *({"Key": name, "Value": text} for name, text in self.checkpoints.items())]
+            if len(parts) < MAX_TAGS and (mark := self.mark.text if self.is_ours else self._stored_mark):
+                parts.append({"Key": TAG, "Value": mark})
         arguments = {"Bucket": self.name}
         if setting.remover and not parts:
             operation = setting.remover

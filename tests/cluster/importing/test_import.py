@@ -151,7 +151,7 @@ def test_objects_and_settings_are_copied_and_a_later_run_adds_only_new_objects(
     last = taken(atoll, store, "old-photos", "new-photos")
     assert (
         last.code == 7
-        and "large: new-photos has an object of its own" in last.err
+        and "large: differs: the copy was deleted or replaced here" in last.err
         and "imported 1 object" in last.err
     )
     assert s3.get_object(Bucket="new-photos", Key="large")["Body"].read() == b"changed here"

@@ -197,6 +197,8 @@ def test_a_second_run_undoes_no_revocation(small: Small) -> None:
     assert ran.code == PARTLY and f"key {small.service}: not imported" in ran.err, ran.err
     small.client.change_user(small.user, state="disabled")
     assert small.take().code == PARTLY and small.client.user(small.user).state == "disabled"
+    small.client.delete_user(small.user)
+    assert small.take().code == PARTLY and not small.keys(small.user)
 
 
 def test_a_later_export_says_what_differs(small: Small, atoll: Atoll) -> None:

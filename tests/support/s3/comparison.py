@@ -23,7 +23,7 @@ HEADERS = (
     "content-type",
     "expires",
 )
-ADDED = ("x-amz-meta-mtime", "x-amz-meta-imported-etag")
+ADDED = ("x-amz-meta-mtime", "x-amz-meta-imported-etag", "x-amz-meta-imported-tags")
 
 
 class Reply(NamedTuple):
@@ -153,8 +153,11 @@ class Account:
 
     def settings(self, bucket: str) -> dict[str, Any]:
         policy = self.send("GET", bucket, {"policy": ""})
-        tags = self._tags(bucket, {})
-        tags.pop("atoll-import", None)
+        tags = {
+            name: value
+            for name, value in self._tags(bucket, {}).items()
+            if not name.startswith("atoll-import")
+        }
         return {
             "versioning": self._texts(bucket, {"versioning": ""}, "Status"),
             "lock": self._texts(bucket, {"object-lock": ""}, "ObjectLockEnabled", "Mode", "Days"),

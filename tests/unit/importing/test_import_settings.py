@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from contextlib import closing
+from hashlib import sha256
 from typing import Any
 
 import pytest
@@ -84,12 +85,30 @@ def test_a_recorded_mark_lets_settings_follow_the_source(old: Store, new: Store)
     old.ask("put_bucket_policy", **BOX, Policy=policy(PUBLIC))
     old.ask("put_bucket_tagging", **BOX, Tagging={"TagSet": [{"Key": "atoll-import", "Value": "1 other"}]})
     assert moved(old, new, "box") == 0 and is_public(new)
-    assert new.ask("get_bucket_tagging", **BOX)["TagSet"] == [
-        {"Key": "atoll-import", "Value": "1 a4dd013f29cc2252 policy=f0671d3c"}
-    ]
+    tags = {tag["Key"]: tag["Value"] for tag in new.ask("get_bucket_tagging", **BOX)["TagSet"]}
+    assert tags.pop("atoll-import") == "1 a4dd013f29cc2252 policy=f0671d3c"
+    assert list(tags) == [f"atoll-import-{sha256(b'box/').hexdigest()[:8]}-0"]
     new.put("box", "ours")
     old.ask("delete_bucket_policy", **BOX)
     assert moved(old, new, "box") == 7 and not is_public(new)
+
+
+@pytest.mark.parametrize("widened", ["allow", "deny", "block"])
+def test_a_later_run_opens_no_bucket(old: Store, new: Store, capsys: Said, widened: str) -> None:
+    """Goal: clients may have stored objects meanwhile, which the source's new settings were not meant for."""
+    if widened != "allow":
+        deny = [PUBLIC | {"Effect": "Deny", "Resource": "arn:aws:s3:::box/ours"}] if widened == "deny" else []
+        old.ask("put_bucket_policy", **BOX, Policy=policy(PUBLIC, *deny))
+    if widened == "block":
+        old.ask(
+            "put_public_access_block", **BOX, PublicAccessBlockConfiguration=dict.fromkeys(SWITCHES, True)
+        )
+    assert moved(old, new, "box") == 0
+    new.put("box", "ours")
+    old.ask("delete_public_access_block", **BOX)
+    old.ask("put_bucket_policy", **BOX, Policy=policy(PUBLIC))
+    assert moved(old, new, "box") == 7 and not is_public(new, "ours")
+    assert "what would give more access to box" in capsys.readouterr().err
 
 
 def test_a_policy_that_denies_puts_stops_no_run(old: Store, new: Store) -> None:
@@ -200,14 +219,16 @@ def test_a_website_arrives_with_its_redirects_and_follows_the_order_of_its_rules
 
 
 @pytest.mark.parametrize("blocked", [False, True])
-def test_an_import_from_aws_warns_of_the_block_of_the_account(
+def test_an_import_from_aws_opens_nothing_that_the_account_may_block(
     old: Store, new: Store, capsys: Said, blocked: bool
 ) -> None:
+    old.put("box", "k", ACL="public-read")
+    old.ask("put_bucket_policy", **BOX, Policy=policy(PUBLIC))
     if blocked:
         old.ask(
             "put_public_access_block", **BOX, PublicAccessBlockConfiguration=dict.fromkeys(SWITCHES, True)
         )
     answer = 200, b"<VersioningConfiguration/>", {"Server": "AmazonS3"}
     old.meddle = lambda method, path: answer if path.endswith("?versioning") else None
-    assert moved(old, new) == 0
-    assert capsys.readouterr().err.count("AWS account") == (not blocked)
+    assert moved(old, new) == (0 if blocked else 7) and not is_public(new)
+    assert ("not copied: policy" in capsys.readouterr().err) == (not blocked)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
@@ -13,7 +14,8 @@ from peer.errors import Denied
 from tests.support.importing.world import Store, both, moved, new, old
 from tools.cli.data.import_command import Import
 from tools.importing import copying
-from tools.importing.histories import history
+from tools.importing.checkpoints import Checkpoint, copied_until, tag_name
+from tools.importing.histories import Version, history
 from tools.importing.places import Place
 from tools.importing.plan import bucket_exists
 
@@ -68,15 +70,77 @@ def test_locks_and_tags_arrive_with_a_later_run_and_are_never_weakened(
     assert new.ask("get_object_tagging", **KEY)["TagSet"] == tags
 
 
-def test_each_copy_whose_tags_or_acl_are_replaced_is_named(old: Store, new: Store, capsys: Said) -> None:
+def test_tags_and_acls_that_were_changed_here_stay(old: Store, new: Store, capsys: Said) -> None:
+    """Goal: a copy that was made private stays so, also if the source replaces the object. Narrower ACLs do arrive."""
     old.create("box")
-    old.put("box", "k", ACL="public-read")
-    assert moved(old, new, "box") == 0 and "in place of" not in capsys.readouterr().err
-    new.ask("put_object_tagging", **KEY, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
-    new.ask("put_object_acl", **KEY, ACL="private")
+    old.put("box", "k", ACL="public-read", Tagging="shown=yes")
+    old.put("box", "other", ACL="public-read", Tagging="a=1")
     assert moved(old, new, "box") == 0
+    new.ask("delete_object_tagging", **KEY)
+    new.ask("put_object_acl", **KEY, ACL="private")
+    other, tags = KEY | {"Key": "other"}, [{"Key": "a", "Value": "2"}]
+    old.ask("put_object_acl", **other, ACL="private")
+    old.ask("put_object_tagging", **other, Tagging={"TagSet": tags})
+    assert moved(old, new, "box") == 7 and not new.ask("get_object_tagging", **KEY)["TagSet"]
     said = capsys.readouterr().err
-    assert "box/k: gets the source's tags" in said and "box/k: gets the source's acl" in said
+    assert "box/k: differs: its tags" in said and "box/k: differs: its ACL" in said
+    assert new.ask("get_object_tagging", **other)["TagSet"] == tags
+    assert "AllUsers" not in str([new.ask("get_object_acl", **key) for key in (KEY, other)])
+    old.port.run(asyncio.sleep(10))
+    old.put("box", "k", b"anew", ACL="public-read")
+    assert moved(old, new, "box") == 7 and sizes(new) == [4]
+    assert "AllUsers" not in str(new.ask("get_object_acl", **KEY))
+
+
+@pytest.mark.parametrize("has_other_objects", [False, True])
+def test_a_new_run_leaves_deleted_keys_deleted_and_copies_the_rest(
+    old: Store, new: Store, capsys: Said, has_other_objects: bool
+) -> None:
+    """Goal: that holds although keys have failed, or were stored behind the listing, and for a run with a prefix."""
+    old.create("box")
+    new.create("box")
+    if has_other_objects:
+        new.put("box", "own")
+    for key in ("behind", "dir/gone", "fails"):
+        old.put("box", key)
+
+    def meddle(method: str, path: str) -> Any:
+        if "list-type" in path and "prefix" in path and "dir/gone" not in new.keys("box"):
+            return 200, re.sub(rb"<Contents><Key>behind.*?</Contents>", b"", old.port.ask(method, path).body)
+        return DENIED if path.startswith("/box/fails") else None
+
+    old.meddle = meddle
+    assert moved(old, new, "box") == 7 and new.keys("box").keys() - {"own"} == {"dir/gone"}
+    old.meddle = lambda method, path: None
+    new.ask("delete_object", Bucket="box", Key="dir/gone")
+    old.put("box", "dir/new")
+    for prefix in ("dir/", "", "dir/gone"):
+        with closing(Import(old.place, new.place, 2, None)) as work:
+            assert work.run([("box", "box", prefix)]) == (0 if prefix == "dir/gone" else 7)
+        assert ("dir/gone" in new.keys("box")) == (prefix == "dir/gone")
+    assert "import box/dir/gone by its name" in capsys.readouterr().err
+    assert new.keys("box").keys() - {"own"} == {"behind", "dir/gone", "dir/new", "fails"}
+
+
+def test_a_new_run_brings_back_no_version_that_was_deleted_here(old: Store, new: Store) -> None:
+    old.create("box")
+    old.ask("put_bucket_versioning", Bucket="box", VersioningConfiguration={"Status": "Enabled"})
+    old.port.run(asyncio.sleep(10))  # the source's clock is ahead
+    for size in (1, 2):
+        old.put("box", "k", bytes(size))
+    assert moved(old, new, "box") == 0
+    new.ask("delete_object", **KEY, VersionId=history(new.place, "box", "k", versions=True)[0].id)
+    new.ask("delete_object", **KEY)
+    assert moved(old, new, "box") == 7 and sizes(new) == [2, 0]
+
+
+def test_a_checkpoint_covers_no_missed_key_however_many_there_are() -> None:
+    start = datetime(2026, 1, 1, microsecond=1, tzinfo=UTC)
+    missed = {f"k{number}": start + timedelta(days=number) for number in range(30)}
+    checkpoint = Checkpoint.of(start + timedelta(days=99), missed, versions=True)
+    tags = {tag_name("box", ""): checkpoint.text}
+    assert len(checkpoint.text) <= 256 and copied_until(tags, "box", Version("other", "", 0, start)) > start
+    assert all(copied_until(tags, "box", Version(key, "", 0, time)) < time for key, time in missed.items())
 
 
 def test_a_bucket_of_another_tenant_is_refused_by_its_name(old: Store, new: Store) -> None:

@@ -88,9 +88,9 @@ def import_(
     The data is verified as far as the source's ETags and checksums allow. Metadata, tags, ACLs, versions, locks and times
     (as the metadata entry mtime) are copied, too, and so are the bucket's settings unless it holds other objects here.
     The exit code is 0 only if the bucket here equals the source; each difference is listed. If you run it again, it
-    copies only what is missing or has changed. --follow also deletes the copies of objects that are deleted at the source
-    meanwhile. Objects that clients have stored here are kept. Copying buckets needs an access key of this
-    cluster; `atoll login` is not enough.
+    copies only what is new or has changed at the source, and never widens access. What clients have stored or deleted
+    here stays so. --follow also deletes the copies of objects that are deleted at the source meanwhile. Copying buckets
+    needs an access key of this cluster; `atoll login` is not enough.
 
     With --users, MinIO's clients keep their keys and their rights. Rights that cannot be imported are listed; nobody
     gets more rights than before. Users, keys, groups and policies that exist here are not changed.
