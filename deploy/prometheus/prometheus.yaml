@@ -13,10 +13,11 @@ scrape_configs:
     authorization:
       type: Bearer
       credentials_file: atoll.key
-    # Peers with TLS (docs/security.md); `--tls auto` leaves the authority's certificate in ca.pem of every data directory.
-    # scheme: https
-    # tls_config:
-    #   ca_file: ca.pem
+    # `--tls auto` leaves the authority's certificate in ca.pem of every data directory (docs/security.md).
+    # For peers without TLS, delete these three lines. The key then crosses the network in clear.
+    scheme: https
+    tls_config:
+      ca_file: ca.pem
     static_configs:
       - targets:
           - 10.0.0.1:7401

@@ -232,6 +232,7 @@ def test_the_example_configuration_matches_the_rules_and_job_name() -> None:
     assert all((EXAMPLE.parent / name).is_file() for name in example["rule_files"])
     named = {value for _, expression in expressions() for value in re.findall(r'job="(\w+)"', expression)}
     assert not named
+    assert {job["scheme"] for job in example["scrape_configs"]} == {"https"}, "it sends the root key"
 
 
 @pytest.mark.outside
@@ -241,6 +242,7 @@ def test_promtool_accepts_the_rules_and_the_example(tmp_path: Path) -> None:
     for file in (ALERTS, EXAMPLE):
         shutil.copy(file, tmp_path / file.name)
     (tmp_path / "atoll.key").write_text("ACCESS:SECRET\n")
+    (tmp_path / "ca.pem").touch()
     done = subprocess.run(
         [promtool, "check", "config", EXAMPLE.name], cwd=tmp_path, capture_output=True, text=True, timeout=60
     )
