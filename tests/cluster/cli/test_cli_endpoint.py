@@ -165,3 +165,11 @@ def test_a_frozen_peer_of_the_profile_delays_a_command_only_briefly(atoll: Atoll
         began_s = time.monotonic()
         assert profile_for(one.url) == "one"
         assert time.monotonic() - began_s < SILENCE_S
+
+
+def test_an_endpoint_without_a_scheme_gets_no_secret_in_clear(cluster: ClusterWorld) -> None:
+    """Goal: the command tries TLS, and its advice works. `127.1` reaches the peer, but does not count as loopback."""
+    address = cluster.api_url().replace("http://127.0.0.1", "127.1")
+    refused = cluster.atoll("ls", "--endpoint", address, "--patience", "0")
+    assert refused.returncode != 0 and "begin the address with http://" in " ".join(refused.stderr.split())
+    assert cluster.atoll("ls", "--endpoint", f"http://{address}").returncode == 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from functools import partial
 from typing import Any, cast
 from unittest.mock import Mock, patch
@@ -13,6 +14,7 @@ from peer.api.arguments import decode
 from peer.api.operators.admin import NodeChange, abort
 from peer.errors import AtollError, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.replication.agreement.proposals import RingRefused
+from peer.replication.healing import former
 from peer.status.cluster import ClusterView
 from peer.status.placement.ringadmin import SUSPECT_S, RingAdmin
 from ring.changes import aborted, completed, joined, revised
@@ -454,3 +456,31 @@ def test_the_removal_of_a_dead_peer_warns_if_its_fragments_are_needed(large_chun
         )
 
     simulate(scenario, 5)
+
+
+@pytest.mark.parametrize("name", ["p4", "zone-4", "machine:zone-4"])
+def test_an_evicted_peer_can_be_removed_by_its_name_or_its_machines(name: str) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+        healed, (admin, _) = Healed(world), admin_of(a)
+        healed.dies(d)
+        await until(lambda: healed.members(a, b, c) == [{a.id, b.id, c.id}] * 3, 3600)
+        await admin.remove(name, plan=True)
+        assert not await former.was_removed(b.replica, d.id)
+        assert (await admin.remove(name, plan=False))["applied"]
+        assert await former.was_removed(b.replica, d.id)
+
+    simulate(scenario, 4)
+
+
+def test_an_eviction_undoes_only_the_record_of_an_earlier_removal() -> None:
+    """Goal (FORMER-2): a removal in the same epoch stays, and one that was cancelled does not count any more."""
+
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        await a.put(b"value")
+        base = a.replica.epoch
+        await former.record(a.replica, base, [c.member], on_request=True)
+        for epoch, stays_out in ((base, True), (replace(base, number=base.number + 1), False)):
+            await former.record(b.replica, epoch, [c.member], on_request=False)
+            assert await former.was_removed(a.replica, c.id) == stays_out
+
+    simulate(scenario)
