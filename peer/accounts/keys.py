@@ -139,8 +139,6 @@ class GivenKeyResult(NamedTuple):
     key: AccessKey
     is_new: bool
     changed: list[str]
-    freed: bool = False
-    """Whether it has lost its last policy."""
 
 
 class Issued(NamedTuple):
@@ -211,6 +209,11 @@ class AccessKeys:
                 wanted = wanted._replace(sealed=sealed)
             if wanted != current and current is not None and not replace:
                 return _taken(given.id, "exists, and differs; `atoll apply` can change it")
+            if has_policies(current) and not has_policies(wanted):
+                return invalid_argument(
+                    f"without its last policy, access key {given.id} could do all that its user may; revoke the key, or"
+                    " give it the policy readwrite if that is meant"
+                )
             if wanted != current and latest_us and not 0 < wanted.until_us <= latest_us:
                 return Denied(
                     "your access key expires, and cannot give a key that expires later; sign in instead"
@@ -240,9 +243,7 @@ class AccessKeys:
                 await self._remove_made(before, given.sender, keeps_given=True)
         if before is None:
             return GivenKeyResult(stored, True, [])
-        return GivenKeyResult(
-            stored, False, _differences(before, stored), has_policies(before) and not has_policies(stored)
-        )
+        return GivenKeyResult(stored, False, _differences(before, stored))
 
     async def of(self, user: bytes) -> list[AccessKey]:
         """The access keys of a user, including expired ones that the sweep has not removed."""

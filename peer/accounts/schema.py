@@ -104,8 +104,8 @@ class User(Struct):
     """Present, and true, if the last sign-in is older than the provider's `lapse_s`. The user's sessions and access keys
     then stop working until the next sign-in."""
     warning: str | UnsetType = UNSET
-    """After a change, a warning that no policy limits the user any more, or that a provider's rules will undo the change.
-    After a creation, a warning that an earlier tenant of this name has buckets."""
+    """After a change, a note that it holds only until a provider's rules give the user other rights. After a creation, a
+    warning that an earlier tenant of this name has buckets."""
     earlier_tenant: str | UnsetType = UNSET
     """The latest earlier tenant of this name that has buckets, if `warning` is about one."""
 
@@ -125,6 +125,9 @@ class UserToCreate(Struct):
     groups: Names = []
     confined: bool = False
     """If true, a user without policies and groups may do nothing, instead of everything in the tenant."""
+    reuse_name: bool = False
+    """Confirms that the user may have the name of a deleted one, and so all that policies allow by that name, such as a home
+    folder."""
 
 
 class UserChange(Struct):
@@ -145,6 +148,7 @@ class UserChange(Struct):
     tenant."""
     groups: Names | None = None
     confined: bool | None = None
+    """A user who loses the last policy and group becomes confined, unless this is false."""
 
 
 # --- tenants
@@ -248,7 +252,7 @@ class KeyToGive(Struct):
     policies: Names | None = None
     """Limit the access key to what one of these policies, or `policy`, allows."""
     policy: str | None = None
-    """The text of the access key's own policy; empty for none."""
+    """The text of the access key's own policy; empty for none. A request that removes a key's last policy is refused."""
     replace: bool = False
     """Change the access key if it exists and differs. Fields that the request leaves out stay as they are."""
     plan: bool = False
@@ -262,7 +266,7 @@ class GivenKey(AccessKey):
     changed: list[str]
     """The fields that were changed, if the access key existed already."""
     warning: str | UnsetType = UNSET
-    """A warning that the access key has lost its last policy, or that some actions in its own policy have no effect."""
+    """A warning that some actions in the access key's own policy have no effect."""
 
 
 # --- groups

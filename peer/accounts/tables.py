@@ -12,6 +12,7 @@
 | 13 | user 8, kind, id | Proof |
 | 14 | hash of what is counted 16 | Tries |
 | 17 | the id of a given access key | Reference to its user, for good (GIVEN-1) |
+| 17 | `user\\0`, a deleted user's name, case-folded | Reference to that user, for good (USER-5) |
 | 18 | `files` | Applied |
 | 21 | tenant 8, name | Policy |
 | 22 | tenant 8, name | Group |

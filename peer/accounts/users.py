@@ -10,6 +10,10 @@ USER-2  A change that ends sessions (a new password, signing out everywhere) als
 USER-3  A user that is NEW for longer than NEW_FOR_S cannot become active any more, and others may take its names SLACK_S
     later. A wanted e-mail address is free again after WANTED_FOR_S. Before a peer takes such a name for another user, it
     changes the record of the former one. So a late activation fails there, even if clocks differ.
+USER-4  A user who loses the last policy and group becomes confined. Only a change that names `confined` lifts that.
+USER-5  Policies give rights by name, also a bucket's policy to users of other tenants. So a deleted user's name is retired,
+    and only an operator who confirms it gives the name out again. It is retired before it is free, and checked after
+    it is claimed.
 """
 
 from __future__ import annotations
@@ -26,6 +30,7 @@ from peer.accounts.names import Index, check_email, check_name, check_phone, fol
 from peer.accounts.principal import ROOT
 from peer.accounts.records import (
     ACTIVE,
+    CONFINED,
     DISABLED,
     NARROWING,
     NEW,
@@ -35,6 +40,7 @@ from peer.accounts.records import (
     UNCONFIRMED,
     UNMAPPED,
     USER,
+    Reference,
     User,
     updated,
     value_of,
@@ -46,6 +52,7 @@ from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, NotFound, invalid_argument
 from peer.objects.callers import ID_BYTES, OPERATORS
 from peer.replication.env import Env
+from ring.levels import GIVEN_LEVEL
 
 KIND: Final = b"user\0"
 NEW_FOR_S: Final = 86_400
@@ -73,6 +80,14 @@ def need_local(user: User) -> None:
         )
 
 
+def with_limits(user: User, fields: Mapping[str, Any]) -> User:
+    """The user with these policies, groups or `confined` (USER-4)."""
+    changed = updated(user, fields)
+    if user.is_limited and not changed.is_limited and CONFINED not in fields:
+        return updated(changed, {CONFINED: True})
+    return changed
+
+
 class NewUser(NamedTuple):
     """With None as `tenant`, a user gets a personal tenant, and an operator joins the operators' tenant."""
 
@@ -86,6 +101,8 @@ class NewUser(NamedTuple):
     """A random id of the request. If the request is sent again, through any peer, it creates no second user."""
     fields: Mapping[str, Any] = {}
     """Any other fields, such as `limits` and `policies`."""
+    reuse_name: bool = False
+    """Whether the name may be that of a deleted user (USER-5)."""
 
 
 class Users:
@@ -143,8 +160,9 @@ class Users:
     # --- creating
 
     async def create(self, new: NewUser, *, activate: bool = True) -> User:
-        """Create a user (USER-1), which stays NEW unless `activate`. Raises Conflict (NameTaken, EmailTaken), and
-        NotFound if the given tenant is gone or being deleted. A failed creation is undone as far as possible."""
+        """Create a user (USER-1), which stays NEW unless `activate`. Raises Conflict (NameTaken, NameRetired,
+        EmailTaken), and NotFound if the given tenant is gone or being deleted. A failed creation is undone as far as
+        possible."""
         name, email, phone = check_name(new.name), check_email(new.email), check_phone(new.phone)
         check_role(new.role)
         if folded(name) == folded(ROOT.name):  # the audit log names both alike
@@ -161,6 +179,12 @@ class Users:
         await self._tables.users.change(user.id, lambda _: user)
         try:
             await self._reserve_name(user)
+            if not new.reuse_name and await self._tables.given.get(KIND + folded(name)) is not None:
+                raise Conflict(
+                    f"the name {name!r} was a deleted user's; choose another one",
+                    code="NameRetired",
+                    status=409,
+                )
             if email:
                 await self._reserve_email(user.id, email)
             if has_own:
@@ -321,7 +345,9 @@ class Users:
         return stored
 
     async def delete(self, user: User) -> None:
-        """Delete a user with its keys, sessions, links and proofs, and free its names. Its tenant and the buckets stay."""
+        """Delete a user with its keys, sessions, links and proofs, and retire its name. Its tenant and the buckets stay."""
+        if user.state != NEW and self._tables.given.epoch.format_level >= GIVEN_LEVEL:
+            await self._tables.given.change(KIND + folded(user.name), lambda _: Reference(user.id))  # USER-5
         await self._tables.users.delete(user.id)
         self.fresh.forget(user.id)
         await self._release(user)

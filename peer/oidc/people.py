@@ -29,12 +29,15 @@ from peer.accounts.records import (
 )
 from peer.accounts.service import Accounts
 from peer.accounts.tenants import MADE_FOR
-from peer.accounts.users import NewUser
+from peer.accounts.users import NewUser, with_limits
 from peer.errors import Conflict, Denied, Invalid, NotFound
 from peer.objects.callers import ID_BYTES
 
 OWN_TENANT: Final = "own tenant"
 """In `User.more`: the tenant that was made for the user, to which it returns if the rules say so again."""
+OVERRULED: Final = "overruled"
+"""In `User.more`: the `Rights` that the rules had given when an operator changed them. Sign-ins leave that change alone
+while the rules give the same."""
 NAME_CHARACTERS: Final = 47
 
 
@@ -47,6 +50,17 @@ def names_for(wishes: Sequence[str], key: bytes) -> Iterator[str]:
             name = check_name(re.sub(r"[^\w.-]+", "-", plain)[:NAME_CHARACTERS].strip(".-"))
     yield from (name, f"{name}-{key[:2].hex()}", f"{name}-{key[:8].hex()}")
     yield f"user-{key[8:24].hex()}"
+
+
+def overruled(user: User) -> User:
+    """Note what the rules have given, before an operator changes it."""
+    more = user.more or {}
+    tenant = None if user.tenant == more.get(OWN_TENANT) else user.tenant
+    return updated(user, {OVERRULED: more.get(OVERRULED) or [tenant, user.role, list(user.policies)]})
+
+
+def _is_overruled(user: User, rights: Rights) -> bool:
+    return (user.more or {}).get(OVERRULED) == [rights.tenant, rights.role, list(rights.policies)]
 
 
 class People:
@@ -75,15 +89,22 @@ class People:
         user = await self.find(issuer, subject) or await self._create(issuer, subject, wishes, rights)
         if user.state == NEW:
             user = await self._users.activate(user.id)
-        tenant = await self._own_tenant(user) if rights.tenant is None else rights.tenant
+        if keeps_rights := _is_overruled(user, rights):
+            tenant = user.tenant
+        else:
+            tenant = await self._own_tenant(user) if rights.tenant is None else rights.tenant
 
         def judge(now: User) -> User | Denied:
             if now.state == DISABLED and not (now.more or {}).get(UNMAPPED):
                 return Denied("an operator has disabled the account", code="AccountDisabled")
-            fields = {"state": ACTIVE, UNMAPPED: False, "role": rights.role, "tenant": tenant}
+            now = updated(now, {"state": ACTIVE, UNMAPPED: False, LAPSE: lapse_s})
+            if keeps_rights or _is_overruled(now, rights):
+                return now
+            fields = {"role": rights.role, "tenant": tenant, POLICIES: rights.policies, OVERRULED: None}
             fields |= {OWN_TENANT: tenant} if rights.tenant is None else {}
-            fields |= {} if now.tenant == tenant else {GROUPS: ()}  # they are those of the former tenant
-            return updated(now, fields | {POLICIES: rights.policies, LAPSE: lapse_s})
+            mapped = updated(now, fields)
+            # Groups stay in their tenant.
+            return mapped if now.tenant == tenant else with_limits(mapped, {GROUPS: ()})
 
         if judge(user) == user:
             return user
@@ -125,7 +146,8 @@ class People:
         return await self._users.get(stands.id)
 
     async def _named(self, wishes: Sequence[str], key: bytes, rights: Rights) -> User:
-        for name in names_for(wishes, key):
+        # The names that follow from `key` run out if the person's account is deleted again and again (USER-5).
+        for name in (*names_for(wishes, key), f"user-{secrets.token_hex(16)}"):
             # With `key` as the operation, a sign-in goes on with the user that an interrupted one has left.
             new = NewUser(name, role=rights.role, tenant=rights.tenant, operation=key)
             with suppress(Conflict):

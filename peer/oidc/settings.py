@@ -35,11 +35,25 @@ def check(provider: Provider, others: Sequence[Provider], old: Provider | None =
     kept = old.rules if old and old.issuer == provider.issuer else ()
     why = _of_address(provider) or _of_use(provider, [one for one in others if one.issuer == provider.issuer])
     for number, rule in enumerate(provider.rules, 1):
-        fault = _of_rule(rule, bool(provider.label)) or ("" if rule in kept else too_wide(provider, rule))
+        fault = _of_rule(rule, bool(provider.label))
+        if not fault and rule not in kept:
+            fault = too_wide(provider, rule) or _of_lost_policies(rule, kept)
         if fault and not why:
             why = f"rule {number} {fault}"
     if why:
         raise invalid_argument(f"provider {provider.name[:80]!r}: {why}")
+
+
+def _of_lost_policies(rule: Rule, former: Sequence[Rule]) -> str:
+    """Refuse to turn a rule with policies into one without, which allows everything."""
+    same = [
+        old
+        for old in former
+        if (old.group, old.subject, old.tenant) == (rule.group, rule.subject, rule.tenant)
+    ]
+    if rule.policies or rule.role == OPERATOR or not same or not all(old.policies for old in same):
+        return ""
+    return "would allow everything without its last policy; remove the rule, or give it the policy readwrite"
 
 
 def too_wide(provider: Provider, rule: Rule) -> str:

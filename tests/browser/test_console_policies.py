@@ -132,9 +132,14 @@ def test_an_operator_writes_a_policy_and_gives_it_through_a_group(browser: Brows
         assert team.call("GET", f"/v1/users/{team.tenant}").json["groups"] == ["staff"]
         pick(page, team.tenant, "Policies and groups")
         page.get_by_role("checkbox", name="staff").uncheck()
+        until(page, "may do nothing with files")
+        press(page, "Save")
+        until(page, "no rights", ".folk")
+        pick(page, team.tenant, "Policies and groups")
+        page.get_by_role("checkbox", name="allow nothing").uncheck()
         press(page, "Save")
         page.locator("dialog").wait_for(state="detached")
-        until(page, "has no policy or group any more", ".toasts")
+        assert "confined" not in team.call("GET", f"/v1/users/{team.tenant}").json
         page.goto(f"{team.url}/#/~control/people/policies/{team.tenant}")
         for name in ("staff", "home"):
             pick(page, name, "Delete")

@@ -68,5 +68,5 @@ async def _try_create(users: Users, name: str, password: str) -> None:
         # The peer that created the user died before activating it, or is about to activate it as well.
         await users.activate(holder.id)
     else:
-        await users.create(NewUser(name, password=password, role=OPERATOR))
+        await users.create(NewUser(name, password=password, role=OPERATOR, reuse_name=True))
         log.info("created the first operator, %r", name)

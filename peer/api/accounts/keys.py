@@ -144,7 +144,7 @@ async def give_key(call: Call, access_key: AccessKeyId, body: KeyToGive) -> Give
     sender_until_us = (await accounts.keys.get(sender_key)).until_us if sender_key else 0
     if body.policies is not None:
         given = given._replace(policies=await accounts.policies.checked(owner.tenant, body.policies))
-    key, is_new, changed, lost_last_policy = await accounts.keys.give(
+    key, is_new, changed = await accounts.keys.give(
         given._replace(user=owner.id, tenant=owner.tenant, sender=call.principal.made_with(owner.id)),
         replace=body.replace,
         plan=body.plan,
@@ -153,10 +153,7 @@ async def give_key(call: Call, access_key: AccessKeyId, body: KeyToGive) -> Give
     if not body.plan and not is_new:
         call.audit("key.change", f"{access_key} of {owner.name}")
         call.audit_detail = ", ".join(changed) or "nothing new"
-    answer = _entry(GivenKey, key, owner.name, new=is_new, changed=changed, warning=_warning(body.policy))
-    if lost_last_policy and key.grants is None:
-        answer.warning = f"access key {key.id} has no policy any more, and may do whatever {owner.name} may"
-    return answer
+    return _entry(GivenKey, key, owner.name, new=is_new, changed=changed, warning=_warning(body.policy))
 
 
 @route("GET /v1/keys/{key}", "view_account", Action.Authenticated)

@@ -40,7 +40,7 @@ from peer.accounts.schema import (
 from peer.accounts.signin.flow import INVITED_S, LINK_S
 from peer.accounts.signin.throttles import signed_in_us
 from peer.accounts.tables import in_batches
-from peer.accounts.users import NewUser, check_role
+from peer.accounts.users import NewUser, check_role, with_limits
 from peer.accounts.wording import user_changes
 from peer.api.context import Call, links_url
 from peer.api.data.objects import operation_of
@@ -52,6 +52,7 @@ from peer.errors import AtollError, Conflict, invalid_argument
 from peer.objects.callers import OPERATORS
 from peer.objects.levels import need
 from peer.objects.weights import user_label
+from peer.oidc.people import overruled
 from ring.levels import IDENTITY_LEVEL
 
 UserName: TypeAlias = Annotated[str, about("A user name or an e-mail address.")]
@@ -116,7 +117,11 @@ async def list_users(
 
 @route(
     "POST /v1/users", "change_account", Action.Operate, status=201, what="the user", headers=[OPERATION],
-    errors=[404, (409, "NameTaken or EmailTaken: somebody has the name or the address. Nothing changed.")],
+    errors=[404, (
+        409,
+        "NameTaken or EmailTaken: somebody has the name or the address. NameRetired: a deleted user had the name; see"
+        " `reuse_name`. Nothing changed.",
+    )],
 )  # fmt: skip
 async def create_user(call: Call, body: UserToCreate) -> User:
     """Create a user. A user who is given a password can sign in at once."""
@@ -127,7 +132,16 @@ async def create_user(call: Call, body: UserToCreate) -> User:
     fields = await _check_policy_names(call, home, requested(body, _PLAIN))
     new = NewUser(body.name, body.email, body.phone, body.password or "", role, tenant, operation, fields)
     call.audit_detail = f"with role {role}" + ("" if body.tenant is None else f" in tenant {body.tenant}")
-    user = await accounts.users.create(new)
+    try:
+        user = await accounts.users.create(new._replace(reuse_name=body.reuse_name))
+    except Conflict as error:
+        if error.code != "NameRetired":
+            raise
+        raise Conflict(
+            f"a deleted user had the name {body.name!r}, and a new one gets all that policies allow by that name, such as"
+            " a home folder; choose another name, or confirm this one in `atoll user create` or with reuse_name",
+            code=error.code, status=409,
+        ) from None  # fmt: skip
     answer = await _answer(call, user)
     if home is None and answer.tenant != user.name:
         await _warn_of_earlier_tenants(call, user, answer)
@@ -184,7 +198,11 @@ async def change_user(call: Call, name: UserName, body: UserChange) -> User:
     apply_policies = await _policy_change(call, user, narrowing, None if demoted else home)
     old = user
     others = {"tenant": home, "state": state or old.state, "email": old.email if email is None else email}
-    call.audit_detail = await _audit_detail(call, old, wanted | narrowing | others, body, demoted=demoted)
+    planned = with_limits(updated(old, wanted | others), narrowing)
+    call.audit_detail = await _audit_detail(call, old, planned, body, demoted=demoted)
+    overrules = old.sso and (old.role, old.tenant, old.policies) != (role, home, planned.policies)
+    if overrules:
+        user = await accounts.users.change(user.id, overruled)
     if email is not None:
         user = await accounts.users.set_email(user, email)
     if state == DISABLED and (state != user.state or user.sso):  # before the user gains any right
@@ -207,7 +225,10 @@ async def change_user(call: Call, name: UserName, body: UserChange) -> User:
     if target is not None and target != before.tenant:
         await leave(accounts, call.objects.buckets, before)
     answer = await _answer(call, user)
-    answer.warning = _change_warning(old, user, answer.tenant) or UNSET
+    if overrules:
+        answer.warning = (
+            f"this holds until the rules of the provider give {user.name} other rights than they did"
+        )
     return answer
 
 
@@ -220,27 +241,14 @@ async def _set_state(call: Call, user: records.User, state: str | None) -> recor
 
 
 async def _audit_detail(
-    call: Call, user: records.User, wanted: dict[str, Any], body: UserChange, *, demoted: bool
+    call: Call, user: records.User, planned: records.User, body: UserChange, *, demoted: bool
 ) -> str:
-    details = await user_changes(call.context.accounts.tenants, user, updated(user, wanted))
+    details = await user_changes(call.context.accounts.tenants, user, planned)
     if demoted:
         details.append("moved to a new tenant")
     if body.end_sessions:
         details.append("signed out everywhere")
     return "; ".join(details) or "nothing new"
-
-
-def _change_warning(old: records.User, user: records.User, tenant: str) -> str:
-    """A consequence of the change that the operator may not expect; "" if there is none."""
-    if old.is_limited and not user.is_limited:
-        rights = "everything, as an operator" if user.role == OPERATOR else f"everything in tenant {tenant}"
-        return f"{user.name} has no policy or group any more, and may now do {rights}"
-    if user.sso and (old.role, old.tenant, old.policies) != (user.role, user.tenant, user.policies):
-        return (
-            f"{user.name} signs in through a provider, whose rules replace role, tenant and policies at the next"
-            " sign-in; change the rules too, or disable the user"
-        )
-    return ""
 
 
 async def _check_policy_names(call: Call, tenant: bytes | None, fields: dict[str, Any]) -> dict[str, Any]:
@@ -271,7 +279,7 @@ async def _policy_change(
                 " that it is to have in the new one",
                 code="PoliciesStay", status=409,
             )  # fmt: skip
-        return updated(now, narrowing)
+        return with_limits(now, narrowing)
 
     if isinstance(refusal := apply(user), AtollError):
         raise refusal
@@ -315,7 +323,7 @@ async def make_link(call: Call, name: UserName, body: LinkWanted) -> SignInLink:
 async def delete_user(call: Call, name: UserName) -> None:
     """Delete a user with all access keys, sessions and share links. Buckets belong to the tenant and stay.
 
-    A tenant that was made for the user is deleted too, if it is empty then.
+    A tenant that was made for the user is deleted too, if it is empty then. Only an operator can give the name out again.
     """
     accounts = call.context.accounts
     user = await accounts.users.find(name)

@@ -297,6 +297,7 @@ class AccountOperations:
         policies: Iterable[str] | None = None,
         groups: Iterable[str] | None = None,
         confined: bool = False,
+        reuse_name: bool = False,
     ) -> Call[UserInfo]:
         """Create a user, who can sign in if a password is given. `role` is "user" (the default), "viewer" or
         "operator".
@@ -306,8 +307,12 @@ class AccountOperations:
         and UnknownOutcome after a lost answer.
 
         With `policies` or `groups`, or if `confined`, the user may only do what one of its policies allows.
+
+        The name of a deleted user raises Conflict (NameRetired), unless you give `reuse_name`. The new user then gets all
+        that policies allow by that name, such as a home folder.
         """
         body = given(name=name, password=password, email=email, phone=phone, role=role, tenant=tenant)
+        body |= given(reuse_name=reuse_name or None)
         body |= given(
             policies=names(policies) or None, groups=names(groups) or None, confined=confined or None
         )
@@ -342,7 +347,8 @@ class AccountOperations:
         error, some changes may have been made.
 
         `policies` and `groups` replace the present ones. Policies and groups belong to a tenant. So when you move a user
-        who has some, name those that the user is to have in the new tenant.
+        who has some, name those that the user is to have in the new tenant. A user who loses the last policy and
+        group becomes confined, and may do nothing, unless you give `confined=False`.
         """
         body = given(
             email=email, phone=phone, role=role, tenant=tenant, state=state,
@@ -483,7 +489,7 @@ class AccountOperations:
 
         `lifetime_s` counts from the key's creation. `grants` lists everything that the key allows; if it is empty, the key
         has all of its user's rights. `policies` and `policy` are as for `create_access_key`. An empty `policies` removes
-        the key's named policies, and an empty `policy` removes its own policy.
+        the key's named policies, and an empty `policy` removes its own policy. Removing the last one raises Invalid.
 
         If the key exists already with other settings, give `replace` to change it. A setting whose argument is None then
         stays as it is. `plan` only reports what the result would be. Raises Conflict for the root key, another user's key,

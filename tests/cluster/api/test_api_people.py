@@ -30,7 +30,7 @@ def _users(api: Api, query: str = "") -> list[Any]:
 
 def test_a_user_can_be_created_changed_and_deleted_through_any_peer(api: Api) -> None:
     """Goal: a user created through one peer exists on all. A change affects only the fields that it names, and an invalid
-    one affects none. Deleting the user deletes its own tenant and frees the name."""
+    one affects none. Deleting the user deletes its own tenant, and an operator can give the name out again."""
     name = f"René {secrets.token_hex(4)}"
     email = f"{secrets.token_hex(4)}@example.org"
     made = api.made("/v1/users", {"name": name, "email": email, "password": PASSWORD, "limits": {"bytes": 5}})
@@ -58,7 +58,8 @@ def test_a_user_can_be_created_changed_and_deleted_through_any_peer(api: Api) ->
     assert api.call("DELETE", USER, one=name).status == 204
     assert api.call("GET", USER, one=name).code == "NoSuchUser"
     assert api.call("GET", TENANT, one=name).code == "NoSuchTenant"
-    assert api.made("/v1/users", {"name": name, "email": email})["password"] is False
+    assert api.call("POST", "/v1/users", {"name": name}).code == "NameRetired"
+    assert api.made("/v1/users", {"name": name, "email": email, "reuse_name": True})["password"] is False
 
 
 def test_people_are_found_by_a_part_of_their_name(api: Api) -> None:

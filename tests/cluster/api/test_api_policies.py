@@ -61,11 +61,8 @@ def test_policies_and_groups_are_set_listed_audited_and_deleted(
     assert api.call("DELETE", POLICY, one="a b", query=there).code == "PolicyInUse"
     assert api.call("DELETE", GROUP, one="g", query=there).code == "GroupInUse"
 
-    assert not root.change_user(team, groups=[], confined=True).warning
-    assert (
-        f"everything in tenant {team}"
-        in api.call("PATCH", USER, {"confined": False}, one=team).json["warning"]
-    )
+    assert root.change_user(team, groups=[]).confined
+    assert "confined" not in api.call("PATCH", USER, {"confined": False}, one=team).json
     root.delete_group("g", tenant=team)
     root.delete_policy("a b", tenant=team)
     assert [one.name for one in root.policies(tenant=team) if not one.built_in] == ["all"]
@@ -102,7 +99,8 @@ def test_a_user_takes_no_names_into_another_tenant_and_operators_do_not_limit_th
 
     key, api = pair(root.create_access_key(user=team)), Api(cluster)
     assert api.call("PATCH", USER, {"policies": []}, one=team, by=key).status == 403
-    assert "as an operator" in root.change_user(team, policies=[]).warning
+    assert root.change_user(team, policies=[]).confined
+    assert not root.change_user(team, confined=False).confined
     wait_until(
         lambda: api.call("PATCH", USER, {"confined": True}, one=team, by=key).code == "OwnAccount",
         "it is an operator",
@@ -182,8 +180,9 @@ def test_a_given_key_keeps_its_policies_unless_they_are_named(root: Client, team
         give(policies=[])
     changed = give(policies=[], replace=True)
     assert (changed.changed, changed.warning) == (("policies",), "")
-    changed = give(policy="", replace=True)
-    assert changed.changed == ("policy",) and "no policy any more" in changed.warning
+    with pytest.raises(Invalid, match="policy readwrite"):
+        give(policy="", replace=True)
+    assert give(policy="", policies=["readwrite"], replace=True).changed == ("policies", "policy")
 
 
 @pytest.mark.slow

@@ -241,16 +241,18 @@ def test_policies_and_groups_are_set_shown_completed_and_deleted(
 
     for line in ("policy delete home", "group delete staff"):
         assert desk(f"{line} --tenant team --yes").code == exits.REFUSED
-    assert "may do nothing" in desk("user set ann --policy '' --group '' --confined").out
+    assert "may do nothing" in desk("user set ann --policy '' --group ''").out
     assert re.search(r"policies:? +none$", desk("user set ann --unconfined").out, re.M)
     desk.script("group delete staff --tenant team --yes\npolicy delete home copy --tenant team --yes")
     assert desk("policy show home --tenant team").code == exits.NOT_FOUND
 
 
-def store(*, key: str = "[]", user: str = "[]", groups: str = "[]", a: str = "[]", b: str = "[]") -> str:
+def store(
+    *, key: str = '["readwrite"]', user: str = "[]", groups: str = "[]", a: str = "[]", b: str = "[]"
+) -> str:
     return f"""
         keys.loki = {{ user = "ann", secret-file = "secret", policies = {key} }}
-        users.ann = {{ tenant = "team", policies = {user}, groups = {groups} }}
+        users.ann = {{ tenant = "team", policies = {user}, groups = {groups}, confined = false }}
         groups.a = {{ tenant = "team", policies = {a} }}
         groups.b = {{ tenant = "team", policies = {b} }}
         policies.p = {{ tenant = "team", file = "reading.json" }}
@@ -268,7 +270,7 @@ def test_a_limit_moves_without_a_moment_in_which_none_holds(
 
     def look() -> None:
         cached.append((desk.root.access_keys(user=ann)[0], desk.root.user(ann)))
-        assert all(key.policies for key, _ in cached) or all(
+        assert all(key.policies != ("readwrite",) for key, _ in cached) or all(
             user.policies or user.groups for _, user in cached
         )
 
@@ -318,6 +320,30 @@ def test_an_unknown_name_changes_nothing(desk: Desk, text: str, said: str) -> No
     assert (ran.code, ran.out) == (exits.NOT_FOUND, "") and said in ran.err
     with pytest.raises(NotFound):
         desk.root.tenant(desk.marked("team"))
+
+
+def test_a_file_that_takes_a_last_policy_away_allows_nothing_more(desk: Desk) -> None:
+    text = """
+        users.ann = { policies = ["readonly"] }
+        keys.loki = { user = "ann", secret-file = "secret", policies = ["writeonly"] }
+    """
+    assert desk.apply(text).code == 0
+    refused = desk.apply(text.replace('"writeonly"', ""))
+    assert refused.code and "policy readwrite" in refused.err
+    text = text.replace('"readonly"', "")
+    assert desk.apply(text).lines == ["user ann: policies [readonly] -> none, confined false -> true"]
+    assert desk.apply(text).out == "" and desk.root.user(desk.marked("ann")).confined
+
+
+def test_a_deleted_users_name_is_given_out_only_after_a_confirmation(desk: Desk) -> None:
+    create = "user create ann --tenant team --no-password"
+    desk.script(f"tenant create team\n{create}\nuser delete ann --yes")
+    asked = desk(create)
+    assert asked.code == exits.REFUSED and "home folder" in asked.err
+    assert "`atoll user create`" in desk.apply('users.ann = { tenant = "team" }').err
+    assert desk("user show ann").code == exits.NOT_FOUND
+    desk.script(f"{create} --yes")
+    assert desk.apply('users.ann = { tenant = "team" }').code == 0
 
 
 def test_below_the_format_level_nothing_changes(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:

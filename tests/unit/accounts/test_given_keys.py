@@ -86,7 +86,7 @@ def test_of_two_users_one_gets_a_key_and_a_revocation_wins_over_a_change(delay_m
             )
         )
         (key,) = (await here.keys.page()).records
-        assert lost.code == "KeyTaken" and won == (key, True, [], False)
+        assert lost.code == "KeyTaken" and won == (key, True, [])
 
         async def revoke() -> None:
             await a.env.sleep(delay_ms / 1000)

@@ -227,6 +227,11 @@ def test_what_a_key_with_policies_has_made_has_its_present_limits() -> None:
         assert (await after())[1].unlock
         for who in await after(policies=("writeonly",)):
             assert who.limits == (Layer("key", (NamedPolicy("writeonly", BUILT_IN["writeonly"]),)),)
+        with pytest.raises(Invalid, match="last policy"):
+            await after(policies=())
+        row = it.ann.id + (await here.keys.get("leak")).number  # as an earlier version could change it
+        await here.tables.keys.change(row, lambda key: key and updated(key, Narrowing().fields))
+        here.keys.fresh.forget(row)
         child, *_ = await after(policies=())
         assert (await sender(here, "leak")).operator and not child.operator
         with pytest.raises(Denied, match="a policy limits this key"):

@@ -287,6 +287,17 @@ def test_a_rule_at_a_public_issuer_names_an_owner_unless_it_is_stored_already() 
         settings.check(having(rule), [])
 
 
+def test_a_rule_does_not_lose_its_last_policy() -> None:
+    def having(*policies: str) -> providers.Provider:
+        rule = Rule("staff", tenant=b"1", policies=policies)
+        return providers.Provider("ci", "https://id.example.org", audiences=("a",), table=(rule,))
+
+    with pytest.raises(Invalid, match="policy readwrite"):
+        settings.check(having(), [], having("readonly"))
+    settings.check(having("readwrite"), [], having("readonly"))
+    settings.check(having(), [], having())
+
+
 def test_the_advised_rules_are_accepted_and_match_both_forms_of_githubs_subjects() -> None:
     github = providers.Provider("ci", "https://token.actions.githubusercontent.com", audiences=("a",))
     refusal = settings.too_wide(github, Rule(subject="*"))

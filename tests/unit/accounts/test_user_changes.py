@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from peer.accounts.networks import Origin
 from peer.accounts.principal import ROOT
+from peer.accounts.providers import Rights
 from peer.accounts.records import ACTIVE, DISABLED, SSO, User
 from peer.accounts.schema import UserChange
 from peer.accounts.service import Accounts
+from peer.accounts.signin.registration import OPEN
 from peer.accounts.users import NewUser
 from peer.api.accounts.users import change_user
 from peer.client.methods.people import UserInfo
 from peer.errors import Conflict
+from peer.oidc.people import People
 from tests.support.accounts.world import accounts_of
 from tests.support.replication.world import Peer, SimPeers, simulate
 from tools.cli.apply.changes import Comparison
@@ -41,7 +46,7 @@ def test_a_user_is_disabled_before_it_gains_rights(monkeypatch: pytest.MonkeyPat
             return written[-1]
 
         monkeypatch.setattr(accounts.users, "change", noted)
-        await patch(a, accounts, state=DISABLED, policies=[], role="operator")
+        await patch(a, accounts, state=DISABLED, policies=[], confined=False, role="operator")
         assert {one.state for one in written} == {DISABLED} and not written[-1].is_limited
         written.clear()
         await patch(a, accounts, state=ACTIVE, policies=["readonly"])
@@ -50,14 +55,73 @@ def test_a_user_is_disabled_before_it_gains_rights(monkeypatch: pytest.MonkeyPat
     simulate(scenario)
 
 
-def test_a_limit_that_the_next_sign_in_lifts_gets_a_warning() -> None:
+@pytest.mark.parametrize("role", ["user", "operator"])
+def test_a_user_who_loses_the_last_limit_is_confined(role: str) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        accounts = accounts_of(a)
+        await accounts.users.create(NewUser("ann", role=role))
+        assert not (await patch(a, accounts, policies=[], groups=[])).confined
+        await patch(a, accounts, policies=["readonly"], confined=False)
+        assert (await patch(a, accounts, policies=[])).confined
+        assert (await patch(a, accounts, policies=[])).confined
+        assert not (await patch(a, accounts, confined=False)).confined
+
+    simulate(scenario)
+
+
+def test_a_sign_in_undoes_no_change_until_the_rules_give_something_else() -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        accounts = accounts_of(a)
+        sign_in = partial(People(accounts).admit, "issuer", "1", ["ann"])
+        await sign_in(Rights(None, "viewer", ()))
+        await patch(a, accounts, role="user")
+        await patch(a, accounts, policies=["readonly"])
+        ann = await sign_in(Rights(None, "viewer", ()))
+        assert (ann.role, ann.policies) == ("user", ("readonly",))
+        assert (await sign_in(Rights(None, "user", ("backup",)))).policies == ("backup",)
+        assert (await sign_in(Rights(None, "viewer", ()))).role == "viewer"
+
+    simulate(scenario)
+
+
+def test_a_person_whom_the_rules_move_away_from_her_last_group_is_confined() -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        accounts = accounts_of(a)
+        sign_in = partial(People(accounts).admit, "issuer", "1", ["ann"])
+        ann = await sign_in(Rights(None, "user", ()))
+        await accounts.groups.set(ann.tenant, "kids", ("readonly",))
+        await patch(a, accounts, groups=["kids"])
+        ann = await sign_in(Rights((await accounts.tenants.create("team")).id, "user", ()))
+        assert ann.is_limited and not ann.groups
+
+    simulate(scenario)
+
+
+def test_no_sign_in_or_registration_gets_a_deleted_users_name() -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        accounts, names = accounts_of(a), {"ann"}
+        await accounts.users.delete(await accounts.users.create(NewUser("ann")))
+        for _ in range(5):
+            person = await People(accounts_of(b)).admit("issuer", "1", ["Ann"], Rights(None, "user", ()))
+            assert person.name.lower() not in names
+            names.add(person.name.lower())
+            await accounts.users.delete(person)
+        accounts.registration.mode = OPEN
+        with pytest.raises(Conflict, match="deleted user"):
+            await accounts.registration.register("ANN", "", "a long password", Origin("test"))
+        await accounts.users.create(NewUser("ann", reuse_name=True))
+
+    simulate(scenario)
+
+
+def test_a_change_of_what_a_provider_gave_says_how_long_it_holds() -> None:
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         accounts = accounts_of(a)
         ann = await accounts.users.create(NewUser("ann"))
         assert not (await patch(a, accounts, role="viewer")).warning
         await accounts.users.change(ann.id, lambda now: now._replace(more={SSO: ["issuer", "1"]}))
         for fields in ({"role": "user"}, {"policies": ["readonly"]}):
-            assert "next sign-in" in (await patch(a, accounts, **fields)).warning
+            assert "holds until" in (await patch(a, accounts, **fields)).warning
         assert not (await patch(a, accounts, state=DISABLED)).warning
 
     simulate(scenario)

@@ -10,6 +10,7 @@ import click
 
 from peer.client.methods.people import UserInfo
 from peer.client.model import parse_time
+from peer.errors import Conflict
 from tools.cli.admin.policies import at_creation, group_option, policy_option
 from tools.cli.admin.policy_files import names_in
 from tools.clikit.candidates import tenants, users
@@ -20,9 +21,6 @@ from tools.clikit.rules import COMMAND, Case, excludes, needs
 from tools.clikit.session import confirm, connect, note, read_secret
 
 ROLE = click.Choice(["user", "viewer", "operator"])
-_NAME_REUSE_WARNING = (
-    "Whoever takes it gets what policies give by name, such as a home folder; a disabled user keeps it"
-)
 _LAPSED = "lapsed: no key or link works until the next sign-in"
 
 
@@ -69,7 +67,16 @@ def create(name: str, password_file: str | None, no_password: bool, **fields: An
     fields["groups"] = at_creation("--group", fields["groups"])
     password = None if no_password else _password(password_file, f"Password of {name}")
     with connect() as client:
-        created = client.create_user(name, password=password, **fields)
+        try:
+            created = client.create_user(name, password=password, **fields)
+        except Conflict as error:
+            if error.code != "NameRetired":
+                raise
+            confirm(
+                f"A deleted user had the name {clean(name)}. Give the new one all that policies allow by that name, such"
+                " as a home folder?"
+            )
+            created = client.create_user(name, password=password, reuse_name=True, **fields)
     _show(created)
     if created.warning:
         note(clean(f"warning: {created.warning}"))
@@ -131,7 +138,8 @@ def show(name: str) -> None:
 @click.option(
     "--confined/--unconfined",
     default=None,
-    help="What the user may do without any policy or group: nothing (--confined), or everything in the tenant.",
+    help="What the user may do without any policy or group: nothing (--confined), or everything in the tenant. A user who"
+    " loses the last one becomes confined.",
 )
 @click.option("--reset-factors", is_flag=True, help="Remove the second factors of a user who has lost them.")
 @click.option("--end-sessions", is_flag=True, help="Sign the user out everywhere; access keys keep working.")
@@ -225,8 +233,6 @@ def delete(names: tuple[str, ...]) -> None:
     with connect() as client:
         for name in names:
             info = client.user(name)
-            if info.policies or info.groups:
-                note(clean(f"warning: the name {info.name} becomes free. {_NAME_REUSE_WARNING}"))
             confirm(f"Delete user {clean(info.name)}, with all access keys and links?")
             client.delete_user(name)
             note(clean(f"user {name} deleted; any buckets stay with the tenant {info.tenant}"))

@@ -20,7 +20,7 @@ from peer.access.identity import check_policy, warning_about
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.fresh import TTL_S
 from peer.accounts.names import folded
-from peer.accounts.records import ACTIVE, DISABLED, NARROWING, NEW, OPERATOR, OPERATORS_TENANT
+from peer.accounts.records import ACTIVE, CONFINED, DISABLED, NARROWING, NEW, OPERATOR, OPERATORS_TENANT
 from peer.base.denials import policy_warnings
 from peer.bucketsettings import policies
 from peer.bucketsettings.table import (
@@ -204,6 +204,9 @@ class Comparison:
             yield Change("creation finished", partial(client.change_user, entry.name, state=ACTIVE, **limits))
         state = {} if actual.state == NEW and entry.values.get("enabled") else _state(entry)
         again = _picked(entry, POLICIES, GROUPS) if moves else {}  # resolve the names in the new tenant
+        remaining = wanted.get(POLICIES, actual.policies) or wanted.get(GROUPS, actual.groups)
+        if (actual.policies or actual.groups) and not remaining:
+            again[CONFINED] = wanted.setdefault(CONFINED, True)  # USER-4; also sent if it does not differ
         yield from _diff(actual, wanted | state, partial(client.change_user, entry.name, **again))
 
     def _check_rights(self, entry: Entry, actual: UserInfo | None) -> bool:

@@ -11,7 +11,8 @@ from typing import Any, Final, TypeVar
 
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.names import folded
-from peer.accounts.records import NARROWING, OPERATOR, OPERATORS_TENANT
+from peer.accounts.providers import WHOLE_TENANT
+from peer.accounts.records import CONFINED, NARROWING, OPERATOR, OPERATORS_TENANT
 from peer.client.sync import Client
 from peer.errors import NotFound, UnknownArgument
 from tools.cli.apply.tables import heading
@@ -69,16 +70,23 @@ class Rights:
 
     def lifts(self, entry: Entry) -> bool:
         """Whether the entry removes a last limit (APPLY-1). A group's cannot: a group without policies allows nothing."""
+        if entry.kind == USERS and CONFINED not in entry.values:
+            return False  # USER-4
         limits = {USERS: NARROWING, KEYS: KEY_LIMITS}.get(entry.kind, ())
         given = [entry.values[name] for name in limits if name in entry.values]
-        if not given or any(given) or (entry.kind == KEYS and not self._spec.needs_policies):
+
+        def withholds(limit: Any) -> bool:
+            """A key cannot lose its last policy. It gets the one that allows everything instead."""
+            return bool(limit) and not (entry.kind == KEYS and list(limit) == [WHOLE_TENANT])
+
+        if not given or any(map(withholds, given)) or (entry.kind == KEYS and not self._spec.needs_policies):
             return False
         if entry.kind == USERS:
             actual: object = get_or_none(self._client.user, entry.name)
         else:
             keys = get_or_none(lambda name: self._client.access_keys(user=name), entry.values["user"]) or ()
             actual = next((info for info in keys if info.access_key == entry.name), None)
-        had = {name for name in limits if getattr(actual, name, None)}
+        had = {name for name in limits if withholds(getattr(actual, name, None))}
         return bool(had) and had <= entry.values.keys()
 
     def _declared(self, kind: str, tenant: str, name: str) -> Entry | None:

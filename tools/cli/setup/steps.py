@@ -314,7 +314,7 @@ def make_operator(host: Host, name: str) -> str:
         try:
             user = client.user(name)
         except NotFound:
-            user = client.create_user(name, role="operator")
+            user = client.create_user(name, role="operator", reuse_name=True)
         if user.role != "operator":
             raise Conflict(f"{name} is a user, but no operator; give another --operator")
         return client.make_sign_in_link(name, invite=not user.password).url

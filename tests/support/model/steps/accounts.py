@@ -11,7 +11,7 @@ from tests.support.model.steps.buckets import destroy_bucket
 
 
 def _change(run: Run, user: str, **fields):
-    run.operate("PATCH", f"/v1/users/{user}", fields)
+    run.operate("PATCH", f"/v1/users/{user}", fields | {"confined": False})
     return run.ref.senders[user].user
 
 

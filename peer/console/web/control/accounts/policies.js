@@ -7,7 +7,7 @@ import { signal } from "../../core/signal.js";
 import { ask, query } from "../../link/api.js";
 import { allOf, BUILT_IN, explained } from "../../link/policies.js";
 import { dialog, field } from "../../ui/dialog.js";
-import { area, PLAIN, someOf, tick } from "../../ui/fields.js";
+import { area, only, PLAIN, someOf, tick } from "../../ui/fields.js";
 import { menuButton } from "../../ui/menu.js";
 import { fail, toast } from "../../ui/toast.js";
 import { waiting } from "../../ui/waiting.js";
@@ -133,7 +133,7 @@ export async function setPolicies(user) {
         "p",
         {},
         `${one.name} signs in through a provider. Tenant, role and policies come from its table, ` +
-          "at each sign-in, which replaces what was set in any other way. Change the table with ",
+          "at each sign-in. Change the table with ",
         h("code", {}, "atoll provider set"),
         ".",
       ),
@@ -143,27 +143,34 @@ export async function setPolicies(user) {
   }
   const [policies, groups] = await Promise.all([allOf("policies", one.tenant), allOf("groups", one.tenant)]);
   const [own, member] = [signal(/** @type {string[]} */ (one.policies)), signal(/** @type {string[]} */ (one.groups))];
-  const confined = signal(Boolean(one.confined));
+  const limited = Boolean(one.confined || one.policies.length || one.groups.length);
+  const confined = signal(limited);
+  const hasNone = () => !own.value.length && !member.value.length;
   /** A name whose record is missing stays in the list, so that it can be taken away. */
   const offered = (/** @type {{name: string}[]} */ all, /** @type {string[]} */ had) =>
     [...new Set([...all.map(({ name }) => name), ...had])].map((name) => [name]);
   const outcome = () => {
     const given = groups.filter(({ name }) => member.value.includes(name)).flatMap((group) => group.policies);
     const all = [...new Set([...own.value, ...given])];
-    if (!all.length && !member.value.length && !confined.value) {
+    if (hasNone() && !confined.value) {
       return `${one.name} may do everything in the drives of ${one.tenant}.`;
     }
     const may = all.length ? `only what ${listed(all)} allow${all.length > 1 ? "" : "s"}` : "nothing with files";
     return `${one.name} may do ${may}${one.role !== "user" ? `, and is no ${one.role} while that is so` : ""}.`;
   };
-  const json = () => ({ policies: own.value, groups: member.value, confined: confined.value });
+  const json = () => ({
+    policies: own.value,
+    groups: member.value,
+    // Unless it was changed here, this must not lift a limit that somebody has set since the list was loaded.
+    confined: hasNone() && (confined.value || limited) ? confined.value : undefined,
+  });
   return dialog(
     title,
     [
       form(
         someOf("Policies", own, offered(policies, one.policies), "inline"),
         groups.length + one.groups.length ? someOf("Groups", member, offered(groups, one.groups), "inline") : "",
-        tick("Without a policy, allow nothing", confined),
+        only(hasNone, tick("Without a policy, allow nothing", confined)),
       ),
       h("p", { class: "outcome", role: "status" }, outcome),
       h(

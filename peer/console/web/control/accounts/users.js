@@ -75,6 +75,8 @@ function newUser() {
   const [name, email, tenant, password] = [signal(""), signal(""), signal(""), signal("")];
   const how = signal("invite");
   const invited = () => how.value === "invite";
+  const [retired, reuse] = [signal(""), signal(false)];
+  const isRetired = () => Boolean(retired.value) && retired.value === name.value.trim();
   const form = [
     field("Name", name, { ...PLAIN, required: true, autofocus: true }),
     pair(
@@ -86,6 +88,7 @@ function newUser() {
       () => !invited(),
       newPasswordField("First password", password, "The user can change it.", { disabled: invited }),
     ),
+    only(isRetired, tick("Give out this name again, with its home folder", reuse)),
   ];
   const plan = () => {
     const given = { email: email.value.trim() || undefined, tenant: tenant.value.trim() || undefined };
@@ -106,7 +109,13 @@ function newUser() {
   return planned(
     { title: "New user", form, does: "Create" },
     plan,
-    ({ json }) => ask("/v1/users", { method: "POST", json }),
+    ({ json }) =>
+      ask("/v1/users", { method: "POST", json: { ...json, reuse_name: (isRetired() && reuse.value) || undefined } })
+        .catch((error) => {
+          if (error.code !== "NameRetired") throw error;
+          [retired.value, reuse.value] = [name.value.trim(), false];
+          throw new Error("A deleted user had this name, and the new one would get all that policies allow by it.");
+        }),
   );
 }
 
@@ -219,7 +228,6 @@ function userActs(one, changed) {
       `Delete ${one.name}?`,
       [
         h("p", {}, `All keys, links and sessions end. The drives stay with the tenant ${one.tenant}.`),
-        h("p", {}, "The name becomes free, with any home folder of that name. To keep it, disable the user instead."),
       ],
       () => ask(path, { method: "DELETE" }).then(() => true),
       { does: "Delete", danger: true },
