@@ -179,6 +179,8 @@ def test_all_that_minio_can_hold_arrives(minio: Account, target: Target) -> None
     target.equals(minio, "mixed")
     assert target.account.send("PUT", "mixed/refused").status == 403
     minio.do("DELETE", "mixed", {"policy": ""})
+    assert target.take(minio, "mixed").code == 7 and target.account.send("PUT", "mixed/refused").status == 403
+    target.account.do("DELETE", "mixed", {"policy": ""})
     target.equals(minio, "mixed")
 
 
