@@ -423,7 +423,7 @@ def test_a_transfer_that_starts_over_has_no_negative_speed(
 def test_a_file_that_changes_during_its_upload_is_read_again_or_reported(
     atoll: Atoll, cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Goal: a file that became shorter during its upload is read again, and one that was written to is reported."""
+    """Goal: a file that became shorter during its upload is read again, and one that was written to is an error."""
     atoll("mb", "box")
     log = tmp_path / "log"
     log.write_bytes(b"x" * 3_000_000)
@@ -444,7 +444,8 @@ def test_a_file_that_changes_during_its_upload_is_read_again_or_reported(
         os.utime(log, ns=(5, 5))
 
     monkeypatch.setattr(bodies, "read_blocks", write)
-    assert f"{log}: it changed while it was stored" in atoll("put", str(log), "box/log").err
+    torn = atoll("put", str(log), "box/log")
+    assert torn.code == 1 and f"{log}: it changed while it was stored" in torn.err
 
 
 def test_get_fails_and_leaves_no_file_if_the_bytes_are_damaged(

@@ -18,7 +18,7 @@ from peer.client.content.bodies import SHRANK
 from peer.client.content.parts import worth_parts
 from peer.client.model import Stored
 from peer.client.sync import Client
-from peer.errors import Invalid, NotFound
+from peer.errors import AtollError, Invalid, NotFound
 from tools.cli.data.describing import headers_in, pairs_in
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import files_then_objects
@@ -256,8 +256,8 @@ class _Plan:
 
 
 def store(client: Client, bucket: str, upload: Upload, options: PutOptions, transfers: Transfers) -> Stored:
-    """Store one file or stream. A file that shrinks meanwhile is retried; any other change only gives a warning."""
-    changed = False
+    """Store one file or stream. A file that shrinks meanwhile is retried; after any other change the object may be
+    torn, which raises AtollError."""
     for tries_left in reversed(range(TRIES)):
         before = _size_and_mtime(upload)
         try:
@@ -267,11 +267,10 @@ def store(client: Client, bucket: str, upload: Upload, options: PutOptions, tran
                 raise
         else:
             with suppress(FileNotFoundError):
-                changed = _size_and_mtime(upload) != before
-            if changed:
-                transfers.say(
-                    f"atoll: {upload.path}: it changed while it was stored; store it again when it no longer changes"
-                )
+                if _size_and_mtime(upload) != before:
+                    raise AtollError(
+                        "it changed while it was stored; store it again when it no longer changes"
+                    )
             return stored
     raise AssertionError
 
