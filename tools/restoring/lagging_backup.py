@@ -81,7 +81,7 @@ class LaggingBackup:
         If the user declines for a bucket, it is restored without those files. A script cannot answer for a bucket, so
         without --yes it stops."""
         late_access_changes = self._grants.kept  # they are restored, and may let new people read
-        if late_access_changes and can_ask():  # a script only gets the warning
+        if late_access_changes:
             confirm(f"Restore {join_names(late_access_changes)} all the same?")
         for part in self._recovering_parts:
             if late_access_changes or part.scope.bucket in self._grants.shared_buckets:
