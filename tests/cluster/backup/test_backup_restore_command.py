@@ -159,7 +159,7 @@ def test_it_asks_before_it_replaces_and_leaves_other_keys_alone(made: Made, atol
 def test_it_warns_of_lifecycle_rules_and_of_losses_only_where_they_apply(made: Made, atoll: Atoll) -> None:
     made.client.create_bucket("ruled")
     made.client.set_versioning("ruled", enabled=True)
-    rules = {"rules": [{"id": "tmp", "filter": {"prefix": "tmp/"}, "expire": {"days": 3}}]}
+    rules = {"rules": [{"id": "tmp", "filter": {"prefix": "tmp/"}, "expire": {"date": "2100-01-01"}}]}
     assert made.world.call("PUT", "/v1/buckets/ruled/lifecycle", json.dumps(rules).encode()).status < 300
     line = (*made.target.restore, "docs/2026/sub", "--into")
     ran = [atoll(*line, into) for into in ("ruled/kept", "ruled/tmp", "ruled/tmp")]

@@ -179,6 +179,7 @@ class Run:
                 if version.content:
                     vars(version).update(self.labels(bucket, key, version))
                 if before := known.pop((version.id, version.content), None):
+                    version.restored, version.returned = before.restored, before.returned
                     is_as_locked = (
                         version.held >= before.held and version.retained_until >= before.retained_until
                     )
