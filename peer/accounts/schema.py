@@ -18,7 +18,7 @@ from peer.accounts.keys import ID, MAX_GRANTS, MAX_SECRET, MIN_SECRET
 from peer.accounts.named_records import MAX_ATTACHED
 from peer.accounts.names import check_email, check_phone
 from peer.accounts.records import ACTIVE, DELETING, DISABLED, NEW, ROLES, USER
-from peer.base.shapes import Time, about
+from peer.base.shapes import NOT_NULL, Time, about
 from peer.base.times import iso_time
 
 MAX_LIMIT: Final = 1 << 60
@@ -181,7 +181,7 @@ class Grant(Struct):
 
     bucket: str | None = None
     """The bucket; null for all buckets of the tenant."""
-    prefix: str = ""
+    prefix: Annotated[str, NOT_NULL] = ""
     """The grant covers the objects whose names begin with this text."""
     read: bool = False
     write: bool = False

@@ -223,6 +223,8 @@ def _warning(policy: str | None) -> str | UnsetType:
 def _grants(grants: list[Grant] | None) -> list[records.Grant] | None:
     if grants is None:
         return None
+    if any(grant.bucket == "" for grant in grants):
+        raise invalid_argument("the bucket of a grant is empty; name one, or send null for all buckets")
     return [records.Grant(grant.bucket or "", grant.prefix, grant.read, grant.write) for grant in grants]
 
 
