@@ -16,7 +16,7 @@ from peer.reports.records import Cluster
 from peer.status.members import Snapshot
 
 DISK_WARNINGS: Final = ("disk_slow", "disk_unreliable")
-MACHINE_WARNINGS: Final = ("tls_certificate", "cannot_restart")
+MACHINE_WARNINGS: Final = ("tls_certificate", "cannot_restart", "not_applied")
 SHORT_DAYS: Final = 30
 """`room_short` begins when the disks are forecast to be full in fewer days than this."""
 ENOUGH_DAYS: Final = 45

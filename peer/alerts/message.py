@@ -27,6 +27,7 @@ PHRASES: Final = {
     "cut_off": "a peer reaches too few others to answer",
     "encryption_key": "the master key is missing",
     "cannot_restart": "Atoll could not start again on {}",
+    "not_applied": "the file of --apply on {} needs a correction",
     "link_down": "a network link is broken",
     "disk_read_only": "a disk is read-only",
     "requests_failing": "requests keep failing",

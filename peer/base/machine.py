@@ -86,6 +86,8 @@ class Notice(NamedTuple):
     ports: tuple[int, ...] = ()
     """The peer ports of the members."""
     unused: tuple[UnusedDatabase, ...] = ()
+    unapplied: tuple[str, ...] = ()
+    """What is wrong with the file of `--apply`, on a machine that is ready."""
 
 
 class Board:
@@ -172,6 +174,7 @@ class Board:
             for *texts, fault in notice.disks[:SLOTS]
         ]
         parts = [waits, disks, notice.absent[:SLOTS], notice.machine, notice.ports, notice.unused[:SLOTS]]
+        parts.append([text[:TEXT_LETTERS] for text in notice.unapplied[:3]])
         body = json.dumps(parts, ensure_ascii=False).encode(errors="backslashreplace")
         whole = _HEAD.pack(len(body), zlib.crc32(body)) + body
         self._memory[_NOTICE_AT : _NOTICE_AT + len(whole)] = whole

@@ -86,7 +86,7 @@ class Stopped(Exception):
 def serve(
     machine: MachineConfig,
     reread: Callable[[], tuple[Path, ...]],
-    apply: Callable[[PeerConfig], None] | None = None,
+    apply: Callable[[PeerConfig], str] | None = None,
 ) -> int:
     """Run the machine until SIGTERM or SIGINT, or until none of its disks is left. Return the exit code.
 
@@ -126,7 +126,7 @@ class MachineSupervisor:
         self,
         config: MachineConfig,
         reread: Callable[[], tuple[Path, ...]],
-        apply: Callable[[PeerConfig], None] | None,
+        apply: Callable[[PeerConfig], str] | None,
     ) -> None:
         self._config, self._reread, self._apply = config, reread, apply
         self._children = Children()
@@ -150,6 +150,7 @@ class MachineSupervisor:
         self._unlisted: list[Path] = []
         """Paths that were in use when a reload removed them from the list."""
         self._is_apply_due = apply is not None
+        self._is_applied = apply is None
         self._notice = Notice(("starting", *self._wait_reasons_of_apply()), ())
         self._board.post(self._notice)
         self._first_ready_s: float | None = None  # when the first peer became ready
@@ -439,7 +440,12 @@ class MachineSupervisor:
     def _advance_apply(self) -> None:
         """Start the job for `--apply` once a peer is ready, and retry it after a failure."""
         task = self._apply_task
-        if task.pop_ended_child() is not None and task.problem:
+        if (child := task.pop_ended_child()) is not None and not task.problem:
+            self._is_applied, task.problem = (
+                True,
+                child.value or "",
+            )  # a problem that must not keep the machine down
+        if child is not None and task.problem:
             self._is_apply_due = True
             task.pause()
             log.error("--apply: %s; it is tried again in %g s", task.problem, task.pause_s)
@@ -475,6 +481,7 @@ class MachineSupervisor:
             machine=(name, default_name, is_name_given),
             ports=tuple(peer.peer_port for peer in _peers_in_state(self._plan, "member")),
             unused=self._planner.unused_databases(),
+            unapplied=tuple(self._apply_task.problem.splitlines()) if self._is_ready else (),
         )
         if notice != self._notice:
             self._board.post(notice)
@@ -532,7 +539,7 @@ class MachineSupervisor:
         return []
 
     def _wait_reasons_of_apply(self) -> list[str]:
-        if not self._is_apply_due and self._apply_task.child is None:
+        if self._is_applied:
             return []
         # The container image's health check depends on this prefix.
         return [f"--apply: {self._apply_task.problem or 'not done yet'}"]

@@ -221,6 +221,8 @@ class MachineReport(TypedDict):
     """Whether that is from `--zone`."""
     zone: str
     """The peer's zone when it started."""
+    unapplied: NotRequired[str]
+    """What is wrong with its file of `--apply`."""
     service: NotRequired[bool]
     """Whether systemd runs it with the usual settings file, so that `atoll setup --invite` works there."""
     drill: NotRequired[bool]

@@ -230,6 +230,18 @@ def cannot_restart(peer: str, cause: str, setup_machine: str | None) -> Reason:
     return reason
 
 
+NOT_APPLIED = _code(
+    "not_applied",
+    "Correct the file of `--apply` for {peers}. Atoll reads it again within a minute.",
+    _serious(175, "the file of --apply on {machine} needs a correction"),
+    per_machine=True,
+)
+
+
+def not_applied(peer: str, problem: str) -> Reason:
+    return _about(peer, NOT_APPLIED, problem)
+
+
 REQUESTS_FAILING = _code(
     "requests_failing",
     "Read the log of {peers}, then restart it. If requests fail again, downgrade Atoll.",

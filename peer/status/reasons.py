@@ -45,7 +45,7 @@ def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
         warnings.append(texts.cluster_key_not_replaced())
     return [
         *warnings,
-        *_apply([_cannot_restart], reports),
+        *_apply([_cannot_restart, _not_applied], reports),
         *_refusing_targets(reports),
         *_dropped_events(reports),
     ]
@@ -130,6 +130,12 @@ def _cannot_restart(peer: _Peer) -> Reason | None:
     return texts.cannot_restart(
         peer.name, cause, machine["name"] if machine and machine.get("service") else None
     )
+
+
+def _not_applied(peer: _Peer) -> Reason | None:
+    machine = peer.report.get("machine")
+    problem = machine and machine.get("unapplied")
+    return texts.not_applied(peer.name, problem) if problem else None
 
 
 PEER_REASONS: Final = (_recovering, _database_damaged, _disk_full, _disk_read_only)

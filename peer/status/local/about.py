@@ -238,6 +238,8 @@ def _machine(sources: Sources) -> Report:
         machine["service"] = True
     if _is_drill():
         machine["drill"] = True
+    if unapplied := board.notice().unapplied:
+        machine["unapplied"] = "; ".join(unapplied)
     unused = [database for database in board.notice().unused if os.path.exists(database["path"])]
     return {"machine": machine, "unused_databases": unused} if name else {}
 

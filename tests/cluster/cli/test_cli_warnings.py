@@ -38,12 +38,10 @@ def test_a_deny_that_has_a_gap_or_is_lifted_is_named(atoll: Atoll, bucket: str) 
     assert "does not cover s3:GetObjectVersion" in said(
         atoll, *policy, "--set", "-", document={"Statement": deny}
     )
-    assert f"lifts {json.dumps([deny])}" in said(atoll, *policy, "--public", "")
-    assert "warning" not in said(atoll, *policy, "--public", "site/")
-    said(atoll, *policy, "--set", "-", document={"Statement": deny})
-    (atoll.home / "store.toml").write_text(f"[buckets.{bucket}]\npublic = true\n")
+    allow = json.dumps({"Statement": deny | {"Effect": "Allow"}})
+    (atoll.home / "store.toml").write_text(f"[buckets.{bucket}]\npolicy = '{allow}'\n")
     applied = atoll("apply", "store.toml")
-    assert applied.code == 0 and f"{bucket}/secret/*" in applied.out + applied.err
+    assert applied.code == 0 and f"lifts {json.dumps([deny])}" in applied.err
 
 
 def test_suspending_versions_says_what_writes_destroy(atoll: Atoll, bucket: str) -> None:

@@ -10,6 +10,7 @@ import boto3
 import pytest
 from botocore.exceptions import ClientError
 
+from peer.errors import NotFound
 from tests.support.cluster.machine_world import Machine, MachineWorld
 from tests.support.waiting import wait_until
 
@@ -73,6 +74,26 @@ def test_machines_are_ready_with_the_file_applied_and_later_starts_undo_nothing(
         assert accepts(last, NEW) and not accepts(last, OLD)
         assert root.buckets() == [] and root.bucket("loki").max_bytes == 10**6
         assert not [one for one in world.machines if OLD in one.log or NEW in one.log]
+
+
+def test_a_deleted_line_is_a_fault_in_status_of_a_ready_machine(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, start=False) as world, world.client() as root:
+        machine = world.machines[0]
+
+        def faults() -> list[str]:
+            return [one["message"] for one in root.cluster().raw["warnings"] if one["code"] == "not_applied"]
+
+        give_file(machine, OLD, "[buckets.web]\nshards = 1\npublic = true")
+        machine.start().wait_ready()
+        machine.kill()
+        give_file(machine, OLD, '[buckets.web]\nshards = 1\ntitle = "Web"')
+        machine.start().wait_ready()
+        wait_until(lambda: "write `public = false`" in str(faults()), "status names the line")
+        assert root.bucket("web").title == "Web"
+        give_file(machine, OLD, "[buckets.web]\nshards = 1\npublic = false")
+        wait_until(lambda: not faults(), "the fault ends")
+        with pytest.raises(NotFound):
+            root.bucket_setting("web", "policy")
 
 
 def test_a_mistake_in_the_file_ends_the_start_before_anything_is_written(tmp_path: Path) -> None:

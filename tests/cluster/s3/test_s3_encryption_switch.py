@@ -166,8 +166,11 @@ def test_only_an_operators_command_takes_a_bucket_out_of_its_only_backup(
     for s3, bucket in ((root, own), (ann, anns)):
         assert "--encrypt-to" in refusal(CONFLICT, switch_on, s3, bucket)
         assert not encrypts(s3, bucket)
-    with world.client() as client:
-        assert client.encrypt_bucket(own).encrypted
+    (tmp_path / "store.toml").write_text(f"[buckets.{own}]\nencrypt = true")
+    for words in (("apply", str(tmp_path / "store.toml")), ("bucket", "set", own, "--encrypt")):
+        ran = world.atoll(*words)
+        assert ran.returncode == 6 and "a plain backup copies" in ran.stderr and not encrypts(root, own)
+    assert world.atoll("bucket", "set", own, "--encrypt", "--yes").returncode == 0 and encrypts(root, own)
     switch_on(root, own)
     switch_on(ann, uncovered)
     add("all", encrypt_to=recipient)

@@ -233,7 +233,7 @@ def test_wildcards_in_a_public_prefix_are_pointed_out(
     """Goal: --public says so if a prefix also opens keys that do not begin with it."""
     atoll = Atoll(tmp_path, monkeypatch)
     atoll.use_real(cluster, 0)
-    for prefix in ("*/site/", "what?"):
+    for prefix in ("*/site/", "what?*"):
         done = atoll("bucket", "policy", box, "--public", prefix)
         assert done.code == 0 and "stands for any text" in done.err
 

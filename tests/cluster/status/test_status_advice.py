@@ -35,6 +35,7 @@ ELSEWHERE = {
     "not_ready": "the advice is to wait, and the state ends before a command has started",
     "clock_skew": "the tests of clocks follow its advice",
     "cannot_restart": "the tests of alerts and of the first year follow its advice",
+    "not_applied": "the tests of --apply follow its advice",
     "link_down": "the tests of links follow its advice",
     "link_lossy": "the tests of links follow its advice",
     "cut_off": "the tests of links follow its advice",

@@ -19,6 +19,7 @@ from tools.clikit.candidates import access_keys, objects, users
 from tools.clikit.common_options import LIFETIME, connects, current, lists
 from tools.clikit.exits import DENIED
 from tools.clikit.output import Column, Prose, Row, clean, emit, emit_one, time_text, write
+from tools.clikit.prefixes import check_place
 from tools.clikit.rules import Case, excludes, needs
 from tools.clikit.session import connect, note, read_secret, split_target
 
@@ -62,14 +63,14 @@ def key() -> None:
     metavar="BUCKET[/PREFIX]",
     multiple=True,
     shell_complete=objects,
-    help="Allow reading in this bucket or prefix.",
+    help="Allow reading in this bucket, folder (web/in/) or prefix ('web/in*').",
 )
 @click.option(
     "--write",
     metavar="BUCKET[/PREFIX]",
     multiple=True,
     shell_complete=objects,
-    help="Allow writing in this bucket or prefix.",
+    help="Allow writing in this bucket, folder or prefix.",
 )
 @click.option(
     "--unlock",
@@ -117,6 +118,8 @@ def create(
         "policy": inline_policy.text or None,
     }
     with connect() as client, _explaining_access_key(), inline_policy.located():
+        for place in (*read, *write):
+            check_place(client, *split_target(place), with_bucket=True)
         if given is None:
             created = client.create_access_key(
                 label=label, expires=expires, grants=grants or None, user=user, **rights
@@ -236,9 +239,11 @@ def grants_of(read_only: bool, read: Sequence[str], write: Sequence[str]) -> lis
     """The grants for these options; none for a key that may do everything. A place in both lists becomes one grant."""
     if read_only:
         return [Grant(read=True)]
-    return [
-        Grant(*split_target(place), place in read, place in write) for place in dict.fromkeys((*read, *write))
-    ]
+    grants = []
+    for place in dict.fromkeys((*read, *write)):
+        bucket, prefix = split_target(place)
+        grants.append(Grant(bucket, prefix.removesuffix("*"), place in read, place in write))
+    return grants
 
 
 def _expires(row: Row) -> str:

@@ -41,12 +41,16 @@ from peer.objects.levels import need
 from ring.levels import IDENTITY_LEVEL
 from tools.cli.apply.providers import FIELDS
 from tools.cli.apply.rights import Rights, get_or_none
-from tools.cli.apply.settings import DOCUMENTS, Ambiguous, WithWarnings
+from tools.cli.apply.settings import DOCUMENTS, Ambiguous, Public, WithWarnings
 from tools.cli.apply.tables import error_context, heading
 from tools.cli.apply.wishes import BUCKETS, GROUPS, KEYS, POLICIES, PROVIDERS, TENANTS, USERS, Entry, Spec
 from tools.cli.data.aws_forms import Json
+from tools.cli.data.bucket_settings import encryption_ends_backup
 from tools.cli.data.lifecycle_words import deletions
+from tools.cli.data.public_access import public_place, statements_of, with_public, with_statements
 from tools.clikit.output import size_text
+from tools.clikit.prefixes import check_place, is_bare
+from tools.clikit.session import split_target
 
 RETRY_DELAYS_S: Final = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
 """The delays between attempts to apply one entry."""
@@ -279,6 +283,11 @@ class Comparison:
         actual = get_or_none(client.bucket, name)
         if actual is not None:
             self._check_owner(actual, tenant)
+            if values.get("encrypt") and encryption_ends_backup(client, actual):
+                raise _refusal(
+                    "encrypt: only a plain backup copies the bucket, and would leave it out; add an encrypted backup, or"
+                    f" run `atoll bucket set {name} --encrypt`"
+                )
         is_new = actual is None
         if actual is None:
             create = partial(client.create_bucket, name, shards=values.get("shards"), tenant=tenant)
@@ -299,8 +308,11 @@ class Comparison:
                 None if is_new else get_or_none(partial(client.bucket_setting, name, tenant=tenant), setting)
             )
 
-        if values.get("public") is False and _is_public_by_short_form(name, present(POLICY.name)):
-            yield Change("no longer public", partial(put, POLICY.name, None))
+        if values.get("public") is False and _is_public_by_short_form(name, former := present(POLICY.name)):
+            closed = with_statements(former, statements_of(former, "Deny"))
+            yield Change("no longer public", partial(put, POLICY.name, closed))
+        if isinstance(public := values.get(POLICY.name), Public):
+            values = {**values, POLICY.name: self._public_policy(name, public.place, present(POLICY.name))}
         # The policy may deny the other changes, and the block may refuse the policy.
         blocks = (values.get(BLOCK.name) or {}).get("block_public_policy")
         last = [POLICY.name, BLOCK.name] if blocks else [BLOCK.name, POLICY.name]
@@ -311,7 +323,7 @@ class Comparison:
             if isinstance(wanted, Ambiguous):
                 if differs:
                     raise Invalid(f"{setting}: {wanted.problem}")
-                yield Change(f"{setting}: {wanted.problem}. Only the last one is in force")
+                yield Change(f"{setting}: {wanted.problem}. The bucket has this setting already")
             elif differs:
                 if setting == NOTIFICATIONS.name:
                     self._check_targets(wanted)
@@ -326,6 +338,14 @@ class Comparison:
                     yield from map(Change, deletions(wanted, versioned))
             if isinstance(wanted, WithWarnings):
                 yield from map(Change, wanted.warnings)
+
+    def _public_policy(self, bucket: str, place: str, former: Json | None) -> Json | None:
+        # Earlier versions took a bare word for a prefix. What they have applied stays.
+        if is_bare(place) and public_place(former, bucket) in (place, f"{place}*"):
+            return former
+        with error_context("public"):
+            check_place(self._client, bucket, place)
+        return with_public(former, bucket, place)
 
     def _check_owner(self, actual: BucketInfo, tenant: str | None) -> None:
         if tenant is None:
@@ -397,8 +417,11 @@ class Comparison:
                     f"there is no user {user!r}; check the name, or add {heading(USERS, user)}",
                     code=error.code,
                 ) from None
+            self._check_places(entry)
             yield Change(_creation({"user": user}), give)
         else:
+            if planned.new or "grants" in planned.changed:
+                self._check_places(entry)
             if planned.new:
                 yield Change(_creation({"user": user}), give)
             elif planned.changed:
@@ -406,6 +429,10 @@ class Comparison:
                     f"{', '.join(_LABELS.get(name, name) for name in planned.changed)} changed", give
                 )
         yield from self._foreign_grants(entry)
+
+    def _check_places(self, key: Entry) -> None:
+        for place in key.places:
+            check_place(self._client, *split_target(place), with_bucket=True)
 
     def _foreign_grants(self, key: Entry) -> Iterator[Change]:
         """Warn of grants that have no effect, because the file puts the user and the bucket in different tenants."""
@@ -487,10 +514,10 @@ def _normalised(document: Json | None) -> Any:
 
 
 def _is_public_by_short_form(bucket: str, document: Json | None) -> bool:
-    """Whether the policy is public. Refuses a public one with several statements: removing it would remove them all."""
+    """Whether the policy is public. Refuses one with several statements, unless `public` has made it."""
     if document is None or not (policy := policies.checked(document["policy"], bucket, new=False)).is_public:
         return False
-    if len(policy.statements) > 1:
+    if len(policy.statements) > 1 and public_place(document, bucket) is None:
         raise _refusal(
             "public: the bucket's policy is public, and says more; give the whole `policy` instead"
         )

@@ -9,8 +9,9 @@ from pathlib import Path
 import click
 
 from peer.client.sync import Client
-from peer.errors import AtollError, Denied
+from peer.errors import AtollError, Conflict, Denied
 from tools.cli.apply.changes import Change, Comparison
+from tools.cli.apply.leftovers import missing_lines
 from tools.cli.apply.wishes import NOUN, Entry, Spec, read_spec
 from tools.clikit.common_options import connects, lists
 from tools.clikit.output import Records, clean, count_text
@@ -28,7 +29,8 @@ log = logging.getLogger("atoll.apply")
 def apply(file: Path, dry_run: bool) -> None:
     """Create and update buckets, users, access keys, tenants, policies, groups and providers from a TOML file.
 
-    Nothing is deleted, and what the file leaves out stays as it is. The file's fields are named like the options of
+    Nothing is deleted, and what the file leaves out stays as it is. If a bucket is public or expires its objects, the file
+    must say so. The file's fields are named like the options of
     `atoll tenant`, `policy`, `group`, `provider`, `user`, `mb`, `bucket` and `key`.
 
     \b
@@ -54,6 +56,8 @@ def apply(file: Path, dry_run: bool) -> None:
             records.add(row, entry.name, clean(_line(entry, change)))
 
     with records, connect() as client:
+        if problem := missing_lines(spec, client):
+            raise Conflict(problem, code="CannotApply", status=409)
         comparison = Comparison(spec, client)
         for entry, changes in comparison.plans(spec.entries):
             if not dry_run and any(change.make for change in changes):
@@ -75,8 +79,11 @@ def startup_spec(file: Path | None, buckets: str) -> Spec | None:
     return spec if spec.entries else None
 
 
-def apply_at_start(spec: Spec, client: Client) -> None:
-    """Apply the entries that the cluster has not applied before (`peer.accounts.applied`). Safe to retry."""
+def apply_at_start(spec: Spec, client: Client) -> str:
+    """Apply the entries that the cluster has not applied before (`peer.accounts.applied`). Safe to retry.
+
+    Return what status shall report although the machine may become ready, or "".
+    """
     due = _register(client, spec, spec.entries)
     if not due:
         log.info("%s was applied before; `atoll apply` would apply it again", spec.source)
@@ -84,6 +91,12 @@ def apply_at_start(spec: Spec, client: Client) -> None:
     for entry, _ in comparison.plans(due):
         comparison.apply(entry, _log)
         _register(client, spec, [entry], done=True)
+    try:
+        return missing_lines(
+            spec, client
+        )  # of all entries: without its line, one may equal an older, applied one
+    except AtollError as error:
+        return f"{spec.source} was applied, but its buckets cannot be checked: {error}"
 
 
 def _register(client: Client, spec: Spec, entries: Sequence[Entry], **flags: bool) -> Sequence[Entry]:

@@ -33,6 +33,7 @@ from tools.cli.apply.tables import Table, as_flag, as_text, converted, error_con
 from tools.cli.data import bucket_settings
 from tools.cli.data.aws_forms import Json, cors_from_aws, lifecycle_from_aws, with_cors_key
 from tools.cli.data.cors_origins import origin_warnings
+from tools.cli.data.public_access import VERSION, public_statement
 from tools.clikit.common_options import DAY_S
 from tools.clikit.config_file import option_keys
 
@@ -60,6 +61,15 @@ class Ambiguous(dict[str, Any]):
         self.problem = problem
 
 
+class Public(dict[str, Any]):
+    """The short form `public`. The policy is made from `place` and the bucket's Deny statements. The document only goes
+    into the entry's digest, which must not change, or the next start would apply the entry again."""
+
+    def __init__(self, document: Json, place: str) -> None:
+        super().__init__(document)
+        self.place = place
+
+
 class WithWarnings(dict[str, Any]):
     def __init__(self, document: Json, warnings: list[str]) -> None:
         super().__init__(document)
@@ -83,6 +93,8 @@ def parse_settings(table: Table, bucket: str) -> dict[str, Any]:
             else:
                 name = SHORT_FORMS.get(key, key)
                 parsed[name] = _document(DOCUMENTS[name], _expand(key, value, bucket), bucket)
+                if key == "public":
+                    parsed[name] = Public(parsed[name], "" if value is True else value)
     if parsed.get(LOCK.name) and not parsed.setdefault(VERSIONING.name, True):
         raise Invalid("a bucket with a lock keeps its versions; remove `versioning = false`")
     return parsed
@@ -109,8 +121,11 @@ def _expand(key: str, value: Any, bucket: str) -> Any:
         return value
     if key == "public":
         if value is not True and (not isinstance(value, str) or value.strip().lower() in _NOT_PREFIXES):
-            raise Invalid('give true or false without quotes, or how the public keys begin, as in "site/"')
-        return bucket_settings.public_policy(bucket, "" if value is True else value)
+            raise Invalid('give true or false without quotes, or the public folder, as in "site/"')
+        return {
+            "Version": VERSION,
+            "Statement": [public_statement(bucket, "" if value is True else f"{value}*")],
+        }
     if key == "notify":
         return {"rules": read_each("rule", value if isinstance(value, list) else [value], _notification)}
     if value in ("none", "never"):
@@ -122,7 +137,12 @@ def _expand(key: str, value: Any, bucket: str) -> Any:
         raise Invalid('give whole days in quotes, as in "30d", or "never"')
     if days > MAX_DAYS:
         raise Invalid(f'give at most {MAX_DAYS} days, or "never"')
-    return {"rules": [{"id": "expire", "expire": {"days": int(days)}}]}
+    return expiry_rules(int(days))
+
+
+def expiry_rules(days: int) -> Json:
+    """What the short form `expire` stands for."""
+    return {"rules": [{"id": "expire", "enabled": True, "expire": {"days": days}}]}
 
 
 def _notification(given: Any) -> Json:

@@ -57,6 +57,8 @@ class Entry:
     """A key's or provider's secret, or a user's password."""
     warnings: tuple[str, ...] = ()
     """About values that are valid, but probably not meant."""
+    places: tuple[str, ...] = ()
+    """A key's `read` and `write`, as they were typed."""
 
     @property
     def heading(self) -> str:
@@ -73,6 +75,8 @@ class Spec(NamedTuple):
 
     source: str
     entries: tuple[Entry, ...]
+    buckets: tuple[Entry, ...] = ()
+    """Those of `entries` that are buckets of the file, and not just named in ATOLL_BUCKETS."""
 
     @property
     def digests(self) -> dict[str, str]:
@@ -217,7 +221,7 @@ def _key(name: str, table: Table, values: dict[str, Any]) -> Entry:
     check_key(values.get("label", ""), stored or None, None)
     if (text := _policy_text(table, "policy", "policy-file")) is not None:
         values["policy"] = text
-    return Entry(KEYS, name, values, secret)
+    return Entry(KEYS, name, values, secret, places=(*read, *write))
 
 
 class Kind(NamedTuple):
@@ -254,13 +258,13 @@ def read_spec(file: Path | None, names: str = "") -> Spec:
     entries = [] if file is None else _entries(file)
     with error_context("ATOLL_BUCKETS"):
         listed = [check_bucket_name(name) for name in dict.fromkeys(names.replace(",", " ").split())]
-    described = {entry.name for entry in entries if entry.kind == BUCKETS}
+    described = {entry.name: entry for entry in entries if entry.kind == BUCKETS}
     entries += [Entry(BUCKETS, name) for name in listed if name not in described]
     entries.sort(key=lambda entry: list(KINDS).index(entry.kind))
     source = "ATOLL_BUCKETS" if file is None else str(file)
     if len(entries) > MAX_ENTRIES:
         raise Invalid(f"{source} has {len(entries):,} entries; split it into files of up to {MAX_ENTRIES:,}")
-    return Spec(source, tuple(entries))
+    return Spec(source, tuple(entries), tuple(described.values()))
 
 
 def _entries(file: Path) -> list[Entry]:

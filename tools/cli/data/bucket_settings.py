@@ -14,6 +14,7 @@ from click.core import ParameterSource
 from peer.base.denials import policy_warnings
 from peer.base.documents import BadDocument, located, parse_json
 from peer.base.lifecycle_names import s3_names
+from peer.client.model import BucketInfo
 from peer.client.profile import Profile
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Invalid, NotFound
@@ -21,6 +22,7 @@ from tools.cli.admin.policy_files import policy_in
 from tools.cli.data.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from_aws, with_cors_key
 from tools.cli.data.cors_origins import origin_warnings
 from tools.cli.data.lifecycle_words import conditions, deletions
+from tools.cli.data.public_access import public_statement, statements_of, with_public, with_statements
 from tools.cli.env_command import s3_access, s3_addresses
 from tools.clikit.candidates import buckets, targets, tenants
 from tools.clikit.common_options import confirms, connects, current, lists, warn
@@ -35,6 +37,7 @@ from tools.clikit.output import (
     json_text,
     write,
 )
+from tools.clikit.prefixes import check_place, is_bare
 from tools.clikit.rules import COMMAND, excludes, needs
 from tools.clikit.session import BucketName, client_of, confirm, connect, note, resolve
 from tools.clikit.user_files import name_of, read_json_text
@@ -158,7 +161,9 @@ def _lock_text(lock: Json | None) -> str:
 @excludes("--remove", "--public")
 @click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
 @click.option(
-    "--public", metavar="PREFIX", help="Let everybody read objects whose keys begin with PREFIX; '' for all."
+    "--public",
+    metavar="PREFIX",
+    help="Let everybody read a folder (site/), a prefix ('site*'), one object, or all ('').",
 )
 @click.option(
     "--set", "source", type=click.Path(allow_dash=True), metavar="FILE", help="Set the policy of this JSON file; - is stdin."
@@ -168,7 +173,7 @@ def _lock_text(lock: Json | None) -> str:
 def policy(name: str, public: str | None, source: str | None, remove: bool) -> None:
     """Show, set or remove a bucket's policy: what it allows to others through S3, and what it denies to everybody.
 
-    --public and --set replace the whole policy.
+    --set replaces the whole policy. --public replaces what it allows, and keeps what it denies.
 
     \b
       atoll bucket policy demo --public downloads/
@@ -178,23 +183,29 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
         write(text := _get_setting(profile, name, "policy")["policy"])
         _warn_of_repeated_key(name, text)
         return
-    address, former = "", None
+    address, former, wanted = "", None, None
     if public is not None:
         with client_of(profile, current()) as client:
             address = s3_addresses(client.members(), profile.endpoints)[0]
-        with suppress(NotFound, Denied):
+            check_place(client, name, public)
+        with suppress(NotFound):
             former = _get_setting(profile, name, "policy")
-    document = public_policy(name, public) if source is None else _read_object(source, '{"Statement": [...]}')
-    text = policy_in(json.dumps(document), f"--set {source}").text
-    _set_setting(profile, name, "policy", None if remove else {"policy": text})
+        wanted = with_public(former, name, public)
+    elif source is not None:
+        document = _read_object(source, '{"Statement": [...]}')
+        wanted = {"policy": policy_in(json.dumps(document), f"--set {source}").text}
+    _set_setting(profile, name, "policy", wanted)
     emit_done()
-    for warning in (*policy_warnings(former, {"policy": text}), *prefix_warnings(name, public)):
-        note(f"warning: {warning}")
+    if wanted:
+        warn((*policy_warnings(former, wanted), *prefix_warnings(name, public)))
     if public is not None:
-        what = f"objects of {name} whose keys begin with {public}" if public else f"all objects of {name}"
-        if "*" in public or "?" in public:
+        start = public.removesuffix("*")
+        what = f"objects of {name} whose keys begin with {start}" if start else f"all objects of {name}"
+        if is_bare(public):
+            what = f"the object {name}/{public}"
+        if "*" in start or "?" in start:
             what += " (* stands for any text, ? for any character)"
-        note(f"everybody may read {what}: {address}/{name}/{public}")
+        note(f"everybody may read {what}{_except_denied(wanted)}: {address}/{name}/{start}")
         return
     note(f"the policy of {name} was {'removed' if remove else 'set'}")
 
@@ -232,7 +243,7 @@ def cors(name: str, source: str | None, remove: bool) -> None:
 )
 @click.option("--index", metavar="NAME", help="The file that stands for its folder.  [index.html]")
 @click.option("--error", metavar="KEY", help="The file that is shown for missing pages.  [404.html]")
-@click.option("--remove", is_flag=True, help="Stop serving the website. The bucket's policy stays.")
+@click.option("--remove", is_flag=True, help="Stop serving the website, and close what --publish opened.")
 @lists
 @connects
 def website(name: str, publish: bool, index: str | None, error: str | None, remove: bool) -> None:
@@ -246,11 +257,7 @@ def website(name: str, publish: bool, index: str | None, error: str | None, remo
     """
     with connect() as client:
         if remove:
-            client.set_bucket_setting(name, "website", None)
-            emit_done()
-            note(
-                f"the website of {name} was removed; `atoll bucket policy {name}` shows who may still read its objects"
-            )
+            _unpublish(client, name)
             return
         if publish:
             _publish(client, name, {"index": index, "error": error})
@@ -282,29 +289,48 @@ def _note_obstacles(client: Client, name: str, site: Json) -> None:
 
 def _publish(client: Client, name: str, documents: dict[str, str | None]) -> None:
     """Set the documents, and add the public statement to the policy. Rules and other statements stay."""
-    former, public = _setting_or_empty(client, name, "website"), public_policy(name, "")
+    former, public = _setting_or_empty(client, name, "website"), public_statement(name, "")
     if _setting_or_empty(client, name, "public-access-block").get("restrict_public_buckets"):
         raise Invalid(
             f"the public access block of {name} shuts out visitors;"
             f" `atoll bucket setting {name} public-access-block --remove` lifts it"
         )
-    policy = parse_json(
-        _setting_or_empty(client, name, "policy").get("policy") or json.dumps(public), f"the policy of {name}"
-    )
-    statements = policy["Statement"] if isinstance(policy["Statement"], list) else [policy["Statement"]]
-    policy["Statement"] = statements + [item for item in public["Statement"] if item not in statements]
+    policy = _setting_or_empty(client, name, "policy")
+    parse_json(
+        policy.get("policy", "{}"), f"the policy of {name}"
+    )  # a repeated key must not be dropped silently
+    statements = statements_of(policy)
+    if public not in statements:
+        statements.append(public)
     site = {"index": "index.html", "error": "404.html", **former, "redirect_all": None}
     given = {field: value.lstrip("/") for field, value in documents.items() if value is not None}
     client.set_bucket_setting(name, "website", site | given)
     try:
-        client.set_bucket_setting(name, "policy", {"policy": json.dumps(policy, separators=(",", ":"))})
+        client.set_bucket_setting(name, "policy", with_statements(policy, statements))
     except AtollError:
         client.set_bucket_setting(name, "website", former or None)
         raise
     if "redirect_all" in former:
         note(f"warning: {name} no longer redirects all requests to {former['redirect_all']['host']}")
-    denied = any(item["Effect"] == "Deny" for item in statements)
-    note(f"everybody may read all objects of {name}{', except what its policy denies' if denied else ''}")
+    note(f"everybody may read all objects of {name}{_except_denied(policy)}")
+
+
+def _unpublish(client: Client, name: str) -> None:
+    """Close the bucket first, so that an interruption does not leave it public without its website."""
+    policy = _setting_or_empty(client, name, "policy")
+    others = [item for item in statements_of(policy) if item != public_statement(name, "")]
+    if others != statements_of(policy):
+        client.set_bucket_setting(name, "policy", with_statements(policy, others))
+        note(f"the statement that let everybody read all objects of {name} was removed")
+    client.set_bucket_setting(name, "website", None)
+    emit_done()
+    note(f"the website of {name} was removed")
+    if any(item["Effect"] == "Allow" for item in others):
+        note(f"other statements stay; `atoll bucket policy {name}` shows who may still read its objects")
+
+
+def _except_denied(policy: Json | None) -> str:
+    return ", except what its policy denies" if statements_of(policy, "Deny") else ""
 
 
 def _setting_or_empty(client: Client, name: str, setting: str) -> Json:
@@ -507,15 +533,6 @@ def _ask_s3(profile: Profile, name: str, kind: str, verb: str, **arguments: obje
     return place.ask(f"{verb}_bucket_{kind}", Bucket=name, **arguments)
 
 
-def public_policy(name: str, prefix: str | None) -> Json:
-    """A policy that lets everybody read the keys that begin with `prefix`, in which `*` and `?` act as wildcards."""
-    read = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
-    return {
-        "Version": "2012-10-17",
-        "Statement": [read | {"Resource": f"arn:aws:s3:::{name}/{prefix or ''}*"}],
-    }
-
-
 def prefix_warnings(name: str, prefix: object) -> list[str]:
     """A warning for a public prefix that was typed as a path, which object names hardly ever begin with."""
     if isinstance(prefix, str) and prefix.startswith(("/", "./", f"{name}/")):
@@ -558,6 +575,10 @@ def set_(
     """
     limited = not (tenant is None and max_bytes is None and max_objects is None)
     with connect() as client:
+        if encrypt and encryption_ends_backup(client, client.bucket(name)):
+            confirm(
+                f"Only a plain backup copies {name}, and it leaves out encrypted buckets. End the bucket's backup?"
+            )
         if opens:
             _open(client, name)
             info = client.bucket(name)
@@ -569,7 +590,6 @@ def set_(
         if encrypt:
             info = client.encrypt_bucket(name)
             note("older objects are encrypted in the background; `atoll encryption status` says when all are")
-            note("plain backups leave this bucket out from now on; encrypted backups copy it")
         if limited:
             info = client.change_bucket(name, tenant=tenant, max_bytes=max_bytes, max_objects=max_objects)
         else:
@@ -588,6 +608,18 @@ def set_(
         ),
     ]
     emit_one(info.to_json(), info.name, lines)
+
+
+def encryption_ends_backup(client: Client, bucket: BucketInfo) -> bool:
+    """Whether only plain backups copy a plain bucket. Only operators may ask; the cluster itself refuses the others."""
+    try:
+        backups = [backup.raw for backup in client.backups()]
+    except (Denied, NotFound):
+        return False
+    recipients = [
+        item["recipient"] for item in backups if not item["buckets"] or bucket.name in item["buckets"]
+    ]
+    return not bucket.encrypted and bool(recipients) and not any(recipients)
 
 
 def _open(client: Client, name: str) -> None:

@@ -231,10 +231,10 @@ def _listed_in(file: Path) -> tuple[Path, ...]:
         raise Invalid(problem.message) from None
 
 
-def _apply(file: Path | None, buckets: str, peer: settings.PeerConfig) -> None:
+def _apply(file: Path | None, buckets: str, peer: settings.PeerConfig) -> str:
     """Apply the file as it is now, with the rights of the root key, through this machine's own port."""
     wished = startup_spec(file, buckets)
     if wished is None:
-        return
+        return ""
     with local_client(peer) as client:
-        apply_at_start(wished, client)
+        return apply_at_start(wished, client)

@@ -116,6 +116,7 @@ function encrypt(shown) {
     "What is stored from now on is encrypted on the disks. Users and clients notice no difference.",
     held?.objects === 0 ? "" : `${there} will be encrypted in the background.`,
     "A bucket cannot be decrypted. Its files are lost if the operators lose that key.",
+    "Only an encrypted backup copies an encrypted bucket.",
   ];
   return change(
     shown,
