@@ -3,6 +3,8 @@
 PROVIDER-1  Whom no rule matches gets nothing. A rule names its tenant by id, so a later tenant of the same name gets nobody.
 PROVIDER-2  A person who has not signed in for the provider's `lapse_s` counts as disabled until the next sign-in. The
     people have `lapse_s` in their own records, too, so that no key revives while their provider is gone or not yet restored.
+PROVIDER-3  A provider with a label and without a chosen `lapse_s` has the default. That begins once LAPSE_FROM is stored,
+    which counts as a sign-in of all its people. So nobody's keys stop at an upgrade from a version without a default.
 """
 
 from __future__ import annotations
@@ -30,6 +32,9 @@ MAX_PROVIDERS: Final = 32
 WHOLE_TENANT: Final = "readwrite"
 LAPSE: Final = "lapse_s"
 """The optional field of a provider, and of a user whose provider is gone (PROVIDER-2)."""
+LAPSE_FROM: Final = "lapse from"
+"""The optional field of a provider or user with a time that counts as a sign-in: that of an upgrade or a restore."""
+DEFAULT_LAPSE_S: Final = 30 * 86_400
 _ALL: Final = b"providers"
 
 
@@ -110,7 +115,23 @@ class Provider(NamedTuple):
     @property
     def lapse_s(self) -> int:
         """For how long a sign-in keeps a person's sessions, keys and links working; 0: for ever."""
-        return int((self.more or {}).get(LAPSE, 0))
+        return int((self.more or {}).get(LAPSE, DEFAULT_LAPSE_S if self.label else 0))
+
+    @property
+    def has_chosen_lapse(self) -> bool:
+        return LAPSE in (self.more or {})
+
+    @property
+    def awaits_lapse(self) -> bool:
+        """Whether it has the default lapse, and that has not begun (PROVIDER-3)."""
+        return bool(self.label) and not self.has_chosen_lapse and LAPSE_FROM not in (self.more or {})
+
+    def with_lapse(self, lapse_s: int) -> Provider:
+        """Unlike `updated`, this also stores a 0."""
+        return self._replace(more=(self.more or {}) | {LAPSE: lapse_s})
+
+    def with_lapse_begun(self, from_us: int) -> Provider:
+        return self._replace(more=(self.more or {}) | {LAPSE_FROM: from_us}) if self.awaits_lapse else self
 
     def signs_in(self, user: User) -> bool:
         return bool(self.label) and user.sso and (user.more or {})[SSO][0] == self.issuer
@@ -135,6 +156,10 @@ class WebIdentity(NamedTuple):
     """(): the whole tenant."""
 
 
+def lapse_from_us(*records: User | Provider) -> int:
+    return max(int((record.more or {}).get(LAPSE_FROM, 0)) for record in records)
+
+
 def sealed_about(name: str) -> bytes:
     return b"provider\0" + name.encode()
 
@@ -149,7 +174,7 @@ class Providers:
     def __init__(self, replica: Replica, sealer: Sealer) -> None:
         self._replica = replica
         self._sealer = sealer
-        self._table = Table(replica, SPACE, Provider, 0, IDENTITY_LEVEL)
+        self.table = Table(replica, SPACE, Provider, 0, IDENTITY_LEVEL)
         self.subjects = Table(replica, SUBJECTS_SPACE, Reference, None, IDENTITY_LEVEL)
         """The user of each issuer and subject."""
         self.fresh = RecordCache(replica.env, self._by_name)
@@ -160,7 +185,7 @@ class Providers:
         """The providers as they are now, in the order of their names."""
         if self._replica.epoch.format_level < IDENTITY_LEVEL:
             return []
-        self.last = providers = await self._table.all(b"", 2 * MAX_PROVIDERS)
+        self.last = providers = await self.table.all(b"", 2 * MAX_PROVIDERS)
         return providers
 
     async def _by_name(self, _: bytes) -> dict[str, Provider]:
@@ -185,9 +210,18 @@ class Providers:
             return 0
         providers = await self.fresh.get(_ALL) or {}
         sources.append((self.fresh, _ALL, providers))
-        kept_s = int((user.more or {}).get(LAPSE, 0))
-        lapse_s = next((entry.lapse_s for entry in providers.values() if entry.signs_in(user)), kept_s)
-        return signed_in_us(user) + lapse_s * SECOND_US if lapse_s else 0
+        provider = next((entry for entry in providers.values() if entry.signs_in(user)), None)
+        if provider is None:
+            lapse_s, from_us = int((user.more or {}).get(LAPSE, 0)), lapse_from_us(user)
+        else:
+            lapse_s, from_us = 0 if provider.awaits_lapse else provider.lapse_s, lapse_from_us(user, provider)
+        return max(signed_in_us(user), from_us) + lapse_s * SECOND_US if lapse_s else 0
+
+    async def begin_lapse(self, provider: Provider) -> None:
+        now_us = self._replica.env.wall_us()
+        await self.table.change(
+            provider.name.encode(), lambda current: current and current.with_lapse_begun(now_us)
+        )
 
     def seal(self, name: str, secret: str) -> bytes:
         return self._sealer.seal(secret.encode(), sealed_about(name)) if secret else b""
@@ -198,12 +232,12 @@ class Providers:
 
     async def put(self, provider: Provider) -> None:
         """Store a provider that was checked. Raises Conflict if there are too many others."""
-        need(self._replica.epoch, LAPSE_LEVEL if provider.lapse_s else IDENTITY_LEVEL)
+        need(self._replica.epoch, LAPSE_LEVEL if (provider.more or {}).get(LAPSE) else IDENTITY_LEVEL)
         if sum(entry.name != provider.name for entry in await self.all()) >= MAX_PROVIDERS:
             raise Conflict(
                 f"there are {MAX_PROVIDERS} providers; delete one first", code="TooManyProviders", status=409
             )
-        await self._table.change(provider.name.encode(), lambda _: provider)
+        await self.table.change(provider.name.encode(), lambda _: provider)
         self.fresh.forget(_ALL)
 
     async def delete(self, name: str) -> None:
@@ -212,5 +246,5 @@ class Providers:
             raise NotFound(
                 f"there is no provider {name[:80]!r}; `atoll provider list` shows all", code="NoSuchProvider"
             )
-        await self._table.delete(name.encode())
+        await self.table.delete(name.encode())
         self.fresh.forget(_ALL)

@@ -100,6 +100,10 @@ def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
         Rule(table=tables.groups, owner=tenant_of),
         Rule(table=tables.names, owner=named),
         Rule(table=tables.emails, owner=user_of),
+        Rule(  # removes nothing: the default lapse begins (PROVIDER-3)
+            table=accounts.providers.table, over=lambda now_us, provider: provider.awaits_lapse,
+            remove=accounts.providers.begin_lapse,
+        ),
         Rule(table=accounts.providers.subjects, owner=user_of),
         Rule(table=tables.keys, owner=user_of, over=lambda now_us, key: not key.is_given and expired(now_us, key)),
         Rule(table=tables.links, owner=user_of, over=ended(links.RETENTION_S)),

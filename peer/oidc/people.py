@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Final
 
 from peer.accounts.names import check_name
-from peer.accounts.providers import LAPSE, Provider, Rights, subject_key
+from peer.accounts.providers import LAPSE, LAPSE_FROM, Provider, Rights, lapse_from_us, subject_key
 from peer.accounts.records import (
     ACTIVE,
     DISABLED,
@@ -124,10 +124,14 @@ class People:
 
     async def hand_lapse(self, provider: Provider) -> None:
         """Write the provider's `lapse_s` into the records of its people (PROVIDER-2)."""
+
+        def with_lapse(user: User) -> User:
+            return updated(user, {LAPSE: provider.lapse_s, LAPSE_FROM: lapse_from_us(user, provider)})
+
         async for user in self._rows.each():
-            if provider.signs_in(user) and (user.more or {}).get(LAPSE, 0) != provider.lapse_s:
+            if provider.signs_in(user) and with_lapse(user) != user:
                 with suppress(NotFound):
-                    await self._users.change(user.id, lambda now: updated(now, {LAPSE: provider.lapse_s}))
+                    await self._users.change(user.id, with_lapse)
 
     async def _create(self, issuer: str, subject: str, wishes: Sequence[str], rights: Rights) -> User:
         """Make a NEW account. If two sign-ins do so at once, the row of the subject decides."""

@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from peer.access.actions import Action
 from peer.accounts import providers as stored
-from peer.accounts.records import NO_USER, OPERATOR, OPERATORS_TENANT, SSO, USER, encode, updated
+from peer.accounts.records import NO_USER, OPERATOR, OPERATORS_TENANT, SSO, USER, encode
 from peer.accounts.schema import MAX_LIFETIME_S, Role, shown
 from peer.accounts.users import check_role
 from peer.api.accounts.sso import redirect_urls
@@ -65,7 +65,8 @@ class ProviderSettings(Struct, kw_only=True):
     """Whether the provider may use plain HTTP, and have an address of the peers' own machines."""
     lapse_s: Annotated[float, Meta(ge=0, le=MAX_LIFETIME_S)] | UnsetType = UNSET
     """A person's sessions, access keys and links work only for this many seconds after their last sign-in. 0 means no
-    limit, and is left out of answers. If a request leaves the field out, it stays as it is."""
+    limit, and is left out of answers. If a request leaves the field out, it stays as it is. Until you choose a value, a
+    provider with a label has 30 days."""
     rules: Annotated[list[ProviderRule], Meta(max_length=MAX_RULES)] = field(default_factory=list)
 
 
@@ -134,7 +135,9 @@ async def set_provider(
     need(call.context.replica.epoch, IDENTITY_LEVEL)
     accounts, providers = call.context.accounts, call.context.accounts.providers
     others = {provider.name: provider for provider in await providers.all()}
-    old = others.pop(name, None)
+    now_us = call.context.replica.env.wall_us()
+    if old := others.pop(name, None):
+        old = old.with_lapse_begun(now_us)
     secret = providers.secret_of(old) if old else ""
     if old and secret and body.secret is None and old.issuer != body.issuer:
         raise invalid_argument("the secret is not sent to another issuer; give it again")
@@ -142,13 +145,16 @@ async def set_provider(
     new = stored.Provider(
         name, body.issuer, body.client_id, old.sealed if old else b"", tuple(body.audiences), tuple(body.scopes),
         body.name_claim, body.groups_claim, body.label.strip(), body.ca, body.local, tuple(rules),
-        old.created_us if old else call.context.replica.env.wall_us(), more=old.more if old else None,
+        old.created_us if old else now_us, more=old.more if old else None,
     ).marked()  # fmt: skip
     if body.secret not in (None, secret):
         new = new._replace(sealed=providers.seal(name, body.secret or ""))
-    if body.lapse_s is not UNSET:
-        new = updated(new, {stored.LAPSE: math.ceil(body.lapse_s)})
-    if new.lapse_s:
+    # A client that sends the default back, as `atoll provider set` does, has not chosen it.
+    repeats_default = old is not None and not old.has_chosen_lapse and body.lapse_s == old.lapse_s != 0
+    if body.lapse_s is not UNSET and not repeats_default:
+        new = new.with_lapse(math.ceil(body.lapse_s))
+    new = new.with_lapse_begun(0)  # a new button must not revive people who have lapsed
+    if new.has_chosen_lapse and new.lapse_s:
         need(call.context.replica.epoch, LAPSE_LEVEL)  # also for a plan
     settings.check(new, list(others.values()), old)
     if len(encode(new)) > MAX_RECORD_BYTES:
@@ -182,7 +188,9 @@ async def delete_provider(call: Call, name: ProviderName) -> None:
     providers = call.context.accounts.providers
     if old := next((provider for provider in await providers.all() if provider.name == name), None):
         await _check_lockout(call, old, None)
-        await People(call.context.accounts).hand_lapse(old)
+        await People(call.context.accounts).hand_lapse(
+            old.with_lapse_begun(call.context.replica.env.wall_us())
+        )
     await providers.delete(name)
 
 

@@ -303,7 +303,10 @@ async def rebind_link(
 def _without_volatile_fields(record: Any) -> Any:
     """Clear the fields that change with every use. Return None for a user or tenant that is still being created."""
     if isinstance(record, User):
-        more = without(record.more, NETWORKS, SIGNED_IN, WANTED, records.UNCONFIRMED) or None
+        more = (
+            without(record.more, NETWORKS, SIGNED_IN, providers.LAPSE_FROM, WANTED, records.UNCONFIRMED)
+            or None
+        )
         return None if record.state == NEW else record._replace(more=more)
     if isinstance(record, Tenant):
         state = ACTIVE if record.state == DELETING else record.state  # the deletion may still be refused

@@ -16,7 +16,7 @@ from typing import Any, Final
 from peer.accounts import tenants, users
 from peer.accounts.named_records import name_key
 from peer.accounts.names import MAX_CHARACTERS, Index, folded
-from peer.accounts.providers import LAPSE, Provider
+from peer.accounts.providers import LAPSE, LAPSE_FROM, Provider
 from peer.accounts.records import (
     ROOT_USER,
     AccessKey,
@@ -27,6 +27,7 @@ from peer.accounts.records import (
     Reference,
     Tenant,
     User,
+    updated,
 )
 from peer.accounts.service import Accounts
 from peer.accounts.signin.proofs import MARKING
@@ -146,6 +147,8 @@ class AccountsRestore:
                 return Outcome(
                     "left", f"a link or share leads into bucket {bucket_name!r}, which was not restored"
                 )
+        if isinstance(record, User) and record.sso:  # a backup does not know when people signed in last
+            record = updated(record, {LAPSE_FROM: self._replica.env.wall_us()})
         is_credential = isinstance(record, AccessKey | Proof | Link)
         if is_new and is_credential and (refusal := await self._admit_credential(record)):
             return Outcome("left", refusal)
@@ -171,7 +174,7 @@ class AccountsRestore:
 
     def _require_format_level(self, kind: Kind, record: Any) -> None:
         need(self._replica.epoch, max(kind.level, level_of(record)))
-        if isinstance(record, User | Provider) and LAPSE in (record.more or {}):
+        if isinstance(record, User | Provider) and (record.more or {}).get(LAPSE):
             # This optional field of single sign-on came with a later format.
             need(self._replica.epoch, LAPSE_LEVEL)
 

@@ -192,13 +192,17 @@ def test_groups_that_the_provider_leaves_out_disable_nobody(
 def test_the_lapse_is_set_by_option_or_file_and_stays_until_it_is_set_again(
     world: ClusterWorld, provider: Provider, tmp_path: Path
 ) -> None:
-    assert "lapse_s" not in put(world, provider.settings())
+    assert put(world, provider.settings())["lapse_s"] == 30 * 86_400
+    unlabelled = world.atoll("provider", "set", "id", "--label", "", "--audience", "programs", "--rule", "")
+    assert unlabelled.returncode == 0 and "lapse" not in unlabelled.stdout, unlabelled.stderr
+    assert put(world, provider.settings())["lapse_s"] == 30 * 86_400
     assert "7 d after" in world.atoll("provider", "set", "id", "--lapse", "7d").stdout
     assert put(world, provider.settings())["lapse_s"] == 7 * 86_400
     (tmp_path / "file").write_text(f'[providers.id]\nissuer = "{provider.issuer}"\nlapse = "12h"')
     assert world.atoll("apply", str(tmp_path / "file")).returncode == 0
     assert put(world, provider.settings())["lapse_s"] == 12 * 3600
     assert put(world, provider.settings(lapse_s=0))["changes"] == ["lapse_s"]
+    assert "lapse_s" not in put(world, provider.settings())
 
 
 @pytest.mark.slow
@@ -378,7 +382,7 @@ def test_commands_set_a_provider_and_the_doctor_tries_it(
     provider.person("lea", groups=["cn=staff,ou=people"])
     assert enter(world, provider, "lea")[1]["policies"] == ["readonly"]
     done = world.atoll("user", "set", "lea", "--policy", "readwrite")
-    assert "single sign-on" in done.stdout and "at the next sign-in" in done.stderr
+    assert "single sign-on" in done.stdout and "holds until the rules" in done.stderr
 
 
 def test_the_check_names_what_is_wrong_with_a_provider(world: ClusterWorld, provider: Provider) -> None:

@@ -252,7 +252,7 @@ def test_all_that_comes_from_a_sign_in_lapses(then: str) -> None:
             await here.signin.admit(user, HERE)
             assert all(await working())
         elif then == "no lapse":
-            await here.providers.put(updated(record, {providers.LAPSE: 0}))
+            await here.providers.put(record.with_lapse(0))
             assert all(await after(5))
         else:
             await People(here).hand_lapse(record)

@@ -69,7 +69,7 @@ def provider() -> None:
 )  # fmt: skip
 @click.option(
     "--lapse", "lapse_s", metavar="TIME", type=Seconds(0, 100 * 365 * DAY_S),
-    help="A person's sessions, keys and links stop working this long after their last sign-in, as in 7d.  [0: never]",
+    help="A person's sessions, keys and links stop working this long after their last sign-in; 0 means never.  [30d]",
 )  # fmt: skip
 @click.option(
     "--audience",
@@ -152,7 +152,7 @@ def _rows(saved: dict[str, Any]) -> list[tuple[str, str]]:
     if lapse_s := saved.get("lapse_s"):
         rows.append(("lapse", f"{seconds_text(lapse_s)} after a person's last sign-in"))
     elif saved["label"]:
-        rows.append(("lapse", "never: people who leave keep their keys; see --lapse"))
+        rows.append(("lapse", "never, as you have chosen"))
     rows += [("audience", audience) for audience in saved["audiences"]]
     rows += [("rule", rule_text(rule)) for rule in saved["rules"]]
     return rows + [("redirect URL", url) for url in saved["redirect_urls"]]

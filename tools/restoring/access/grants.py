@@ -47,6 +47,7 @@ _HARMLESS_FIELDS = (
     "limits",
     "receive",
     "made with",
+    "lapse from",
 )
 """The fields of accounts and links whose changes let nobody read more."""
 _RESTRICTING_FIELDS = ("revoked", "factors")
