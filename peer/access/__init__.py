@@ -19,6 +19,7 @@ layers       evaluates those policies for one request
 explanation  simulates a request for `Gate.explain`
 folders      the folders that a sender may list if it may not list the whole bucket
 following    updates links and shares after a rename or deletion
+share_ids    ties links and shares to their files
 rules        reads a bucket's rights
 public       summarises a bucket's public access, for display
 places       compares what policies allow at two locations

@@ -22,20 +22,19 @@ from typing import Any, Final, Literal, NamedTuple, TypeAlias, TypeVar
 from peer.access.actions import Action
 from peer.access.facts import Facts, Params
 from peer.access.gate import Gate
+from peer.access.share_ids import SAMPLE_SIZE
 from peer.accounts.principal import Principal
 from peer.accounts.records import Grant, Link, Moving
 from peer.accounts.service import Accounts
 from peer.accounts.tables import in_batches
 from peer.base.times import SECOND_US
-from peer.errors import Denied, NotFound, Unavailable
+from peer.errors import Denied, Full, NotFound, Unavailable
 from peer.objects import fields, listing
 from peer.objects.callers import Caller
 from peer.objects.heads import Bucket, Head
 from peer.objects.names import MAX_KEY_BYTES
 from peer.replication.replica import Replica
 
-SAMPLE_SIZE: Final = 1000
-"""A folder is recognised by this many of its first objects."""
 MOVE_TIMEOUT_S: Final = 7 * 86_400
 """An announcement is dropped if the files still have their old name after this time."""
 SKEW_S: Final = 60
@@ -102,15 +101,29 @@ class Follower:
         return moving._replace(bucket=to.name, bucket_id=to.id, key=to_key), None
 
     async def settle(self, *, over: bool = False) -> None:
-        """Update `link` and its record to where the files are (GUEST-5). `over`: the client has stopped moving them."""
+        """Update `link` and its record to where the files are (GUEST-5, GUEST-8). `over`: the client has stopped moving."""
         for _ in range(TRIES):  # another move may have been announced meanwhile
-            link, moving = self.link, self.link.moving
-            if moving is None or (next := await self._outcome(moving, over)) is None:
+            if (next := await self._next(over)) == self.link:
                 return
-            self.link = await self._ctx.accounts.links.relocate(link, next)
-            if self.link.moving == next.moving:
+            try:
+                self.link = await self._ctx.accounts.links.relocate(self.link, next)
+            except Full:
+                self.link = next  # links work and end on full disks, too
+            if (self.link.moving, self.link.share_id) == (next.moving, next.share_id):
                 return
-        raise Unavailable("what a link opens keeps being moved; try again")
+        raise _keeps_moving()
+
+    async def _next(self, over: bool) -> Link:
+        link, moving, ids = self.link, self.link.moving, self._ctx.gate.share_ids
+        if moving is None or (moving.has_ended and link.share_id and ids.applies_to(link)):
+            return await ids.checked(link)
+        outcome = await self._outcome(moving, over) or link
+        if outcome.moving is not None or not ids.applies_to(outcome):
+            return outcome
+        identified = await ids.identified(outcome)
+        if await self._outcome(moving, over) != outcome:  # another file may have got the id
+            raise _keeps_moving()
+        return identified
 
     async def _outcome(self, moving: Moving, over: bool) -> Link | None:
         link = self.link
@@ -186,7 +199,7 @@ class Follower:
                     page = await listing.list_objects(
                         permit.objects, ctx.replica, bucket, prefix=key, delimiter=b"", after=b"", limit=SAMPLE_SIZE
                     )  # fmt: skip
-                    objects = page.objects
+                    objects = [entry for entry in page.objects if not _is_added_marker(entry[1])]
                 else:
                     entry = await permit.objects.find(bucket, key, inline=False, version=version or None)
                     objects = [(key, entry.head)]
@@ -203,9 +216,7 @@ class Follower:
 
 
 async def settled(ctx: LinkContext, link: Link) -> Link:
-    """Return the link, updated for any announced move or deletion."""
-    if link.moving is None:
-        return link
+    """Return the link, updated for any move or deletion of its files."""
     follower = await Follower.of(ctx, link)
     await follower.settle()
     return follower.link
@@ -213,7 +224,7 @@ async def settled(ctx: LinkContext, link: Link) -> Link:
 
 async def all_settled(ctx: LinkContext, links: Sequence[Link]) -> list[Follower]:
     followers = [await Follower.of(ctx, link) for link in links]
-    await map_links(Follower.settle, [follower for follower in followers if follower.link.moving is not None])
+    await map_links(Follower.settle, followers)
     return followers
 
 
@@ -253,6 +264,15 @@ def covering_name(names: Collection[bytes], link: Link) -> bytes | None:
         return link.key
     ends = [0, *(at + 1 for at, byte in enumerate(link.key) if byte == ord("/"))]
     return next((link.key[:end] for end in ends if link.key[:end] in names), None)
+
+
+def _keeps_moving() -> Unavailable:
+    return Unavailable("what a link opens keeps being moved; try again")
+
+
+def _is_added_marker(head: Head) -> bool:
+    """Whether sharing has just stored this marker, which says nothing about where the folder's files came from."""
+    return bool(fields.IMPLIED.of(head.more)) and head.origin is None
 
 
 def _stored_us(head: Head) -> int:

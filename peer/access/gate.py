@@ -30,6 +30,7 @@ from peer.access.judge import Judge, Verdict, is_owner, is_root_policy_change
 from peer.access.layers import STORED_STATE_KEYS, Refusal, StatementRef, account_refusal, layers_of
 from peer.access.policy import LISTING_KEYS
 from peer.access.rules import POLICY, policy_in
+from peer.access.share_ids import ShareIds
 from peer.access.shares import LISTING, WRITING, Share, SharesOf
 from peer.accounts.principal import ANONYMOUS, READ, WRITE, Principal
 from peer.errors import AtollError, Conflict, Denied, NotFound
@@ -155,6 +156,7 @@ class Gate:
         self._shares = shares
         self._replica = replica
         self._deletions = Deletions(objects)
+        self.share_ids = ShareIds(objects, replica)
 
     async def permit(
         self, principal: Principal, action: Action, bucket: str, key: bytes, version: str | None, facts: Facts,

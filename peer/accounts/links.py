@@ -34,6 +34,7 @@ from peer.accounts.records import (
     EDIT,
     RECEIVE,
     ROOT_USER,
+    SHARE_ID,
     UNNARROWED,
     Download,
     Link,
@@ -300,16 +301,19 @@ class Links:
             )
 
     async def relocate(self, link: Link, to: Link) -> Link:
-        """Compare and swap a link's target and `moving` from those of `link` to those of `to`. Return the stored link."""
+        """Compare and swap a link's target, share id and `moving` from `link` to `to`. Return the stored link."""
 
         def update(current: Link | None) -> Link | NotFound:
             if current is None:
                 return no_link()
             if _location(current) != _location(link):
                 return current
-            if to.lost_files != link.lost_files:
-                return current.ended(self._env.wall_us()) if to.lost_files else current.revived()
-            return current.noting(to.moving)._replace(bucket=to.bucket, bucket_id=to.bucket_id, key=to.key)
+            if link.lost_files and not to.lost_files:
+                current = current.revived()
+            current = updated(current.noting(to.moving), {SHARE_ID: to.share_id})
+            if to.lost_files and not link.lost_files:
+                current = current.ended(self._env.wall_us())
+            return current._replace(bucket=to.bucket, bucket_id=to.bucket_id, key=to.key)
 
         return await self._update(link.user + link.id, update)
 
@@ -328,8 +332,8 @@ class Links:
         self, token: str, password: str | None, network: str, proof: str = "",
         settle: Callable[[Link], Awaitable[Link]] | None = None,
     ) -> Link:  # fmt: skip
-        """Return the link of a token. `proof`: what `proof_of` returned after the right password. `settle` resolves a
-        pending move of its files (GUEST-5). Neither the limit of downloads nor the link's user is checked here."""
+        """Return the link of a token. `proof`: what `proof_of` returned after the right password. `settle` finds out
+        where its files are (GUEST-5, GUEST-8). Neither the limit of downloads nor the link's user is checked here."""
         row = _row_of_token(token)
         link = None if row is None else await self.fresh.get(row)
         if link is None or link.to is not None:
@@ -432,8 +436,8 @@ def _row_of_token(token: str) -> bytes | None:
     return token_row_key(token, SECRET_BYTES) or token_row_key(token, UPLOAD_SECRET_BYTES)
 
 
-def _location(link: Link) -> tuple[bytes, bytes, Moving | None]:
-    return link.bucket_id, link.key, link.moving
+def _location(link: Link) -> tuple[bytes, bytes, bytes, Moving | None]:
+    return link.bucket_id, link.key, link.share_id, link.moving
 
 
 def _buckets_of(link: Link) -> tuple[bytes, ...]:

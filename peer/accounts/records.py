@@ -31,6 +31,8 @@ REVOKED: Final = "revoked"
 """The optional field of a given access key that was revoked. Its record stays, so that it cannot be given again."""
 MOVING: Final = "moving"
 """The optional field of a share link that holds a `Moving`."""
+SHARE_ID: Final = "shared"
+"""The optional field of a share link with the id of its file or folder (`peer.access.share_ids`)."""
 TO, EDIT = "to", "edit"
 """The optional fields that make a `Link` a share with people: its `Recipient`, and whether that may change files."""
 RECEIVE: Final = "receive"
@@ -439,6 +441,10 @@ class Link(NamedTuple):
     @property
     def edit(self) -> bool:
         return bool(self.more and self.more.get(EDIT))
+
+    @property
+    def share_id(self) -> bytes:
+        return bytes((self.more or {}).get(SHARE_ID, b""))
 
     @property
     def receives(self) -> bool:

@@ -196,8 +196,8 @@ def parse_state(
     null         whether it is S3's null version, written without versioning. Internally it has a version id all the same
     size         None for a delete marker
     chunk_bytes  the chunk size of this cluster
-    elsewhere    whether the version is restored under another name. Like a copy, it then loses its ACL and its links to
-                 renames and rewinds
+    elsewhere    whether the version is restored under another name. Like a copy, it then loses its ACL, its share id,
+                 and its links to renames and rewinds
     """
     try:
         state = msgspec.convert(state_json, VersionState)
@@ -213,8 +213,9 @@ def parse_state(
         raise _cannot_restore("an object has a size, and a delete marker has none")
     parts = _parse_parts(state, size)
     more = _optional_fields(state, other)
-    if not elsewhere:
-        more = fields.merged(more, _name_bound_fields(state))
+    more = (
+        fields.without(more, fields.SHARE_ID) if elsewhere else fields.merged(more, _name_bound_fields(state))
+    )
     if state.chunk_bytes != chunk_bytes and _etag_depends_on_chunks(size or 0, state.etag):
         more = _mark_etag_as_foreign(more, state)
     head = Head(

@@ -5,6 +5,7 @@ Depending on the register's current value, something else may have to happen fir
 
     an unsettled head                        the removal is finished (VERSION-5)
     a condition that does not hold           the refusal is raised
+    an object with another share id          the new version takes that id (GUEST-8)
     a ballot above the new version's place   the new version gets an attempt above it, with references to its chunks
                                              (VERSION-1)
     a version that the bucket keeps          it is copied into history (VERSION-2, VERSION-3)
@@ -53,7 +54,7 @@ MAX_SEARCHED = 32
 """How many history rows are searched for an earlier try's version; more than the operations that a register remembers."""
 MIN_STEPS = 8
 """A commit may take this many steps even after its deadline, because new references to a large object take long."""
-SETTLE, RENEW, KEEP, ANNOUNCE = "settle", "renew", "keep", "announce"
+SETTLE, INHERIT, RENEW, KEEP, ANNOUNCE = "settle", "inherit", "renew", "keep", "announce"
 
 QuotaScope = Literal["all", "bucket", "none", "rewind"]
 """The quotas that a new version is charged to. "all" is bucket, tenant and user; "rewind" allows twice those quotas."""
@@ -87,8 +88,8 @@ class HeadChange:
     with_id: bool = False
     """Whether the new version or marker gets a version id also while versioning is suspended."""
     gains: QuotaScope = "all"
-    restores: bool = False
-    """Whether it brings back a version from a backup, which makes no event and gets no default retention."""
+    silent: bool = False
+    """Whether it makes no event and gets no default retention, like a version from a backup."""
     same_bytes: Callable[[Head], bool] | None = None
     """Tests whether a head from an earlier try has the same bytes as `head`. By default ETags are compared."""
     began: bytes = NONE
@@ -136,11 +137,13 @@ class Commit:
         self._proposed = False
         """Whether the last change proposed the head. If not, and the operation is done, an earlier request did it."""
         self._announcement: Announcement | None = None
+        self._inherited: bytes | None = None
+        """The share id of the object that the last proposal would have replaced."""
 
     async def run(self, known: Bucket, attempts: contextlib.ExitStack) -> CommitResult:
         """Commit the head, and queue its event. After GateRefused, call this again with a fresh bucket record."""
         how = COMPLETE if self._head is not None and self._head.upload else self._head_change.how
-        if not self._head_change.restores:
+        if not self._head_change.silent:
             self._announcement = self._events.of(known, self._key, self._head_change.operation, how)
         versions = History(self._replica, known, self._key, self._garbage)
         try:
@@ -177,6 +180,10 @@ class Commit:
                 continue
             if step == SETTLE:
                 await versions.settle()
+            elif step == INHERIT:
+                assert head is not None and self._head is not None
+                share_id = self._inherited or fields.SHARE_ID.of(self._head.more)
+                head = head._replace(more=fields.SHARE_ID.into(head.more, share_id))
             elif step == RENEW:
                 assert head is not None
                 head = await self._renew(head, known, max(read.ballot, read.floor), attempts)
@@ -227,7 +234,8 @@ class Commit:
         if self._head_change.unless and current.names(self._head_change.unless):
             return Cancelled()
         if not versioned and conditions is None and (current.payload or b"").startswith(PLAIN_HEAD):
-            return wanted  # a head of format 1 is a null version, so it need not be decoded
+            # A head of format 1 is a null version without a share id, so it need not be decoded.
+            return self._inheriting(None, current) or wanted
         try:
             old = decoded(current)
         except Corrupt as error:
@@ -238,6 +246,8 @@ class Commit:
         existing = None if old is None or old.is_marker else old
         if conditions is not None and (refusal := conditions.refusal(existing)):
             return refusal
+        if self._inheriting(existing, current):
+            return Keep
         if not versioned:
             return wanted
         assert head is not None
@@ -250,6 +260,14 @@ class Commit:
             return Keep
         return wanted
 
+    def _inheriting(self, existing: Head | None, current: Current) -> type[Keep] | None:
+        """Keep if the head must first take or lose a share id. Each try asks anew, or it would undo a deletion."""
+        share_id = existing and fields.SHARE_ID.of(existing.more)
+        if self._head is None or share_id == self._inherited:
+            return None
+        self._inherited, self._next_step = share_id, (INHERIT, current)
+        return Keep
+
     async def _prepare_head(self, known: Bucket, attempts: contextlib.ExitStack) -> Head | None:
         """Return the head with this bucket's flags and default retention; for a deletion, a delete marker or None."""
         change = self._head_change
@@ -259,7 +277,7 @@ class Commit:
             else NULL_VERSION
         )
         if self._head is not None:
-            head = self._head if change.restores else with_default_retention(known, self._head)
+            head = self._head if change.silent else with_default_retention(known, self._head)
             return head if head.flags == null else head._replace(flags=null)
         if known.versioning == NEVER:
             return None

@@ -91,6 +91,10 @@ PLACEHOLDER = Field[int]("placeholder", By.NONE)
 """On an empty file from WebDAV: for how many seconds its content is expected (PLACEHOLDER-1)."""
 BY_HOLDER = Field[bool]("by_holder", By.NONE)
 """The holder of a WebDAV lock has stored it (DAVLOCK-5)."""
+SHARE_ID = Field[bytes]("shared", By.NONE)
+"""Ties links and shares to this file or folder (GUEST-8). It stays with the name: see `commit` and `Copies.commit`."""
+IMPLIED = Field[bool]("implied", By.RENAME | By.RESTORE)
+"""On a folder's marker: no client has stored it, so it exists only for SHARE_ID. To conditional writes it is absent."""
 
 # --- from multipart uploads
 

@@ -195,6 +195,10 @@ class Head(NamedTuple):
     def envelope(self) -> bytes:
         return fields.CUSTOMER.of(self.more) or b""
 
+    def marks_shared_folder(self, key: bytes) -> bool:
+        """Whether this is a folder's marker with a share id. Deleting it would end the folder's links (GUEST-8)."""
+        return key.endswith(b"/") and not self.size and fields.SHARE_ID.of(self.more) is not None
+
     @property
     def has_moved(self) -> bool:
         return self.is_marker and bool(fields.MOVED.of(self.more))

@@ -22,7 +22,7 @@ from peer.objects import callers, fields
 from peer.objects.allowance import Quotas, metered
 from peer.objects.buckets import Buckets
 from peer.objects.classes import STANDARD, labelled
-from peer.objects.commit import HeadChange
+from peer.objects.commit import HeadChange, QuotaScope
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Copies
 from peer.objects.damage import Damage
@@ -88,6 +88,8 @@ class ObjectPut(Struct, frozen=True):
     """Encrypts the body (SSE-C); it excludes `hash_chunk`."""
     keys: Callable[[], Awaitable[Sequence[bytes]]] | None = None
     """Returns candidate keys once the bytes are stored, or raises. The object gets the first where `conditions` hold."""
+    silent: bool = False
+    """Whether the write needs no quota, makes no event and gets no default retention."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,7 +177,8 @@ class Objects:
             raise too_large(self.uploads.largest)
         await self._writes.wake(known, key)
         user = callers.payer()
-        allowance = await self._writes.allowance(known, user)
+        gains: QuotaScope = "none" if put.silent else "all"
+        allowance = await self._writes.allowance(known, user, gains)
         with allowance, contextlib.ExitStack() as attempts:
             if cipher is not None:
                 self.keys.keep(KeyId.of(known), cipher, until=attempts)
@@ -217,6 +220,7 @@ class Objects:
                 change = HeadChange(
                     self._writes.allowed(head), stored.inline, put.conditions, put.operation, how=put.how,
                     same_bytes=None if customer is None else partial(_same_sums, customer, head),
+                    gains=gains, silent=put.silent,
                 )  # fmt: skip
                 if put.keys is None:
                     done = await self._writes.commit(bucket, key, change, attempts, known)
@@ -329,6 +333,17 @@ class Objects:
             return head._replace(metadata=metadata or None)
 
         return await self._update(bucket, key, None, changed)
+
+    async def set_share_id(self, bucket: str, key: bytes, version: str | None) -> bytes:
+        """Give a version a share id in place, unless it has one. This ignores locks and sends no event."""
+        new_id = self._env.rng.getrandbits(64).to_bytes(8, "big")
+
+        def changed(head: Head) -> Head:
+            return head._replace(
+                more=fields.SHARE_ID.into(head.more, fields.SHARE_ID.of(head.more) or new_id)
+            )
+
+        return fields.SHARE_ID.of((await self._update(bucket, key, version, changed)).more) or new_id
 
     async def lock(
         self, bucket: str, key: bytes, change: Callable[[Lock], Lock], version: str | None = None, *,

@@ -220,6 +220,8 @@ class Rewinder:
             then = await self._past.state(line)
             if is_same(line.now, then and then.head):
                 return None
+            if then is None and line.now is not None and line.now.marks_shared_folder(line.name.key):
+                return None
             change = _change(line, then)
             change.renamed = await self._other_name(line, then, key)
             if self._is_written_since(line):

@@ -10,6 +10,7 @@ from functools import partial
 
 from peer import __version__
 from peer.access.notice import Widened
+from peer.access.share_ids import ShareIds
 from peer.accounts.quotas.usage import lacks_of
 from peer.accounts.service import AccountOptions, Accounts
 from peer.accounts.signin.passwords import Argon2
@@ -474,6 +475,7 @@ class Assembly:
         self.mover = Mover(self.replica, self.rows, objects, self.accounts, log_file)
         over = [
             *rules(self.accounts, objects.buckets),
+            ShareIds(objects, self.replica).sweep_rule(self.accounts),
             self.mover.records.expiry,
             LockTable(self.replica).expiry,
         ]

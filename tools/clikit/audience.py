@@ -1,4 +1,4 @@
-"""Says who outside the tenant sees the files that a command stores, and what stays shared when it removes files."""
+"""Says who outside the tenant sees the files that a command stores."""
 
 from __future__ import annotations
 
@@ -8,14 +8,11 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from typing import Any
 
-import click
-
-from peer.client.model import ShareInfo, name_of
+from peer.client.model import ShareInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Invalid, NotFound, UnknownArgument
-from tools.clikit.common_options import current
 from tools.clikit.output import clean
-from tools.clikit.session import can_ask, note
+from tools.clikit.session import note
 
 
 class Audience:
@@ -29,7 +26,6 @@ class Audience:
         self._revives = revives
         self._buckets: dict[str, _Openings] = {}
         self._said: set[str] = set()
-        self._remaining: dict[str, ShareInfo] = {}
 
     def stores(self, bucket: str, key: str, *, is_folder: bool = False) -> None:
         """Call it before a file gets this key, or files go into this folder."""
@@ -43,36 +39,6 @@ class Audience:
             self._once(
                 f"note: {openings.owner}, and those they share it with, will see what you store in {bucket}"
             )
-
-    def removed(self, bucket: str, key: str, *, is_folder: bool = False) -> None:
-        """Call it for a file or folder that is removed, and `tell_remaining` after the last."""
-        openings = self._of(bucket)
-        for share in openings.shares_of(key, is_folder):
-            if share.version in (None, "null") and not share.files_gone:
-                self._remaining[share.id] = share
-        for who, does in openings.rules_of(key, is_folder):
-            self._once(
-                f"note: {who} can still {does} what is stored there later, by the rules of bucket {bucket}"
-            )
-
-    def tell_remaining(self, *, offer: bool = False) -> None:
-        """Name the shares of removed names. With `offer`, a terminal asks whether to end those that show nothing now."""
-        remaining, self._remaining = self._remaining, {}
-        for share in remaining.values():
-            does = "see what is stored there later" if share.receive is None else "be able to send files"
-            can_end = share.to is not None or not share.user
-            way = f"`atoll share revoke {share.id}` ends that" if can_end else f"{share.user} can end that"
-            self.say(clean(f"note: {_place(share)} stays shared: {_who(share)} will {does}; {way}"))
-            asks = offer and can_end and can_ask() and not current().yes and self._is_empty(share)
-            if asks and click.confirm("Stop sharing it now?", default=False, err=True):
-                self._client.revoke_share(share.id)
-                self.say(f"revoked {share.id}")
-
-    def _is_empty(self, share: ShareInfo) -> bool:
-        with suppress(AtollError):
-            first = next(iter(self._client.list(share.bucket, _name(share), page_limit=1)), None)
-            return first is None or share.key not in (None, name_of(first))
-        return False
 
     def _of(self, bucket: str) -> _Openings:
         if bucket not in self._buckets:

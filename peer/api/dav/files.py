@@ -112,7 +112,7 @@ async def put(call: Call, place: Place) -> web.Response:
         is_blank = body.size == 0 and not mtime
         more = placeholders.mark(call, replaces=bool(old and not fills)) if is_blank else None
         wanted = ObjectPut(
-            Attributes(content_type, metadata, kept.tags, fields.merged(more, guard.holder_field)),
+            Attributes(content_type, metadata, kept.tags, kept.into(fields.merged(more, guard.holder_field))),
             body.size,
             conditions,
             keys=before_commit,

@@ -24,6 +24,7 @@ from peer.api.sharing.parties import link_context
 from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.http.accesslog import ACCESS_LOG
 from peer.moves import links
+from peer.objects import fields
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Changes
 from peer.objects.encryption.blocking import refuse_if_blocked
@@ -59,8 +60,8 @@ async def keep_parent(call: Call, gone: Place) -> None:
         return
     with suppress(AtollError), separate_permits():
         for after in (gone.key, b""):  # clients delete in order, and deleted keys are slow to pass
-            page = await page_of(call, folder, after, 1)
-            if page.objects or page.next:
+            page = await page_of(call, folder, after, 2)
+            if page.next or not all(fields.IMPLIED.of(head.more) for _, head in page.objects):
                 return
         bucket = await visible.drive(call, folder.bucket)
         await call.context.mover.refuse_if_moving([(bucket.id, folder.prefix)])

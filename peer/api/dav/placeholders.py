@@ -45,7 +45,8 @@ async def create(call: Call, permit: Permit, kept: Kept = NOTHING) -> bool:
         permit = await call.need(Action.PutObject, permit.ask.bucket, key, params=Params(tags=kept.tags))
     try:
         await store_empty(
-            permit, Attributes(shown_type(key, ""), kept.metadata, kept.tags, mark(call, replaces=False))
+            permit,
+            Attributes(shown_type(key, ""), kept.metadata, kept.tags, kept.into(mark(call, replaces=False))),
         )
     except Conflict as error:
         if error.retry:

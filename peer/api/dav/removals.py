@@ -24,6 +24,7 @@ from peer.base.filetimes import MTIME, with_entry
 from peer.base.times import SECOND_US
 from peer.errors import AtollError, NotFound
 from peer.moves import links
+from peer.objects import fields
 from peer.objects.heads import Head
 
 SAVE_US: Final = 60 * SECOND_US
@@ -39,7 +40,12 @@ class Kept(NamedTuple):
     tags: dict[str, str] | None = None
     metadata: dict[str, str] | None = None
     ended: Sequence[tuple[bytes, str, int]] = ()
-    """User, id and `Moving.since_us` of each link that the removal has ended."""
+    """User, id and `Moving.since_us` of each link without a share id that the removal has ended."""
+    share_id: bytes = b""
+    """That of a removed file. An overwrite keeps it anyway (GUEST-8)."""
+
+    def into(self, more: fields.More | None) -> fields.More | None:
+        return fields.SHARE_ID.into(more, self.share_id)
 
     @classmethod
     def of(cls, head: Head) -> Kept:
@@ -84,8 +90,11 @@ async def leaving(call: Call, place: Place, head: Head, to: Place | None = None)
         with suppress(AtollError):  # a link also settles when it is used
             await map_links(partial(Follower.settle, over=True), followers)
     ended = [
-        (one.link.user, id_text(one.link), one.link.moving.since_us) for one in followers if one.link.moving
+        (link.user, id_text(link), link.moving.since_us)
+        for link in (one.link for one in followers)
+        if link.moving and not link.share_id
     ]
-    if to is None and any(kept := Kept.of(head)._replace(ended=ended)):
+    share_id = max((one.link.share_id for one in followers), default=b"")
+    if to is None and any(kept := Kept.of(head)._replace(ended=ended, share_id=share_id)):
         with suppress(AtollError):  # deleting must work on full disks
             await Spellings(call).keep({"kept": kept}, SAVE_US, "removed", source.id, place.key)

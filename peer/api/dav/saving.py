@@ -67,7 +67,7 @@ async def move(
         new_type(found.key, to.key),
         kept.with_time(metadata.get(MTIME)) if inherits else metadata,
         kept.tags if inherits else None,
-        more=fields.ASIDE.into(mark, (found.key, head.version) if aside else None),
+        more=fields.ASIDE.into(kept.into(mark), (found.key, head.version) if aside else None),
     )
     rename = not (aside or inherits)
     if not (

@@ -176,7 +176,7 @@ async def _carry_file(
         async with leaving(call, source, found.head, None if aside else target):
             await saving.move(allowed, found, conditions, kept, guard.holder_field)
     else:
-        changes = Changes(saving.new_type(source.key, target.key), more=guard.holder_field)
+        changes = Changes(saving.new_type(source.key, target.key), more=kept.into(guard.holder_field))
         await writing.objects.copies.copy(found, target.bucket, target.key, changes, conditions=conditions)
     await kept.revive_links(call)
     if old and placeholders.is_own(call, old):

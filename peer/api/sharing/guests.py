@@ -468,14 +468,15 @@ def _check_within_link(link: Link, key: bytes) -> None:
 
 
 async def _check_still_shared(call: Call, permit: Permit, link: Link, head: Head | None = None) -> None:
-    """Refuse what was just read if the bucket was replaced, or if a rename has made the cached link stale (GUEST-5).
+    """Refuse what was just read if the bucket was replaced, or if a rename or deletion came in between (GUEST-5, GUEST-8).
 
-    The read has refreshed the bucket's record. An old object needs no check, because it predates any such rename.
+    The read has refreshed the bucket's record. An old object predates any rename that the cached link lacks.
     """
     if (await permit.objects.buckets.find(link.bucket)).id != link.bucket_id:
         raise no_link()
     is_old = head is not None and head.modified_us < call.context.replica.env.wall_us() - SKEW_S * SECOND_US
-    if not is_old and await call.context.accounts.links.has_moved(link):
+    has_moved = not is_old and await call.context.accounts.links.has_moved(link)
+    if has_moved or not await call.context.gate.share_ids.still_opens(link, head):
         raise _StaleLink("what this link opens is being moved; try again")
 
 

@@ -13,7 +13,6 @@ import os
 import re
 import secrets
 import unicodedata
-from contextlib import suppress
 from typing import Final
 
 from peer.access.actions import Action
@@ -36,7 +35,6 @@ from peer.objects.heads import Attributes
 from peer.objects.listing import list_objects
 from peer.objects.names import check_key
 from peer.objects.store import DeleteMarker, ObjectPut
-from peer.objects.upload import EmptyBody
 
 MAX_NAME_BYTES: Final = 240
 """Even with the random suffix, a name fits into the 255 bytes that file systems allow."""
@@ -64,14 +62,6 @@ def _type_for(name: str) -> str:
     """Derive the content type from the name alone, and never choose one that can contain scripts."""
     content_type = type_of(name, DEFAULT_TYPE)
     return DEFAULT_TYPE if content_type.endswith("+xml") else content_type
-
-
-async def create_folder_marker(permit: Permit, link: Link) -> None:
-    """Create the folder's marker object, because a link can follow a rename only if its folder has an object (GUEST-5)."""
-    with suppress(AtollError):  # the marker may exist already, and the link works without it
-        await permit.objects.write(
-            link.bucket, link.key, EmptyBody(), ObjectPut(Attributes(DEFAULT_TYPE), 0, _ONLY_NEW)
-        )
 
 
 class GuestUpload:

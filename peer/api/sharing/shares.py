@@ -11,7 +11,8 @@ from peer.access import following
 from peer.access.actions import Action
 from peer.access.facts import Params
 from peer.access.following import Follower, all_settled, map_links
-from peer.access.gate import Visibility
+from peer.access.gate import Visibility, separate_permits
+from peer.access.share_ids import holder_of
 from peer.accounts.intake import Intake
 from peer.accounts.links import ID_CHARACTERS, LinkTarget, id_text
 from peer.accounts.policies import is_within, narrowing, need_within
@@ -23,6 +24,7 @@ from peer.api.arguments import time_us
 from peer.api.context import Call, links_url
 from peer.api.data.objects import text_of
 from peer.api.declare import Later, route
+from peer.api.headers import DEFAULT_TYPE
 from peer.api.sharing.bodies import MAX_RECEIVE_BYTES as RECEIVE_MOST  # noqa: F401 (released, like those of `moves`)
 from peer.api.sharing.bodies import NewShare, Share, ShareChange, SharedWith, Shares
 from peer.api.sharing.moves import MAX_STEPS as STEPS_MOST  # noqa: F401
@@ -33,14 +35,16 @@ from peer.api.sharing.moves import Step as Step
 from peer.api.sharing.moves import announce_moves as announce_moves
 from peer.api.sharing.news import with_news
 from peer.api.sharing.parties import link_context, maker_of, recipient_of, sender_id
-from peer.api.sharing.receiving import create_folder_marker
 from peer.base.shapes import about
 from peer.base.times import SECOND_US, iso_time
 from peer.bucketsettings.table import TITLE
-from peer.errors import Conflict, Denied, KeyNeeded, NotFound, invalid_argument
-from peer.objects.heads import ENABLED, Bucket
+from peer.errors import Conflict, Denied, Full, KeyNeeded, NotFound, invalid_argument
+from peer.objects.conditions import Conditions
+from peer.objects.heads import ENABLED, Attributes, Bucket
 from peer.objects.levels import need
 from peer.objects.names import check_key
+from peer.objects.store import ObjectPut
+from peer.objects.upload import EmptyBody
 from ring.levels import SHARES_LEVEL
 
 DEFAULT_LIFE_S: Final = 7 * 86_400
@@ -67,7 +71,9 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
     Sharing the same name with them again changes that share.
 
     With `receive`, guests upload files instead (sendToLinkBelow), which count as yours. You must be allowed to list the
-    folder and to store in it. A missing folder is created.
+    folder and to store in it.
+
+    A link belongs to its file or folder, and ends when that is deleted. A missing folder is created, if you may store it.
     """
     user, spec = _sender_user_id(call), await body()
     if spec.is_for_people:
@@ -98,7 +104,8 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
         return await _share_with(call, spec, target, until_us)
     call.audit("share.create", f"{spec.bucket}/{text_of(name)}")
     call.audit_detail = "by a link that receives files" if spec.receive else "by a link"
-    writer = await call.need(Action.PutObject, spec.bucket, name or b"file") if spec.receive else None
+    if spec.receive:
+        await call.need(Action.PutObject, spec.bucket, name or b"file")
     link = await call.context.accounts.links.create(
         user,
         target,
@@ -109,9 +116,30 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
         receive=spec.receive or 0,
     )
     await call.context.accounts.keys.confirm_made(link, call.principal)
-    if writer and name:
-        await create_folder_marker(writer, link)
-    return _entry(call, link)
+    return _entry(call, await _tied_to_files(call, link))
+
+
+async def _tied_to_files(call: Call, link: Link) -> Link:
+    """Give a new link the id of its files (GUEST-8). A folder that is missing, or is to receive files, is first created in
+    the sender's name, so that it lasts while it is empty."""
+    ids, folder = call.context.gate.share_ids, holder_of(link)
+    if (
+        link.is_prefix
+        and folder
+        and (link.receives or (ids.applies_to(link) and not await ids.has_files(link)))
+    ):
+        with suppress(Conflict, Denied, Full), separate_permits():
+            permit = await call.need(Action.PutObject, link.bucket, folder)
+            put = ObjectPut(Attributes(DEFAULT_TYPE), 0, Conditions(if_none_match=frozenset("*")))
+            await permit.objects.write(link.bucket, folder, EmptyBody(), put)
+    link = await following.settled(link_context(call), link)
+    if link.lost_files:
+        await call.context.accounts.links.revoke(link.user, id_text(link))
+        raise NotFound(
+            f"bucket {link.bucket!r} has no {text_of(folder)[:80]!r}; store a file there before you share it",
+            code="NoSuchKey",
+        )
+    return link
 
 
 async def _share_with(call: Call, spec: NewShare, target: LinkTarget, until_us: int) -> Share:
@@ -141,6 +169,7 @@ async def _share_with(call: Call, spec: NewShare, target: LinkTarget, until_us: 
         else:
             share = await accounts.shares.create(user, target, to, spec.edit, until_us, narrowed)
             await accounts.keys.confirm_made(share, call.principal)
+            share = await _tied_to_files(call, share)
             accounts.notices.shared(user, call.principal.name, to)
     return _entry(call, share, to=await recipient_of(call, share))
 

@@ -153,7 +153,7 @@ class Lifecycle:
         """Return (time in microseconds, rule id) of the current version's earliest expiry, if any."""
         times = []
         for rule in self.rules:
-            if head.is_marker or not rule.covers(key, head):
+            if head.is_marker or not rule.covers(key, head) or head.marks_shared_folder(key):
                 continue
             if rule.days is not None:
                 since_us = max(_arrived_us(head), fields.RETURNED.of(head.more) or 0)

@@ -438,7 +438,7 @@ class _Restore:
             side = cipher.opened(side or b"", head.salt)
 
         async def last(change: HeadChange) -> HeadChange:
-            return replace(change, with_id=True, restores=True)
+            return replace(change, with_id=True, silent=True)
 
         unchanged = Conditions(if_none_match=frozenset("*")) if shown is None else Conditions(judged=shown)
         source = Found(head, side, known.name, self._key, known.id)

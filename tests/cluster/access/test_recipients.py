@@ -191,6 +191,7 @@ def test_links_and_shares_follow_an_editors_rename_untold(pair: Pair) -> None:
 def test_an_editor_leads_no_share_to_a_name_that_another_share_lends(pair: Pair) -> None:
     """Goal: PEOPLE-7. Eve must keep nothing of `lent/`, neither by her own share nor by a friend's."""
     name, friend = pair.api.user()
+    pair.done(pair.ann, "PUT", f"{pair.box}/objects/d/stays", b"")
     pair.share(key="d/a", user=name)
     lent = pair.share(prefix="lent/", user=pair.editor, edit=True)["id"]
 
@@ -231,7 +232,7 @@ def test_du_counts_the_current_versions_of_a_shared_folder(pair: Pair, tmp_path:
     folder, whole = (
         CliRunner().invoke(cli, ["du", pair.name + path], env=environment) for path in ("/d", "")
     )
-    assert folder.stdout.split() == ["3", "B", "1", "object", f"{pair.name}/d/"], folder
+    assert folder.stdout.split() == ["3", "B", "2", "objects", f"{pair.name}/d/"], "a and the marker"
     assert whole.exit_code and not whole.stdout
 
 

@@ -139,13 +139,13 @@ def test_the_end_and_the_password_of_a_link_change_and_its_address_stays(team: T
 def test_links_of_another_user_follow_a_folder_whose_mover_never_says_that_it_is_done(team: Team) -> None:
     team.put("Photos/a", "Photos/in/b", "Photos2/c")
     folder, below, file, beside = map(team.share, ("Photos/", "Photos/in/", "Photos/a", "Photos2/"))
-    assert team.shows(folder) == ["a", "in/b"]  # now all peers have the link in their caches
+    assert team.shows(folder) == ["a", "in/", "in/b"]  # now all peers have the link in their caches
     assert team.announce("begin", "Photos/", "Pics/") == dict.fromkeys(("Photos/", "Photos/in/", "Photos/a"))
     team.rename("Photos/a", "Pics/a")
     team.rename("Photos/in/b", "Pics/in/b")
     team.put("Photos/private")
     team.call("PUT", "/objects/Photos/a", b"private")
-    assert (team.shows(folder), team.shows(below), team.shows(beside)) == (["a", "in/b"], ["b"], ["c"])
+    assert (team.shows(below), team.shows(folder), team.shows(beside)) == (["b"], ["a", "in/", "in/b"], ["c"])
     assert team.open(folder["url"] + "/private").status == 404
     assert team.open(file["url"]).body == b"Photos/a"
     team.put("Pics/a")
@@ -252,7 +252,6 @@ def test_links_that_cannot_follow_are_named_and_a_plan_changes_nothing(team: Tea
     now = team.call("HEAD", "/objects/d/now").headers["x-atoll-version"]
     team.put("d/old")
     kept, lost = team.share("d/old", version=old), team.share("d/now", version=now)
-    team.share("d/none/")
     sub, closed = team.share("d/sub/"), team.drive()
     deny = {
         "Effect": "Deny",
@@ -261,7 +260,7 @@ def test_links_that_cannot_follow_are_named_and_a_plan_changes_nothing(team: Tea
     }
     policy = {"Statement": [deny | {"Resource": [f"arn:aws:s3:::{closed}", f"arn:aws:s3:::{closed}/*"]}]}
     team.call("PUT", "/policy", {"policy": json.dumps(policy)}, closed)
-    obstacles = {"d/now": "version", "d/none/": "empty", "d/sub/": "unreadable"}
+    obstacles = {"d/now": "version", "d/sub/": "unreadable"}
     assert team.announce("plan", "d/", "d/", to_bucket=closed) == obstacles
     team.put("d/sub/x")
     assert team.shows(sub) == ["x"]

@@ -172,7 +172,7 @@ def test_a_link_to_a_version_serves_it_after_the_object_is_replaced_or_deleted(
     assert cluster.call("DELETE", f"/v1/buckets/{bucket}/objects/k").status == 204
     assert opened(cluster, old["url"]).body == b"old"
     gone = opened(cluster, newest["url"])
-    assert (gone.status, bucket in gone.body.decode()) == (404, False)
+    assert (gone.status, bucket in gone.body.decode()) == (410, False)
 
 
 def test_a_link_ends_when_its_creator_loses_access_to_the_bucket(cluster: ClusterWorld) -> None:

@@ -1,4 +1,4 @@
-"""Commands say who will see what they store, and what stays shared when they remove."""
+"""Commands say who will see what they store, and leave no share to the next file of its name."""
 
 from __future__ import annotations
 
@@ -34,23 +34,23 @@ def said(atoll: Atoll, line: str, stdin: bytes = b"") -> str:
     return ran.err
 
 
-def test_every_way_in_and_out_of_a_shared_folder_names_the_recipient_once(atoll: Atoll, bucket: str) -> None:
-    sees, stays = f"user of-{bucket} will see what you store", f"{bucket}/in/ stays shared: user of-{bucket}"
+def test_every_way_into_a_shared_folder_names_the_recipient_once(atoll: Atoll, bucket: str) -> None:
+    sees = f"user of-{bucket} will see what you store"
     said(atoll, f"bucket versioning {bucket} --enable")
     then = datetime.now(UTC).isoformat()
     for line, expected in (
-        ("rm -ry B/in", stays),
         ("sync -n ./tree B/", sees),
         ("put -r ./tree B/", sees),
         ("put ./tree/in/diary B/inner", None),
         ("cp B/inner B/in/", sees),
-        ("mv -r B/in B/out", stays),
+        ("cp -r B/in B/out", None),
         ("cp -r B/out B/in", sees),
         ("mv --rename B/inner B/in/moved", sees),
-        ("rm B/in/moved", stays),
+        ("rm B/in/moved", None),
         ("restore B/in/moved", sees),
+        ("rm B/in/a", None),
         ("restore -r B/", sees),
-        ("sync --delete ./tree B/", stays),
+        ("sync --delete ./tree B/", None),
         (f"rewind -y B/in/a --to {then}", sees),
         ("mv -r --rename B/in B/new", f"of-{bucket} will still see"),
     ):
@@ -86,20 +86,30 @@ def test_links_groups_and_policies_are_named(cluster: ClusterWorld, atoll: Atoll
         "[www]/a.html": "public",
         "partner/a": other,
     }.items():
-        assert who in said(atoll, f"put - {bucket}/{key}") and who in said(atoll, f"rm {bucket}/{key}")
+        assert who in said(atoll, f"put - {bucket}/{key}")
     for key in ("file2", "[www]/a.txt"):
         assert "note:" not in said(atoll, f"put - {bucket}/{key}")
 
 
-def test_in_a_terminal_rm_offers_to_end_a_share_that_shows_nothing(
-    atoll: Atoll, bucket: str, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("line", ["rm -ry B/in", "mv -r B/in B/out", "sync -y --delete B-copy/none B/"])
+def test_a_share_ends_with_its_folder(cluster: ClusterWorld, atoll: Atoll, bucket: str, line: str) -> None:
+    with cluster.client() as client:
+        client.create_bucket(f"{bucket}-copy")
+        said(atoll, line.replace("B", bucket))
+        assert "note:" not in said(atoll, f"put - {bucket}/in/a")
+        assert [share.files_gone for share in client.shares(people=True, bucket=bucket)] == [True]
+
+
+@pytest.mark.parametrize("source", ["./tree", "B-copy"])
+def test_a_sync_keeps_the_share_of_a_folder_that_its_source_has(
+    cluster: ClusterWorld, atoll: Atoll, bucket: str, source: str
 ) -> None:
-    monkeypatch.setattr("tools.clikit.audience.can_ask", lambda: True)
-    said(atoll, f"put - {bucket}/in/b")
-    assert "Stop sharing" not in said(atoll, f"rm {bucket}/in/a")
-    for option, answer, stays in (("-y", b"y\n", True), ("", b"\n", True), ("", b"y\n", False)):
-        said(atoll, f"rm -f {option} {bucket}/in/b", answer)
-        assert (f"{bucket}/in/" in atoll("share", "list").out) == stays
+    with cluster.client() as client:
+        client.create_bucket(f"{bucket}-copy")
+        client.put(f"{bucket}-copy", "in/diary", b"dear")
+        said(atoll, f"sync --delete {source.replace('B', bucket)} {bucket}/")
+        assert [entry.key for entry in client.list(bucket)] == ["in/", "in/diary"]
+        assert [share.files_gone for share in client.shares(people=True, bucket=bucket)] == [False]
 
 
 def test_a_put_warns_and_goes_on_if_the_shares_cannot_be_read(

@@ -16,6 +16,7 @@ tests/data/level-12.tar.xz is one disk with "kept/a" and "kept/tls". A policy de
 
 `tests.support.released.move_fixture` makes level-13.tar.xz, and `tests.support.released.closed_fixture` level-14.tar.xz.
 `tests.support.released.tags_fixture` makes level-15.tar.xz, and `tests.support.released.digest_fixture` level-16.tar.xz.
+`tests.support.released.share_id_fixture` makes level-17.tar.xz.
 """
 
 from __future__ import annotations
@@ -50,6 +51,7 @@ from tests.support.released import (
     move_fixture,
     serial_fixture,
     share_fixture,
+    share_id_fixture,
     tags_fixture,
 )
 from tests.support.s3.customer_keys import SSE_C, seen
@@ -291,3 +293,20 @@ def test_a_disk_of_format_level_16_serves_and_changes_a_key_with_a_digest(tmp_pa
             assert client.get("kept", "busy").read() == digest_fixture.CONTENTS[-1]
             client.put("kept", "busy", b"new")
             assert [(entry.key, entry.size) for entry in client.list("kept")] == [("busy", 3)]
+
+
+def test_a_disk_of_format_level_17_keeps_its_links_tied_to_their_files(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, disks=1, start=False) as world:
+        machine = world.machines[0]
+        shutil.unpack_archive(share_id_fixture.FIXTURE, machine.disks[0])
+        machine.start().wait_ready()
+        with world.client() as client:
+
+            def ended() -> set[str | None]:
+                return {share.key or share.prefix for share in client.shares() if share.files_gone}
+
+            client.put("kept", "a", b"new")
+            assert ended() == {"b"}
+            client.delete("kept", "d/a")
+            assert ended() == {"b", "d/"}
+            assert [entry.key for entry in client.list("kept")] == ["a", "b"]

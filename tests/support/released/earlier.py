@@ -62,6 +62,8 @@ BEFORE_REFUSED_RETURNS = "1c0b25eb4b8e14a76da581b4966f71a1ce95cbc1"
 """Version 0.33.1, whose seeds admit a peer under a new id even if it cannot finish joining."""
 BEFORE_DIGESTS = "188d9734794c974c0e4eb624e498c15ce785b5b1"
 """Version 0.34.1, the last one of format level 15."""
+BEFORE_SHARE_IDS = "510e5a75d9739eaa092b7d4a059cf309cee94276"
+"""Version 0.35.0, the last one of format level 16."""
 BEFORE_RELEASE = "ccb484d3d04211d1cbdab27499bd5e0459b2eca8"
 """A version before the first release. It heals data, but has no TLS, journals or views."""
 VERSION = re.compile(r'^__version__ = "([^"]+)"$', re.MULTILINE)

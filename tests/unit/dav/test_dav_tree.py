@@ -53,7 +53,9 @@ class Drive(InsideDav):
         return self.run(self.send(line, **more)).status
 
     def versions(self, bucket: str = "box"):
-        return self.run(self.objects.versions(bucket)).entries
+        """Without the markers that sharing has stored."""
+        entries = self.run(self.objects.versions(bucket)).entries
+        return [one for one in entries if not fields.IMPLIED.of(one.head.more)]
 
     def files(self, bucket: str = "box") -> list[str]:
         return [one.key.decode() for one in self.versions(bucket) if one.latest and not one.head.is_marker]

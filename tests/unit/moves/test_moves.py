@@ -188,15 +188,16 @@ def test_a_move_is_finished_wherever_its_peer_fails(accepts: int, fault: str, ve
             request = asyncio.ensure_future(it.start(id=1))
             await asyncio.sleep(2)
         it.on_file = first.env.resume if fault == "pause" else it.on_file
-        assert await it.result(await it.start(at=1, id=1)) == (5, {})
-        assert await it.held() == MOVED
+        assert await it.result(await it.start(at=1, id=1)) == (6, {}), "with the shared folder's marker"
+        moved = sorted([*MOVED, "b/deep/=application/octet-stream"], key=lambda line: line.partition("=")[0])
+        assert await it.held() == moved
         assert [(one.key, one.moving) for one in await it.accounts.links.of(it.user.id)] == [
             (b"b/deep/", None)
         ]
         await it.put("a/1", "later")
         it.on_file()
         await asyncio.gather(request, asyncio.sleep(10), return_exceptions=True)
-        assert await it.held() == ["a/1=later", *MOVED]
+        assert await it.held() == ["a/1=later", *moved]
 
     run(scenario, versions)
 

@@ -47,6 +47,8 @@ DECIDED: dict[Field[Any], tuple[object, tuple[bool, bool], bool]] = {
     fields.PLACEHOLDER: (60, ANYWHERE, False),
     fields.ASIDE: ((b"k", "v"), ANYWHERE, False),
     fields.HISTORY: (b"ids", NOT_AS_IT_IS, False),
+    fields.SHARE_ID: (b"share id", SAME_NAME, False),
+    fields.IMPLIED: (True, ANYWHERE, False),
 }
 RELEASED_FIELDS = list(DECIDED)[:20]
 RELEASED_HEAD = bytes.fromhex(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import partial
 from itertools import compress
@@ -156,11 +156,9 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
 
     if rename and recursive and if_none_match in (None, "*") and current().output == "table":
         source, target = _folders(names)
-        named = [Pair((source.bucket, source.prefix), (target.bucket, target.prefix))]
         current().resolved = current().resolved or resolve(current())
         with connect() as client:
             if (code := move_folder(client, source, target, replace=not if_none_match)) is not None:
-                _note_remaining_shares(client, named, recursive)
                 return code
 
     def move(client: Client, pair: Pair) -> Moved:
@@ -228,7 +226,6 @@ def _run(
                 _check_new_keys(singles)
             elif len(target.prefix.encode(errors="replace")) > len(source.prefix.encode()):
                 _check_new_keys(_tree_pairs(client, source, target))
-            stack.enter_context(_noting_shares_at_end(client, named, recursive))
             work = partial(_move_and_warn_of_acl, work, audience)
         if with_links:
             stack.enter_context(links_following(client, [(move.source, move.target) for move in named]))
@@ -270,20 +267,6 @@ def _noting_readers(pairs: Iterable[Pair], audience: Audience) -> Iterator[Pair]
     for pair in pairs:
         audience.stores(*pair.target)
         yield pair
-
-
-@contextmanager
-def _noting_shares_at_end(client: Client, moves: list[Pair], recursive: bool) -> Iterator[None]:
-    yield
-    _note_remaining_shares(client, moves, recursive)
-
-
-def _note_remaining_shares(client: Client, moves: list[Pair], recursive: bool) -> None:
-    audience = Audience(client)
-    with suppress(RuntimeError):  # a command that gives up has closed its client
-        for move in moves:
-            audience.removed(*move.source, is_folder=recursive)
-    audience.tell_remaining()
 
 
 def copy_each(

@@ -12,7 +12,6 @@ from peer.errors import AtollError, NotFound
 from tools.cli.data.buckets import describe_bucket
 from tools.cli.data.describing import of_version
 from tools.cli.root import tell
-from tools.clikit.audience import Audience
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.exits import PARTLY, OfOtherTenant
@@ -126,8 +125,7 @@ def rm(
     """Remove objects. If the bucket's versioning is enabled they can be restored, unless you give --version or
     --versions.
 
-    Shares and links stay, and show what gets these names later. The command names them, and in a terminal offers to end
-    those that show nothing now.
+    The links and shares of an object end with it.
     """
     if recursive:
         from tools.cli.data.remove_tree import remove_tree
@@ -136,7 +134,6 @@ def rm(
     names = [need_key(target) for target in targets]
     done, code = 0, 0
     with connect() as client:
-        audience = Audience(client)
         for bucket, key in names:
             try:
                 if not force:
@@ -145,9 +142,7 @@ def rm(
                 elif "*" in key:
                     note(NO_WILDCARDS)
                 client.delete(bucket, key, version=version)
-                audience.removed(bucket, key)
                 done += 1
             except AtollError as problem:
                 code = tell(problem)
-        audience.tell_remaining(offer=True)
     return code and (PARTLY if done else code)

@@ -9,7 +9,6 @@ from peer.client.model import Deleted, name_of
 from peer.client.sync import Client
 from tools.cli.data.measure import COUNT_S, measure
 from tools.cli.data.places import Below, below
-from tools.clikit.audience import Audience
 from tools.clikit.common_options import current
 from tools.clikit.exits import NOT_FOUND
 from tools.clikit.habits import NO_WILDCARDS
@@ -33,10 +32,6 @@ def remove_tree(targets: tuple[str, ...], jobs: int, force: bool, versions: bool
                 place = below(target)
                 result, gave_up = _remove(client, place, jobs, force, versions)
                 code = result or code
-                if not gave_up:
-                    audience = Audience(client)
-                    audience.removed(place.bucket, place.prefix, is_folder=True)
-                    audience.tell_remaining(offer=True)
     return code
 
 

@@ -237,23 +237,20 @@ def _preview(client: Client, place: Range, to: datetime, dry_run: bool) -> tuple
     with Steps("compared") as steps:
         client.on_trouble(steps.say)
         records, warnings = Records(steps.write), Warnings(steps.say)
-        audience = Audience(client, steps.say)
+        audience = Audience(client, steps.say, revives=True)
         for page in place.pages(client, to):
             as_of, pages = as_of or page.as_of, pages + 1
             warnings.tell(page.warnings)
             plan.refusal, plan.adds_first = plan.refusal or page.refusal, plan.adds_first and page.adds_first
             for change in page.changes:
                 plan.add(change)
-                if not change.error:
-                    (audience.removed if change.change == "goes" else audience.stores)(
-                        change.bucket, change.key
-                    )
+                if not change.error and change.change != "goes":
+                    audience.stores(change.bucket, change.key)
                 if dry_run:
                     word = "stays" if change.error else change.change
                     line = clean(f"{word:7}  {size_text(change.size):>10}  {_name(change)}")
                     records.add(change.to_json(), change.key, line)
             steps.advance(page.looked)
-        audience.tell_remaining()
         if dry_run:
             records.end()
     assert as_of is not None

@@ -147,14 +147,10 @@ def sync(
             audience = Audience(client, transfers.say)
 
             def announce(step: _Step) -> None:
-                if isinstance(destination, Below):
-                    (audience.stores if step.new else audience.removed)(
-                        destination.bucket, destination.prefix + step.name
-                    )
+                if isinstance(destination, Below) and step.new:
+                    audience.stores(destination.bucket, destination.prefix + step.name)
 
-            code = _Sync(direction, options, transfers, jobs, client.close).run(announce)
-            audience.tell_remaining()
-            return code
+            return _Sync(direction, options, transfers, jobs, client.close).run(announce)
 
 
 @dataclass(frozen=True, slots=True)
@@ -279,7 +275,7 @@ class _Sync:
                 if (
                     self._options.delete
                     and not protected.covers(old.place)
-                    and not self._direction.has_folder(old)
+                    and not self._direction.source_has_folder(old)
                 ):
                     if why := self._direction.why_kept(old):
                         refused(Unmappable(f"{old.name}: not deleted: {why}; use `atoll rm`"))

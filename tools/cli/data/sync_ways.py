@@ -75,6 +75,10 @@ class Direction(ABC, Generic[From, To]):
             for side in (self.origin, self.destination)
         )
 
+    def source_has_folder(self, old: Entry) -> bool:
+        """Whether an entry that only the target has marks a folder of the source. Deleting it would end its shares."""
+        return self.has_folder(old)
+
     def why_kept(self, old: Entry) -> str | None:
         """Why an entry that the source lacks must not be deleted: the source is a folder that could not have it."""
         return None
@@ -320,6 +324,11 @@ class Across(_IntoBucket[Below]):
 
     def source(self) -> Iterator[Entry | Unmappable]:
         return objects_below(self._client, self.origin)
+
+    def source_has_folder(self, old: Entry) -> bool:
+        return _is_folder_marker(old) and any(
+            True for _ in self._client.list(self.origin.bucket, self.origin.prefix + old.name, page_limit=1)
+        )
 
     def transfer(self, entry: Entry, transfers: Transfers) -> None:
         source, target = self.origin, self.destination

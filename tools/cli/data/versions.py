@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import chain, groupby, takewhile
 
 import click
 
-from peer.client.model import ShareInfo, Stored, VersionInfo
+from peer.client.model import Stored, VersionInfo
 from peer.client.sync import Client
-from peer.errors import Conflict, Denied, NotFound, UnknownArgument, UnknownOutcome
+from peer.errors import Conflict, Denied, NotFound, UnknownOutcome
 from tools.cli.data.copy import copy_each
 from tools.cli.data.describing import of_version
 from tools.cli.data.places import Below, below
@@ -92,7 +92,7 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
 
     While versioning is suspended, the restored object replaces the version "null" for good. You are asked first.
 
-    Links and shares that ended with the deletion work again: for their files, the delete markers are removed.
+    Links and shares that ended with the deletion work again.
 
     \b
       atoll restore photos/a.jpg                  # it was deleted
@@ -103,7 +103,7 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
         if recursive:
             return _restore_tree(client, target, jobs)
         bucket, key = need_key(target)
-        Audience(client, revives=version is None).stores(bucket, key)
+        Audience(client, revives=True).stores(bucket, key)
         if version is None:
             newest, *older = _of_object(client, bucket, key)
             if not newest.marker:
@@ -119,7 +119,7 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
             if version is None:
                 raise NotFound(f"{target}: no version is left", code="NoSuchVersion")
             _guard_null(client, bucket, key, version)
-            stored = _bring_back(client, bucket, key, version, _ended_shares(client, bucket))
+            stored = _bring_back(client, bucket, key, version)
         else:
             _guard_null(client, bucket, key, version)
             stored = client.copy(bucket, key, bucket, key, version=version)
@@ -175,10 +175,9 @@ def _newest_restorable(versions: Iterable[VersionInfo]) -> str | None:
 def _restore_tree(client: Client, target: str, jobs: int) -> int:
     place = below(target)
     _guard_nulls(client, place)
-    ended = _ended_shares(client, place.bucket)
 
     def bring_back(job: tuple[str, str]) -> Stored:
-        return _bring_back(client, place.bucket, *job, ended)
+        return _bring_back(client, place.bucket, *job)
 
     def deleted() -> Iterator[tuple[str, str]]:
         audience = Audience(client, steps.say, revives=True)
@@ -190,44 +189,12 @@ def _restore_tree(client: Client, target: str, jobs: int) -> int:
         return copy_each(client, deleted(), bring_back, lambda job: job[0], steps, jobs)
 
 
-def _ended_shares(client: Client, bucket: str) -> list[ShareInfo]:
-    """The links and shares into a bucket whose files are gone; none if the credentials or the peer cannot list them."""
-    try:
-        return [share for share in client.shares(people=True, bucket=bucket) if share.files_gone]
-    except (Conflict, Denied, NotFound, UnknownArgument):
-        return []
-
-
-def _remove_markers(client: Client, bucket: str, key: str, version: str) -> Stored | None:
-    """Remove the delete markers above `version`. None if something else is above it, or that is not allowed."""
-    history = _of_object(client, bucket, key)
-    # The marker "null" is not removed, because a put may have replaced it meanwhile.
-    above = list(takewhile(lambda info: info.marker and info.version != NULL, history))
-    old = next(iter(history[len(above) :]), None)
-    if old is None or old.version != version:
-        return None
-    try:
-        for marker in above:
-            client.delete(bucket, key, version=marker.version)
-    except Denied:
-        return None
-    return Stored(bucket, key, old.size, old.etag, version)
-
-
-def _bring_back(
-    client: Client, bucket: str, key: str, version: str, ended: Sequence[ShareInfo] = ()
-) -> Stored:
+def _bring_back(client: Client, bucket: str, key: str, version: str) -> Stored:
     """Restore a deleted object by copying `version` to its key. Raises Conflict if the first try finds the key in use.
 
     The copy requires a free key, so at most one try succeeds. After a lost answer this returns the object that now has
-    the key, even if another client stored it. For a file of an `ended` share, the delete markers are removed instead,
-    because a link treats a copy as a different file (GUEST-5).
+    the key, even if another client stored it.
     """
-    was_shared = any(
-        key == share.key if share.prefix is None else key.startswith(share.prefix) for share in ended
-    )
-    if was_shared and (stored := _remove_markers(client, bucket, key, version)):
-        return stored
     for tries_left in reversed(range(TRIES)):
         try:
             return client.copy(bucket, key, bucket, key, version=version, if_none_match="*")

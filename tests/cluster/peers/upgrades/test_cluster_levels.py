@@ -30,6 +30,7 @@ from tests.support.released.earlier import (
     BEFORE_SEEKS,
     BEFORE_SERIALS,
     BEFORE_SERVE,
+    BEFORE_SHARE_IDS,
     BEFORE_SHARES,
     BEFORE_TAGS,
     BEFORE_TLS_VERSION,
@@ -82,6 +83,7 @@ def refuses_new_content(world: ClusterWorld) -> None:
         pytest.param(BEFORE_CLOSED, 13, marks=pytest.mark.slow),
         pytest.param(BEFORE_TAGS, 14, marks=pytest.mark.slow),
         pytest.param(BEFORE_DIGESTS, 15, marks=pytest.mark.slow),
+        pytest.param(BEFORE_SHARE_IDS, 16, marks=pytest.mark.slow),
     ],
     ids=[
         "0.2.0",
@@ -99,6 +101,7 @@ def refuses_new_content(world: ClusterWorld) -> None:
         "0.20.2",
         "0.22.0",
         "0.34.1",
+        "0.35.0",
     ],
 )
 def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(

@@ -19,7 +19,10 @@ async function empties({ bucket, key, come, go }, ended) {
   if (come || !go || !key) return false;
   if (!key.endsWith("/")) return true;
   let there = 0;
-  for await (const page of everything(bucket, key, ended)) if ((there += page.length) > go) return false;
+  for await (const page of everything(bucket, key, ended)) {
+    // The marker of a shared folder stays.
+    if ((there += page.filter((one) => one.key !== key).length) > go) return false;
+  }
   return true;
 }
 
@@ -77,7 +80,7 @@ export class Audience {
     for (const { bucket, key, links, come, ends } of this.#all.sort((a, b) => +b.ends - +a.ends)) {
       const name = `“${nameAt(bucket, key)}”`;
       const texts = [
-        ...(ends ? links.map((link) => `${called(link, name)} ends. Undo does not bring it back.`) : []),
+        ...(ends ? links.map((link) => `${called(link, name)} will open nothing.`) : []),
         ...(come ? links.map((link) => `${audience(link, name)} will see it as it was then.`) : []),
       ];
       for (const text of new Set(texts)) lines.push(["link", text]);

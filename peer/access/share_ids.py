@@ -1,0 +1,176 @@
+"""Ties a link or share to its file, so that it never opens the next file of that name.
+
+A file gets a random id when it is first shared (`fields.SHARE_ID`), and the link records it. An overwrite keeps the id
+(`commit`), and a restore under the same name brings it back. A deletion just loses it, and so needs to know of no link.
+
+A folder's id is on its marker. If it has none, sharing stores an *implied* marker. Many programs leave markers behind
+when they delete a folder, so an implied marker alone does not count as a folder.
+
+GUEST-8  From SHARE_IDS_LEVEL on, a link opens its name only while the object there has its id. A link without an id
+    takes that of the object which has the name at the link's next use or sweep, or ends if there is none. Links to a whole
+    bucket and to a version with an id need none, and GUEST-5 applies instead while a move is announced.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from peer.accounts.records import SHARE_ID, Link, Moving, updated
+from peer.accounts.service import Accounts
+from peer.accounts.sweep import Rule
+from peer.errors import AtollError, Conflict, Full, NotFound
+from peer.objects import fields
+from peer.objects.callers import as_system
+from peer.objects.conditions import Conditions
+from peer.objects.heads import NULL, Attributes, Head
+from peer.objects.listing import list_objects
+from peer.objects.store import DeleteMarker, ObjectPut, Objects
+from peer.objects.upload import EmptyBody
+from peer.replication.replica import Replica
+from ring.levels import SHARE_IDS_LEVEL
+
+SAMPLE_SIZE: Final = 1000
+"""A folder is recognised by this many of its first objects."""
+_IMPLIED_MARKER: Final = ObjectPut(
+    Attributes("application/octet-stream", more=fields.IMPLIED.into(None, True)),
+    size=0,
+    conditions=Conditions(if_none_match=frozenset("*")),
+    silent=True,
+)
+
+
+def holder_of(link: Link) -> bytes:
+    """The key of the object that has the link's id; b"" if the link needs none."""
+    if link.is_prefix:
+        return link.key[: link.key.rfind(b"/") + 1]
+    return link.key if link.version in ("", NULL) else b""
+
+
+class ShareIds:
+    """Reads and marks objects regardless of the rights of a link's user. Only the sweep stores a link."""
+
+    def __init__(self, objects: Objects, replica: Replica) -> None:
+        self._objects = objects
+        self._replica = replica
+
+    def applies_to(self, link: Link) -> bool:
+        return self._replica.epoch.format_level >= SHARE_IDS_LEVEL and bool(holder_of(link))
+
+    async def checked(self, link: Link) -> Link:
+        """Return the link as GUEST-8 wants it: unchanged, ended, revived, or with an id. No move may be announced."""
+        if not self.applies_to(link):
+            return link
+        if not link.share_id:
+            with suppress(Full):
+                return await self.identified(link)
+            return link
+        with as_system():
+            head = await self._holder(link)  # first, because this refreshes the bucket's record
+            if not await self._can_check(link):
+                return link
+            if head is None or fields.SHARE_ID.of(head.more) != link.share_id:
+                return self._ended(link, head)
+            if fields.IMPLIED.of(head.more) and not await self.has_files(link):
+                if not link.lost_files:  # otherwise the folder is just being restored
+                    with suppress(AtollError):  # the link ends even if the marker stays
+                        await self._objects.delete(link.bucket, holder_of(link), Conditions(judged=head))
+                return self._ended(link, None)
+            if link.moving is None or (link.is_prefix and await self._was_reused(link, link.moving, head)):
+                return link
+            return link.revived()
+
+    async def identified(self, link: Link) -> Link:
+        """Return the link with the id of the object that has its name now, or ended if there is none."""
+        with as_system():
+            if not await self._can_check(link, fresh=True):
+                return link
+            head, key = await self._holder(link), holder_of(link)
+            if link.is_prefix and (head is None or head.is_marker) and await self.has_files(link):
+                with suppress(Conflict):  # a client has just stored one
+                    await self._objects.write(link.bucket, key, EmptyBody(), _IMPLIED_MARKER)
+            try:
+                share_id = head and fields.SHARE_ID.of(head.more)
+                share_id = share_id or await self._objects.set_share_id(
+                    link.bucket, key, link.version or None
+                )
+            except NotFound:
+                return self._ended(link, head)
+            return updated(link, {SHARE_ID: share_id})
+
+    async def still_opens(self, link: Link, head: Head | None) -> bool:
+        """Whether what was just read through a settled link belongs to it. `head`: the object that was read, if any."""
+        if not (link.share_id and self.applies_to(link)) or link.moving is not None:
+            return True
+        if link.is_prefix:
+            with as_system():
+                head = await self._holder(link)
+        return head is not None and fields.SHARE_ID.of(head.more) == link.share_id
+
+    async def has_files(self, link: Link) -> bool:
+        """Whether a link's folder has anything but implied markers. It looks twice, because a listing can miss a file
+        that is being renamed."""
+        with as_system():
+            return await self._lists_a_file(link) or await self._lists_a_file(link)
+
+    def sweep_rule(self, accounts: Accounts) -> Rule[Link]:
+        """Checks the links whose outcome a new file could change before their next use."""
+
+        def is_due(now_us: int, link: Link) -> bool:
+            if not self.applies_to(link):
+                return False
+            return link.is_prefix and not link.is_partial if link.share_id else link.moving is None
+
+        async def check(link: Link) -> None:
+            if (next := await self.checked(link)) != link:
+                await accounts.links.relocate(link, next)
+
+        return Rule(table=accounts.tables.links, over=is_due, remove=check)
+
+    async def _can_check(self, link: Link, *, fresh: bool = False) -> bool:
+        """False also if the link's bucket is gone or still being restored. The link opens nothing then."""
+        try:
+            bucket = await self._objects.buckets.find(link.bucket, fresh=fresh)
+        except NotFound:
+            return False
+        is_open = bucket.id == link.bucket_id and not bucket.is_closed
+        return is_open or (not fresh and await self._can_check(link, fresh=True))
+
+    async def _holder(self, link: Link) -> Head | None:
+        """The object or delete marker at `holder_of`."""
+        try:
+            found = await self._objects.find(
+                link.bucket, holder_of(link), inline=False, version=link.version or None
+            )
+        except NotFound as error:
+            return error.head if isinstance(error, DeleteMarker) else None
+        return found.head
+
+    async def _lists_a_file(self, link: Link) -> bool:
+        after: bytes | None = b""
+        while after is not None:
+            page = await list_objects(
+                self._objects, self._replica, link.bucket, prefix=holder_of(link), delimiter=b"", after=after, limit=8
+            )  # fmt: skip
+            if not all(fields.IMPLIED.of(head.more) for _, head in page.objects):
+                return True
+            after = page.next
+        return False
+
+    async def _was_reused(self, link: Link, ending: Moving, marker: Head) -> bool:
+        """Whether a restored folder also holds files that were stored under its name while it was deleted."""
+        page = await self._objects.versions(link.bucket, prefix=link.key, limit=SAMPLE_SIZE)
+        entries = [e for e in page.entries if not (e.head.is_marker or (page.next and e.key == page.next[0]))]
+        former = {(e.key, e.head.etag) for e in entries if e.head.modified_us <= ending.since_us}
+        others = [e.head for e in entries if e.latest and (e.key, e.head.etag) not in former]
+        # The removal of a delete marker leaves no time, so then all other files count.
+        back_us = max(marker.modified_us, fields.RESTORED.of(marker.more) or 0)
+        return any(not ending.since_us < back_us <= head.modified_us for head in others)
+
+    def _ended(self, link: Link, successor: Head | None) -> Link:
+        """`successor`: what has replaced the link's object, which tells when that happened."""
+        if link.lost_files:
+            return link
+        now_us = self._replica.env.wall_us()
+        since_us = now_us if successor is None else successor.modified_us - 1
+        return link.noting(Moving(since_us, holder_of(link))).ended(now_us)
