@@ -125,7 +125,7 @@ class ShareIds:
             if (next := await self.checked(link)) != link:
                 await accounts.links.relocate(link, next)
 
-        return Rule(table=accounts.tables.links, over=is_due, remove=check)
+        return Rule(table=accounts.tables.links, over=is_due, update=check)
 
     async def _can_check(self, link: Link, *, fresh: bool = False) -> bool:
         """False also if the link's bucket is gone or still being restored. The link opens nothing then."""

@@ -58,6 +58,8 @@ class Rule(Generic[R]):
     """(key, record) -> the table and key of its owner, such as its user. Without that owner it is removed (SWEEP-2)."""
     remove: Callable[[R], Awaitable[None]] | None = None
     """How a record is removed, if deleting it is not enough. May raise Conflict; then the record stays."""
+    update: Callable[[R], Awaitable[None]] | None = None
+    """Called instead, for a rule that changes its records and removes none."""
     in_order: bool = False
     """Whether a shard's records are sorted by expiry, so that its scan can stop at the first valid one."""
 
@@ -100,9 +102,9 @@ def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
         Rule(table=tables.groups, owner=tenant_of),
         Rule(table=tables.names, owner=named),
         Rule(table=tables.emails, owner=user_of),
-        Rule(  # removes nothing: the default lapse begins (PROVIDER-3)
+        Rule(
             table=accounts.providers.table, over=lambda now_us, provider: provider.awaits_lapse,
-            remove=accounts.providers.begin_lapse,
+            update=accounts.providers.begin_lapse,  # PROVIDER-3
         ),
         Rule(table=accounts.providers.subjects, owner=user_of),
         Rule(table=tables.keys, owner=user_of, over=lambda now_us, key: not key.is_given and expired(now_us, key)),
@@ -206,11 +208,12 @@ class Sweep(PassWorker):
 
     async def _remove(self, rule: Rule[Any], key: bytes, over: Callable[[Any], bool]) -> None:
         """Remove a record if `over` holds for its current value in the register (SWEEP-1)."""
-        if rule.remove is not None:
+        if act := rule.update or rule.remove:
             current = await rule.table.get(key)
             if current is not None and over(current):
-                await rule.remove(current)
-                self._count_removal()
+                await act(current)
+                if rule.update is None:
+                    self._count_removal()
         elif await rule.table.change(key, lambda row: None if row is None or over(row) else row) is None:
             self._count_removal()
 

@@ -83,7 +83,7 @@ class Box(InsideDav):
             while not sweep.detail["passes"]:
                 sweep.start()
                 await sweep.step()
-            assert not sweep.last_error
+            assert not sweep.last_error and not sweep.detail["removed"]
 
         self.run(one_pass())
         self.run(asyncio.sleep(10))  # until cached links expire
