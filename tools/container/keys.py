@@ -47,8 +47,8 @@ def share(shared: Path, environment: Mapping[str, str]) -> dict[str, str]:
             write_file(shared / KEY_FILE, secrets.token_hex(32).encode() + b"\n")
     finally:
         os.close(lock)
-    # Only founding needs the shared root key. A member gets the user's, if any, and warns if it is not the cluster's.
-    is_needed = exists(shared / ROOT_FILE) and not exists(own / PEER_FILE)
+    # Only founding needs the shared root key. The user's comes first, or the second start would see a changed key.
+    is_needed = exists(shared / ROOT_FILE) and not (any(given) or exists(own / PEER_FILE))
     found = keys_in(shared / ROOT_FILE) if is_needed else ()
     return {"ATOLL_CLUSTER_KEY_FILE": str(shared / KEY_FILE), **dict(zip(_ROOT, found, strict=False))}
 

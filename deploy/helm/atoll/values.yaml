@@ -20,7 +20,7 @@ disks:
 
 # A Secret with the entries cluster-key (64 hex digits), root-access-key and root-secret-key. It is mounted at /secrets.
 existingSecret: ""
-# Or the same as values. To replace the cluster key, see docs/replace-keys.md; the root key counts only for the founding.
+# Or the same as values. To replace the cluster key or the root key, see docs/replace-keys.md.
 clusterKey: ""
 rootAccessKey: ""
 rootSecretKey: ""
@@ -45,7 +45,7 @@ keys: {}
 
 # Further options of `atoll serve`, as in ATOLL_LOG_LEVEL: debug. A value can also be {secretKeyRef: {name: ..., key: ...}}.
 # ATOLL_CODE: auto founds the cluster with an erasure code.
-# ATOLL_ENCRYPTION_KEY_FILE: /secrets/master-key founds it with encryption, which programs that ask for AES256 need. Add that
+# ATOLL_ENCRYPTION_KEY_FILE: /secrets/master-key turns on encryption, which programs that ask for AES256 need. Add that
 # entry (64 hex digits) to the existingSecret, and keep a copy: objects are lost without it. docs/containers.md has the costs.
 env: {}
 

@@ -26,10 +26,12 @@ def test_the_first_container_makes_the_keys_and_later_ones_change_nothing(
     tmp_path: Path, shared: Path
 ) -> None:
     own = {"ATOLL_DATA": str(tmp_path)}
-    first = share(shared, own | GIVEN)
+    share(shared, own | GIVEN)
+    first = share(shared, own)
     key = read_cluster_keys(Path(first["ATOLL_CLUSTER_KEY_FILE"]))
     assert key is not None and GIVEN.items() <= first.items()
-    assert share(shared, own) == share(shared, own | dict.fromkeys(GIVEN, "another")) == first
+    assert share(shared, own) == first
+    assert list(share(shared, own | dict.fromkeys(GIVEN, "another"))) == ["ATOLL_CLUSTER_KEY_FILE"]
     assert read_cluster_keys(shared / "cluster.key") == key
     assert {path.stat().st_mode & 0o077 for path in shared.iterdir()} == {0}
 
@@ -42,7 +44,7 @@ def test_the_key_of_a_data_volume_comes_before_a_new_one_and_no_root_key_is_inve
     assert {path.name: path.read_text() for path in shared.iterdir()} == {"cluster.key": "5a" * 32}
 
 
-def test_a_member_keeps_the_root_key_of_its_environment_so_that_it_can_warn_of_it(
+def test_a_member_keeps_the_root_key_of_its_environment_so_that_it_can_check_it(
     tmp_path: Path, shared: Path
 ) -> None:
     own = {"ATOLL_DATA": str(tmp_path)}
