@@ -264,7 +264,7 @@ def test_restore_asks_with_a_limited_key_whether_or_not_it_may_read_the_settings
     atoll("rm", place)
     atoll("bucket", "versioning", bucket, "--suspend")
     key = atoll(
-        "key", "create", "--user", user["name"], "--read", bucket, "--write", place, "-o", "json"
+        "key", "create", "--user", user["name"], "--read", bucket, "--write", f"{place}*", "-o", "json"
     ).json
     write_profile("limited", [cluster.api_url(0)], key["access_key"], key["secret_key"], True)
     if not readable:

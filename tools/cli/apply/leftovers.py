@@ -10,7 +10,6 @@ import json
 from collections.abc import Iterator
 from contextlib import suppress
 
-from peer.bucketsettings.table import LIFECYCLE, POLICY
 from peer.client.sync import Client
 from peer.errors import Denied, NotFound, UnknownArgument
 from tools.cli.apply.settings import expiry_rules
@@ -37,11 +36,11 @@ def _problems(entry: Entry, client: Client) -> Iterator[str]:
 
     if (
         "public" not in entry.values
-        and (place := public_place(unmentioned(POLICY.name), entry.name)) is not None
+        and (place := public_place(unmentioned("policy"), entry.name)) is not None
     ):
         line = f"public = {json.dumps(place or True, ensure_ascii=False)}"
         yield f"the bucket is public; write `public = false` to close it, or `{line}` to keep that"
-    if lifecycle := unmentioned(LIFECYCLE.name):
+    if lifecycle := unmentioned("lifecycle"):
         days = lifecycle["rules"][0].get("expire", {}).get("days")
         if lifecycle == expiry_rules(days):
             line = f'expire = "{days}d"'
