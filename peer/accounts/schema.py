@@ -265,6 +265,8 @@ class GivenKey(AccessKey):
     new: bool
     changed: list[str]
     """The fields that were changed, if the access key existed already."""
+    ended: list[str] | UnsetType = UNSET
+    """With `plan`: describes the links, shares and access keys that would end with the old secret, if there are any."""
     warning: str | UnsetType = UNSET
     """A warning that some actions in the access key's own policy have no effect."""
 

@@ -66,7 +66,7 @@ def test_an_operator_revokes_the_key_of_another_user(cluster: ClusterWorld, buck
         page.get_by_role("button", name="Done").click()
         page.get_by_role("button", name=f"What to do with {ann}").click()
         page.get_by_role("menuitem", name="Delete").click()
-        page.get_by_text("with any home folder of that name").wait_for()
+        page.get_by_text("All keys, links and sessions end").wait_for()
         page.get_by_role("button", name="Cancel").click()
         until(page, f"{operator} revoked the access key {key} of {ann}", ".audit")
 

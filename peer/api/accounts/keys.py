@@ -153,7 +153,11 @@ async def give_key(call: Call, access_key: AccessKeyId, body: KeyToGive) -> Give
     if not body.plan and not is_new:
         call.audit("key.change", f"{access_key} of {owner.name}")
         call.audit_detail = ", ".join(changed) or "nothing new"
-    return _entry(GivenKey, key, owner.name, new=is_new, changed=changed, warning=_warning(body.policy))
+    answer = _entry(GivenKey, key, owner.name, new=is_new, changed=changed, warning=_warning(body.policy))
+    if body.plan and "secret_key" in changed:
+        made = await accounts.keys.made_with(key, call.principal.made_with(owner.id), keeps_given=True)
+        answer.ended = _described(made) or UNSET
+    return answer
 
 
 @route("GET /v1/keys/{key}", "view_account", Action.Authenticated)

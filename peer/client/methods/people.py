@@ -145,6 +145,8 @@ class GivenKey:
     """If the access key existed already: the names of the fields that were changed."""
     warning: str = ""
     """A warning that the access key has lost its last policy, or that some actions in its own policy have no effect."""
+    ended: tuple[str, ...] = ()
+    """With `plan`: describes the links, shares and access keys that would end with the old secret."""
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> GivenKey:
@@ -154,6 +156,7 @@ class GivenKey:
             bool(entry.get("new")),
             tuple(entry.get("changed") or ()),
             str(entry.get("warning") or ""),
+            tuple(entry.get("ended") or ()),
         )
 
 
@@ -535,8 +538,16 @@ class AccountOperations:
         )
 
     @Operation
+    def made_with_access_key(self, access_key: str) -> Call[list[str]]:
+        """Describe the links, shares and access keys that end if you revoke this access key. Raises NotFound."""
+        return read(
+            _path("keys", access_key), f"access key {access_key}", lambda key: list(key.get("made", ()))
+        )
+
+    @Operation
     def revoke_access_key(self, access_key: str) -> Call[None]:
-        """Revoke one of your access keys; operators can revoke any. After 5 seconds no peer accepts it. Raises NotFound."""
+        """Revoke one of your access keys; operators can revoke any. After 5 seconds no peer accepts it, or what it has made
+        for its own user, except for the key that you use. Raises NotFound."""
         return revoke(_path("keys", access_key), f"revoke access key {access_key}")
 
     @Operation

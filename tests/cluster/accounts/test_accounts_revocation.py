@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import secrets
+from pathlib import Path
 from typing import Any
 
 from tests.support.cluster.world import ClusterWorld
+from tests.support.waiting import wait_until
 
 
 def test_the_links_shares_and_keys_of_a_key_are_listed_and_end_with_it(cluster: ClusterWorld) -> None:
@@ -41,3 +43,28 @@ def test_the_links_shares_and_keys_of_a_key_are_listed_and_end_with_it(cluster: 
             kept["id"]
         ]
         root.delete_user(ann)
+
+
+def test_the_commands_list_what_ends_with_a_key_or_its_secret(cluster: ClusterWorld, tmp_path: Path) -> None:
+    name = f"ann-{secrets.token_hex(4)}"
+    secret, file = tmp_path / "secret", tmp_path / "file.toml"
+    file.write_text(f'[users.{name}]\n[keys.{name}]\nuser = "{name}"\nsecret-file = "{secret}"\n')
+
+    def child_of(text: str) -> str:
+        headers = {"Authorization": f"Bearer {name}:{text}"}
+        wait_until(lambda: cluster.call("GET", "/v1/keys", b"", headers).status == 200, "the secret works")
+        return str(cluster.call("POST", "/v1/keys", b"{}", headers).json["access_key"])
+
+    secret.write_text("the first secret")
+    assert cluster.atoll("apply", str(file)).returncode == 0
+    first = child_of("the first secret")
+    secret.write_text("the second secret")
+    ran = cluster.atoll("apply", str(file))
+    assert f"secret changed, which ends: access key {first}" in ran.stdout + ran.stderr, ran.stderr
+    second = child_of("the second secret")
+    assert cluster.atoll("key", "revoke", name).stderr.partition("with it:")[2].split() == [
+        "access",
+        "key",
+        second,
+    ]
+    assert not cluster.json_of(f"/v1/keys?user={name}")["keys"]

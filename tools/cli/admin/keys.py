@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -11,7 +11,7 @@ import click
 
 from peer.client.methods.people import Grant, KeyInfo
 from peer.client.model import parse_time
-from peer.errors import Denied
+from peer.errors import Denied, Unavailable
 from tools.cli.admin.policies import at_creation, policy_option
 from tools.cli.admin.policy_files import Document, read_policy
 from tools.cli.admin.root_key import key_root
@@ -178,8 +178,13 @@ def revoke(keys: tuple[str, ...]) -> None:
     """
     with connect() as client:
         for access_key in keys:
+            made: list[str] = []
+            with suppress(Denied, Unavailable):  # a revocation must not depend on this list
+                made = client.made_with_access_key(access_key)
             client.revoke_access_key(access_key)
-            note(clean(f"access key {access_key} revoked"))
+            note(clean(f"access key {access_key} revoked{', and with it:' if made else ''}"))
+            for name in made:
+                note(clean(f"  {name}"))
 
 
 key.add_command(key_root)

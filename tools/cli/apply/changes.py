@@ -425,9 +425,9 @@ class Comparison:
             if planned.new:
                 yield Change(_creation({"user": user}), give)
             elif planned.changed:
-                yield Change(
-                    f"{', '.join(_LABELS.get(name, name) for name in planned.changed)} changed", give
-                )
+                fields = ", ".join(_LABELS.get(name, name) for name in planned.changed)
+                ended = f", which ends: {', '.join(planned.ended)}" if planned.ended else ""
+                yield Change(f"{fields} changed{ended}", give)
         yield from self._foreign_grants(entry)
 
     def _check_places(self, key: Entry) -> None:
