@@ -140,6 +140,8 @@ class Share:
     """A user or a group; None for a link."""
     called: str = "link"
     path: str = ""
+    made_with: tuple[str, ...] = ()
+    """The credentials of the access key that made it."""
     edit: bool = False
     receives: bool = False
     until: int | None = None

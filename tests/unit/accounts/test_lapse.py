@@ -37,8 +37,8 @@ async def works_after(it: CatalogPeer, key: str, days: int) -> bool:
 async def sweep_providers(it: CatalogPeer) -> None:
     (rule,) = (rule for rule in rules(it.accounts, Buckets(it.replica)) if rule.table.kind is Provider)
     for provider in await it.accounts.providers.all():
-        if rule.remove and rule.over(0, provider):
-            await rule.remove(provider)
+        if rule.update and rule.over(0, provider):
+            await rule.update(provider)
 
 
 @pytest.mark.parametrize("then", ["stays", "is deleted", "has chosen 0"])

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.accounts.records import DISABLED, REVOKED
 from peer.backup.target.names import ACCOUNTS, prefix_of
 from peer.backup.target.records import VersionDescription
 from tools.restoring.access.grants import (
+    DISABLED,
     KEY_PREFIX,
     LINK_PREFIX,
     USER_PREFIX,
@@ -44,7 +44,7 @@ def withhold_ended(plan: RestorePlan) -> list[str]:
 
 def has_ended(then: Fields, last: Fields | None) -> bool:
     """Whether a key or link was deleted, expires sooner, or has other limits in its `last` row."""
-    if (then["more"] or {}).get(REVOKED):  # this row keeps the id from being given again
+    if (then["more"] or {}).get("revoked"):  # this row keeps the id from being given again
         return False
     if last is None or 0 < last["until_us"] < (then["until_us"] or float("inf")):
         return True

@@ -17,7 +17,6 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from peer.accounts.records import DISABLED
 from peer.backup.target.names import ACCOUNTS, BUCKETS, key_of, prefix_of
 from peer.backup.target.records import VersionDescription
 from tools.restoring.parts import Part
@@ -30,6 +29,8 @@ from tools.restoring.reading.source import Damaged, Source
 Fields = dict[str, Any]
 USER_PREFIX, KEY_PREFIX, LINK_PREFIX = b"1/", b"3/key-", b"4/"
 """The names of users, of access keys, and of links and shares, under ACCOUNTS begin with these."""
+DISABLED = "disabled"
+"""The state of a user whom an operator has disabled."""
 _ACCOUNT_KINDS = {
     b"1/user": "user",
     b"3/key": "access key",

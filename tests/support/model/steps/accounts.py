@@ -94,6 +94,8 @@ def replace_key(run: Run, user: str):
     sender = run.ref.senders[user]
     need(run.ref.works(sender))
     run.operate("DELETE", f"/v1/keys/{sender.credentials[0]}")
+    for share in run.ref.shares:
+        share.revoked |= share.made_with == sender.credentials
     run.ref.retire(user)
     run.ref.senders[user] = Sender(sender.user, run.new_key(user))
 

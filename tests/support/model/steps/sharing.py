@@ -30,6 +30,7 @@ def _create(
     ref.shares.append(
         Share(answer.json["id"], who.user, bucket.id, name, path=urlsplit(answer.json["url"]).path)
     )
+    ref.shares[-1].made_with = who.credentials
     return ref.shares[-1]
 
 
