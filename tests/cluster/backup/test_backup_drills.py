@@ -95,7 +95,7 @@ def test_a_lost_cluster_is_restored_up_to_the_claimed_time(
         assert "restored nothing" in new.atoll(*newest).stderr
 
         assert "--confirm" in said and new.atoll(*target.add).returncode != 0
-        succeed(new, *target.add, "--confirm")
+        succeed(new, *target.add, "--confirm", "--yes")
         s3_of(new).put_object(Bucket="empty", Key="after the loss", Body=b"new")
         backed_up(new)
         succeed(new, "backup", "check", "offsite", "--all")

@@ -321,7 +321,10 @@ def test_a_sync_by_checksum_calls_nothing_unchanged_that_it_has_not_compared(
         assert [row["name"] for row in ran.json] == ["changed"]
     assert s3.get_object(Bucket=bucket, Key="keyed", **SSE_C)["Body"].read() == b"old"
     os.utime(folder / "keyed", (9, 9))
-    assert "keyed loses its SSE-C encryption" in atoll("sync", str(folder), f"s3://{bucket}").err
+    ran = atoll("sync", str(folder), f"s3://{bucket}")
+    assert ran.code == 7 and "keyed: not written: it would lose its SSE-C encryption" in ran.err
+    assert s3.get_object(Bucket=bucket, Key="keyed", **SSE_C)["Body"].read() == b"old"
+    assert atoll("rm", f"{bucket}/keyed").code == atoll("sync", str(folder), f"s3://{bucket}").code == 0
 
 
 def test_a_sync_leaves_unchanged_objects_their_version_and_acl(

@@ -172,6 +172,10 @@ class _Step:
         return self.new.size if self.new is not None else 0
 
 
+def _needs_key(entry: Entry) -> bool:
+    return isinstance(entry.origin, ObjectInfo) and entry.origin.needs_key
+
+
 class _Sync:
     """One run: finds all differences, transfers what is new or changed, then deletes."""
 
@@ -290,6 +294,9 @@ class _Sync:
                 same_size = new.size == old.size
                 if same_size and not self._options.checksum and same_time(new.modified_ns, old.modified_ns):
                     unchanged()
+                elif _needs_key(old) and not _needs_key(new):
+                    why = "it would lose its SSE-C encryption; to replace it, first run `atoll rm` on it"
+                    refused(Unmappable(f"{new.name}: not written: {why}"))
                 else:
                     yield _Step(new, old, differs=not same_size)
 
@@ -328,12 +335,8 @@ class _Sync:
         return True
 
     def _warn_of_replaced(self, step: _Step) -> None:
-        new, old = (entry and entry.origin for entry in (step.new, step.old))
-        if isinstance(old, ObjectInfo):
-            if old.needs_key and not (isinstance(new, ObjectInfo) and new.needs_key):
-                self._transfers.say(f"warning: {step.name} loses its SSE-C encryption")
-            if old.public:
-                self._transfers.say(f"warning: {step.name} loses its public ACL")
+        if step.old and isinstance(step.old.origin, ObjectInfo) and step.old.origin.public:
+            self._transfers.say(f"warning: {step.name} loses its public ACL")
 
     def _is_same(self, step: _Step) -> bool:
         """Compare entries of equal size by content, or without --checksum by time if the ETag cannot decide."""
