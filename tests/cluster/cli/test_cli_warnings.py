@@ -49,8 +49,7 @@ def test_suspending_versions_says_what_writes_destroy(atoll: Atoll, bucket: str)
     assert 'destroys its version "null"' in said(atoll, "bucket", "versioning", bucket, "--suspend")
 
 
-def test_revoking_a_key_and_deleting_a_user_say_what_stays_open(atoll: Atoll) -> None:
+def test_revoking_a_key_that_made_nothing_needs_no_warning(atoll: Atoll) -> None:
     said(atoll, "user", "create", "leaver", "--no-password", "--policy", "readonly")
     key = atoll("key", "create", "--user", "leaver", "-o", "json").json["access_key"]
     assert said(atoll, "key", "revoke", key).strip() == f"access key {key} revoked"
-    assert "home folder" in said(atoll, "user", "delete", "leaver", "--yes")

@@ -131,12 +131,12 @@ class Run:
     def create_tenant(self, name: str) -> None:
         self.operate("POST", "/v1/tenants", {"name": name})
         self.operate("PUT", "/v1/policies/undeleting", {"policy": UNDELETING}, tenant=name)
-        self.operate("POST", "/v1/users", {"name": f"clerk-{name}", "tenant": name})
+        self.operate("POST", "/v1/users", {"name": f"clerk-{name}", "tenant": name, "reuse_name": True})
         tenant = self.ref.tenants[name] = new_id()
         self.ref.clerks[tenant] = Sender(User("clerk", tenant), self.new_key(f"clerk-{name}"))
 
     def create_user(self, name: str, tenant: str) -> None:
-        self.operate("POST", "/v1/users", {"name": name, "tenant": tenant})
+        self.operate("POST", "/v1/users", {"name": name, "tenant": tenant, "reuse_name": True})
         self.ref.senders[name] = Sender(User(name, self.ref.tenants[tenant]), self.new_key(name))
 
     # --- what the cluster says that it holds
