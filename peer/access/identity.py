@@ -90,6 +90,10 @@ def check_policy(text: str, *, session: bool = False, new: bool = True) -> None:
     for stmt in statements:
         with locator.at(stmt.number, "Action"):
             stmt.statement.check_obeyed()
+    for stmt, lack in _idle_parts(statements):
+        if stmt.statement.effect == DENY:  # its author would count on a protection that is not there
+            with locator.at(stmt.number, "Resource"):
+                raise malformed(f"this statement {lack}")
     if not session:
         account_denials(text, "name", strict=True)
 
@@ -128,19 +132,30 @@ def warning_about(text: str) -> str:
     """For a valid policy: which actions and resources can have no effect; "" if there are none."""
     lacks: list[str] = []
     statements = read(text, "${aws:username}", lacks)
-    on_objects = {stmt.statement.effect for stmt in statements if stmt.statement.reaches_objects()}
-    warnings = [
-        f"statement {number} {lack}"
-        for number, _, statement in statements
-        for lack in (
-            *_typo_warnings(statement),
-            *_resource_warnings(statement, statement.effect in on_objects),
-            *_condition_warnings(statement),
-        )
-    ]
+    warnings = [f"statement {stmt.number} {lack}" for stmt, lack in _idle_parts(statements)]
     warnings += [*_listing_warnings(statements), *lacks, *undenied_versions(text)]
     more = [f"and {len(warnings) - MAX_WARNINGS} more"] if len(warnings) > MAX_WARNINGS else []
     return "; ".join(warnings[:MAX_WARNINGS] + more)
+
+
+def _idle_parts(statements: tuple[Numbered, ...]) -> Iterator[tuple[Numbered, str]]:
+    """Describe each resource and action that can have no effect in its statement."""
+    on_objects = {stmt.statement.effect for stmt in statements if stmt.statement.reaches_objects()}
+    for stmt in statements:
+        for lack in (
+            *_typo_warnings(stmt.statement),
+            *_resource_warnings(stmt.statement, stmt.statement.effect in on_objects),
+            *_condition_warnings(stmt.statement),
+        ):
+            yield stmt, lack
+
+
+def can_apply(raw: dict[str, Any]) -> bool:
+    """Whether the resources and conditions of a statement fit each of its actions."""
+    statements = [stmt.statement for stmt in read(json.dumps({"Statement": raw}), "name")]
+    return not any(
+        any(_resource_warnings(stmt, False)) or any(_condition_warnings(stmt)) for stmt in statements
+    )
 
 
 def _listing_warnings(statements: tuple[Numbered, ...]) -> Iterator[str]:

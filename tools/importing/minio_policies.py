@@ -14,7 +14,7 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from peer.access.identity import check_policy
+from peer.access.identity import can_apply, check_policy
 from peer.access.policy import (
     ALLOW,
     ARN,
@@ -198,7 +198,13 @@ class _Statement:
             if group and (resources or self._not_resource):
                 field = "NotResource" if resources and self._not_resource else "Resource"
                 where = {field: [ARN + resource for resource in resources or ["*"]]}
-                statements.append(common | _action_field(group) | where | condition)
+                rest = common | where | condition
+                # Atoll refuses a Deny with an action to which it can never apply.
+                kept = {
+                    name for name in group if not self.denies or can_apply(rest | {"Action": f"s3:{name}"})
+                }
+                if kept:
+                    statements.append(common | _action_field(kept) | where | condition)
         return statements
 
     @staticmethod

@@ -6,7 +6,8 @@ import json
 
 import pytest
 
-from peer.access.identity import warning_about
+from peer.access.identity import check_policy, warning_about
+from peer.access.policy import PolicyError
 from peer.accounts.builtin import BUILT_IN
 
 
@@ -39,6 +40,23 @@ def warning(*statements: str) -> str:
 )
 def test_it_names_the_actions_and_the_missing_resource(statement: str, what: str, resource: str) -> None:
     assert warning(statement) == f"statement 1 {what}: add a resource such as arn:aws:s3:::{resource}"
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"Resource": "arn:aws:s3:::box"},
+        {"Resource": "arn:aws:s3:::Box/secret/*"},
+        {"Resource": "arn:aws:s3:::box/*", "Condition": {"StringLike": {"s3:prefix": "secret/*"}}},
+    ],
+)
+@pytest.mark.parametrize("session", [False, True])
+def test_a_new_deny_without_effect_is_refused(fields: dict[str, object], session: bool) -> None:
+    text = json.dumps({"Statement": {"Effect": "Deny", "Action": "s3:GetObject", **fields}})
+    with pytest.raises(PolicyError, match="statement 1"):
+        check_policy(text, session=session)
+    check_policy(text, session=session, new=False)
+    check_policy(text.replace("Deny", "Allow"), session=session)
 
 
 def test_usual_policies_get_none() -> None:

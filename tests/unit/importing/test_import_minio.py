@@ -7,6 +7,7 @@ import zipfile
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given
@@ -29,7 +30,8 @@ ANN = {"ann": {"secretKey": "very-secret", "status": "enabled"}}
 
 
 def allows(statements: list[dict[str, Any]], action: str, resource: str) -> bool:
-    text = rewrite_policy({"Statement": statements}, lambda _: None)
+    with patch("peer.access.identity.check_bucket_name"):  # the generated names are too short
+        text = rewrite_policy({"Statement": statements}, lambda _: None)
     policy = Policy(tuple(one.statement for one in read(text, "ann")) if text else ())
     return policy.judge(RequestedAction(f"s3:{action}", resource, frozenset(), lambda _: None)) == "Allow"
 
