@@ -303,6 +303,12 @@ def test_a_directory_of_atoll_peer_is_served_and_can_go_back(tmp_path: Path) -> 
         (tmp_path / "peer.toml").write_text(f'[peer]\ndata = "{peers.place(1).directory}"\n')
         machine.disks, machine.options = [], ["--config", str(tmp_path / "peer.toml"), "--buckets", "more"]
         machine.port = peers.place(1).api_port - 1
+        access, secret = peers.credentials
+        machine.environment = {
+            **machine.environment,
+            "ATOLL_ROOT_ACCESS_KEY": access,
+            "ATOLL_ROOT_SECRET_KEY": secret,
+        }
         machine.start().wait_ready()
         peers.forget_connections()
         assert peers.call("GET", OBJECT, peer=1).body == b"kept"
