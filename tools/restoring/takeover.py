@@ -108,8 +108,8 @@ def takeover_warnings(
                 yield _missing_files_warning(source, client)
             if relation.restore and relation.restore.at_us and not relation.is_writer:
                 yield (
-                    f"this cluster has the keys, links and policies of {human_time(relation.restore.at_us)},"
-                    " also revoked ones"
+                    f"this cluster has the users, passwords and policies of {human_time(relation.restore.at_us)},"
+                    " also those that were changed since"
                 )
     except AtollError as error:
         # A folder that does not exist on this machine may exist on the peer's, so it is not known to be empty.

@@ -130,7 +130,7 @@ def test_the_root_key_cannot_destroy_what_was_backed_up(target: Target, brisk: b
         succeed(new, *target.restore, "--at", good.isoformat())
         assert_equal(before, survey(new, known))
         assert_people_get_in(new, known)
-        assert "for 30 days\n" in succeed(new, *target.add, "--confirm")
+        assert "for 30 days\n" in succeed(new, *target.add, "--confirm", "--yes")
         said = str(new.atoll(*target.restore).stderr)
         assert "only into an empty cluster" in said and "unfinished" not in said
 
