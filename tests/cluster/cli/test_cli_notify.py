@@ -45,7 +45,7 @@ def test_removing_events_keeps_the_other_events_of_each_rule(atoll: Atoll, store
     assert ran.code == 0 and "1 of 3 rules of box removed; 1 rule kept with fewer events" in ran.err
 
 
-@pytest.mark.parametrize("options", ["--to hoks", "--events expire", "--to other --events put"])
+@pytest.mark.parametrize("options", ["--to hoks", "--events expire", "--to other --events put", "--prefix="])
 def test_a_removal_that_matches_no_rule_says_how_to_list_them(
     atoll: Atoll, stored: dict[str, Any], options: str
 ) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Literal
 
 from tests.support.model.cutting import How, cut
-from tests.support.model.reference import Bucket, Content, Grant, Sender, covers, new_id
+from tests.support.model.reference import RULED, Bucket, Content, Grant, Sender, covers, new_id
 from tests.support.model.run import GUEST, Run, judge, need, succeeded
 from tests.support.model.steps import step
 from tests.support.model.steps.backup import restore, restore_at
@@ -214,9 +214,10 @@ def cut_apply(
     def attempt() -> None:
         need(bucket in ref.buckets.values() and ref.works(Sender(person)) and person.tenant == bucket.tenant)
         (home / "secret").write_text(key.credentials[1])
+        public = f', public = "{RULED}"' if bucket.policy == "public" else ""  # a file must say so
         (home / "store.toml").write_text(
             f'users.{user}.policies = ["{policy}"]\n'
-            f'buckets.{bucket.name} = {{tenant = "{ref.tenant_name(bucket.tenant)}", versioning = true}}\n'
+            f'buckets.{bucket.name} = {{tenant = "{ref.tenant_name(bucket.tenant)}", versioning = true{public}}}\n'
             f'keys.{key.credentials[0]} = {{user = "{user}", secret-file = "secret", read = ["{bucket.name}/apple/"]}}\n'
         )
         ran = run.cli(run.root, "apply", "store.toml")
