@@ -122,7 +122,9 @@ class RingAdmin:
                 if living
                 else partial(self._remove_dead, dead, base)
             )
-            if base.kind == "final":  # only a change under way is a reason to remove without a record
+            # The dead need the record. The living note their removal themselves, and a full one may keep the row from
+            # being written. So may a change under way.
+            if dead and base.kind == "final":
                 await former.record(
                     self._replica, base, [*nodes, *await self._evicted(name)], on_request=True
                 )
