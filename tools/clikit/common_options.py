@@ -162,7 +162,7 @@ def connects(command: F) -> F:
     command = excludes("--credentials-file", "--access-key", "--secret-key-file")(command)
     for option in reversed(
         (
-            _shared("--endpoint", metavar="URL", help="Talk only to this peer, as in http://HOST:7401."),
+            _shared("--endpoint", metavar="URL", help="Talk only to this peer, as in https://HOST:7401."),
             _shared(
                 "--profile",
                 metavar="NAME",
