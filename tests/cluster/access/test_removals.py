@@ -31,6 +31,20 @@ def test_nobody_gains_by_a_removal(cluster: ClusterWorld, atoll: Atoll, seed: in
     assert story.made.total() > STEPS // 2, "most removals were refused"
 
 
+@pytest.mark.slow
+def test_a_gain_is_found(cluster: ClusterWorld, atoll: Atoll, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: the negative control. Here a user who loses the last policy or group is not confined."""
+    command = Story._command
+    monkeypatch.setattr(
+        Story,
+        "_command",
+        lambda story, line: command(story, line.replace("user set", "user set --unconfined")),
+    )
+    with pytest.raises(AssertionError, match="gained"):
+        for seed in range(10):
+            Story(cluster, atoll, seed).run(STEPS)
+
+
 @pytest.mark.soak
 def test_fresh_seeds(cluster: ClusterWorld, atoll: Atoll, record_property) -> None:
     made, end_s = Counter[tuple[str, str]](), time.monotonic() + seconds(10, 1200)

@@ -33,6 +33,8 @@ DENIED = "secret/"
 DENYING = "hiding"
 """The only policy of the tenant that has a Deny."""
 POLICIES = ("readonly", "writeonly", "home", "docs", DENYING)
+WEIGHTS = {"a user's policy": 8, "membership": 8, "a key's policy": 4, "user": 1, "key": 1}
+"""How often a kind of removal is drawn; 2 for the others. Limits should go while their users and keys still work."""
 EXPECTED_REFUSALS = ("is in use by", "last policy", "denies s3:GetObject for 'secret/")
 
 
@@ -107,7 +109,8 @@ class Story:
 
     def _step(self, before: set[Permission]) -> set[Permission]:
         removals = [*self._of_accounts(), *self._of_keys(), *self._of_bucket(), *self._of_files()]
-        kind = self.random.choice(sorted({removal.kind for removal in removals}))
+        kinds = sorted({removal.kind for removal in removals})
+        [kind] = self.random.choices(kinds, [WEIGHTS.get(kind, 2) for kind in kinds])
         removal = self.random.choice([removal for removal in removals if removal.kind == kind])
         way = self.random.choice(sorted(removal.ways))
         self.told.append(f"{way}: remove {kind} {removal.what}")
