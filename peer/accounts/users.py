@@ -11,9 +11,9 @@ USER-3  A user that is NEW for longer than NEW_FOR_S cannot become active any mo
     later. A wanted e-mail address is free again after WANTED_FOR_S. Before a peer takes such a name for another user, it
     changes the record of the former one. So a late activation fails there, even if clocks differ.
 USER-4  A user who loses the last policy and group becomes confined. Only a change that names `confined` lifts that.
-USER-5  Policies give rights by name, also a bucket's policy to users of other tenants. So a deleted user's name is retired,
-    and only an operator who confirms it gives the name out again. It is retired before it is free, and checked after
-    it is claimed.
+USER-5  Policies give rights by name. So a deleted user's name is retired, and only an operator who confirms it gives the
+    name out again. That holds in every tenant, because users can move. A name is retired before it is free, and checked
+    after it is claimed.
 """
 
 from __future__ import annotations

@@ -297,6 +297,8 @@ def test_a_user_who_is_created_again_is_offered_her_drives(browser: Browser, tmp
         press(page, "New user")
         page.get_by_label("Name", exact=True).fill("ann")
         press(page, "Create")
+        page.get_by_role("checkbox", name="Give out this name again").check()
+        press(page, "Create")
         expect(page.get_by_role("button", name="Give the drives back")).to_be_disabled()
         page.get_by_label("This is the same person").check()
         assert not (wrong := violations(page)), wrong

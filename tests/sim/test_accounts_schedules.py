@@ -79,7 +79,9 @@ class Clients:
     # --- operations
 
     async def create(self) -> None:
-        new = NewUser(self.rng.choice(NAMES), self.rng.choice(("", *EMAILS)), password="correct horse")
+        new = NewUser(
+            self.rng.choice(NAMES), self.rng.choice(("", *EMAILS)), password="correct horse", reuse_name=True
+        )
         user = await self.ask(lambda one: one.users.create(new))
         if user is not None:
             self.users.append(user.id)
@@ -198,7 +200,7 @@ class Clients:
             peer.env.skew_s += NEW_FOR_S + SLACK_S + 60
         for login in sorted({*NAMES, *EMAILS} - set(logins)):
             name, email = (f"new {login[0]}", login) if "@" in login else (login, "")
-            await here.users.create(NewUser(name, email))
+            await here.users.create(NewUser(name, email, reuse_name=True))
 
 
 @pytest.mark.parametrize("seed", only(range(4), range(4, SEEDS)))

@@ -33,7 +33,7 @@ VARYING = (
 def credentials(cluster: ClusterWorld) -> Iterator[tuple[str, str]]:
     """The access key and secret key of an ordinary user, who does not see the buckets of other tests."""
     with cluster.client() as root:
-        root.create_user("reference-reader")
+        root.create_user("reference-reader", reuse_name=True)
         key = root.create_access_key(user="reference-reader")
         assert key.secret_key
         yield key.access_key, key.secret_key

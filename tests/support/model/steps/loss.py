@@ -181,7 +181,7 @@ def _restore_and_judge(run: Run, root: Sender) -> Files:
 def _new_clerk(run: Run, root: Sender, name: str, tenant: str) -> Sender:
     """The backup may lack the newest accounts."""
     run.api(root, "PATCH", f"/v1/tenants/{tenant}", {"state": "active"})
-    judge(run.api(root, "POST", "/v1/users", {"name": name, "tenant": tenant}))
+    judge(run.api(root, "POST", "/v1/users", {"name": name, "tenant": tenant, "reuse_name": True}))
     key = run.api(root, "POST", "/v1/keys", {"user": name}).json
     return Sender(User("clerk", -1), (key["access_key"], key["secret_key"]))
 
