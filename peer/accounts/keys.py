@@ -371,7 +371,10 @@ class AccessKeys:
         if access_key == self._replica.epoch.root_access_key:
             raise _taken(access_key, "is the root key; choose another one")
         if (parts := key_in(access_key)) is not None and await self._tables.users.get(parts[0]) is not None:
-            raise _taken(access_key, "was made by this cluster, and cannot be given; choose another one")
+            # A revocation deletes the row of such a key. Only a restore that left the key out marks it as revoked.
+            key = await self._table.get(b"".join(parts))
+            if key is None or not key.is_revoked:
+                raise _taken(access_key, "was made by this cluster, and cannot be given; choose another one")
 
     async def _check_owner(self, given: Given, owner: Reference | None) -> None:
         if owner is not None and owner.id != given.user:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -11,6 +12,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
+from peer.client import Client, Grant
 from peer.errors import AtollError
 from tests.support.backup.drills import (
     Target,
@@ -111,6 +113,7 @@ def test_the_root_key_cannot_destroy_what_was_backed_up(target: Target, brisk: b
         known = fill(old)
         succeed(old, *target.add)
         before = survey(old, known)
+        policy = s3_of(old, known.ann).get_bucket_policy(Bucket="photos")["Policy"]
         backed_up(old)
         good = datetime.now(UTC)
 
@@ -128,8 +131,20 @@ def test_the_root_key_cannot_destroy_what_was_backed_up(target: Target, brisk: b
     with site(tmp_path / "new", brisk=brisk) as new:
         assert "not restored: empty, odd, photos, sealed" in succeed(new, *target.restore, "--dry-run")
         succeed(new, *target.restore, "--at", good.isoformat())
-        assert_equal(before, survey(new, known))
-        assert_people_get_in(new, known)
+        # The attacker's deletions of access look like revocations, so the operator gives that access again.
+        with new.client() as client:
+            assert not client.access_keys(everybody=True) and not client.bucket("photos").public
+            client.give_access_key(*known.ann, user="ann", label="laptop")
+            client.give_access_key(*known.reader, user="ann", grants=[Grant("photos", "2026/", read=True)])
+        s3_of(new, known.ann).put_bucket_policy(Bucket="photos", Policy=policy)
+        assert new.call("GET", known.link, authorised=False).status == 404
+        with Client(new.api_url(), access_key=known.ann[0], secret_key=known.ann[1]) as client:
+            link = client.share("photos", "2026/a.jpg").url
+        after = survey(new, known)
+        for key, _ in (known.ann, known.reader):
+            after[f"key {key}"]["created"] = before[f"key {key}"]["created"]
+        assert_equal(before, after)
+        assert_people_get_in(new, replace(known, link=link[link.index("/s/") :]))
         assert "for 30 days\n" in succeed(new, *target.add, "--confirm", "--yes")
         said = str(new.atoll(*target.restore).stderr)
         assert "only into an empty cluster" in said and "unfinished" not in said

@@ -62,4 +62,5 @@ def test_what_was_ended_later_is_left_out_and_listed(tmp_path: Path) -> None:
         assert json.loads(s3.get_bucket_policy(Bucket="docs")["Policy"]) == json.loads(policy("site"))
         grants = {name: s3.get_object_acl(Bucket="docs", Key=name)["Grants"] for name in ("shown", "hidden")}
         assert [name for name, found in grants.items() if "AllUsers" in str(found)] == ["shown"]
-        assert client.give_access_key("revoked", "another secret", user="ann").new
+        for key in (stolen, "revoked"):
+            assert client.give_access_key(key, "another secret", user="ann").new

@@ -39,6 +39,8 @@ def need(thing):
 class Moment(NamedTuple):
     time: str
     state: Reference
+    later_states: int = 0
+    """Where those after it begin in `Run.states`."""
 
 
 def succeeded(answer: Answer | Ran) -> bool:

@@ -28,6 +28,8 @@ from tools.restoring.reading.key_versions import last_change_us
 
 _LIMITS = ("secret", "password", "grants", "unlock", "policies", "policy", "most", "edit")
 """Besides its expiry, the fields that decide who can use a key or link, and for what."""
+_LEFT_OUT = {"secret": {"$hex": ""}, "until_us": 0, "more": {"revoked": True}}
+"""Turns a generated access key into a mark without a secret, which lets an operator give its id again."""
 
 
 def withhold_ended(plan: RestorePlan) -> list[str]:
@@ -44,7 +46,7 @@ def withhold_ended(plan: RestorePlan) -> list[str]:
 
 def has_ended(then: Fields, last: Fields | None) -> bool:
     """Whether a key or link was deleted, expires sooner, or has other limits in its `last` row."""
-    if (then["more"] or {}).get("revoked"):  # this row keeps the id from being given again
+    if (then["more"] or {}).get("revoked"):  # it is no key, but says whether its id can be given
         return False
     if last is None or 0 < last["until_us"] < (then["until_us"] or float("inf")):
         return True
@@ -78,6 +80,8 @@ def _withhold_rows(plan: RestorePlan, history: History) -> Iterator[str]:
     for id, row in then.items():
         if has_ended(row, last.get(id)):
             yield row_name(row)
+            if "number" in row and not row["number"]["$hex"].startswith(b"given\0".hex()):
+                kept[id] = row | _LEFT_OUT
         elif "used" in row:  # a link's later downloads count against its limit
             kept[id] = row | {"used": last[id]["used"]}
         else:

@@ -6,7 +6,7 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Literal
 
-from tests.support.model.reference import OPERATORS, Bucket, is_folder, new_id
+from tests.support.model.reference import OPERATORS, Bucket, Reference, is_folder, new_id
 from tests.support.model.run import Moment, Run, judge, need, succeeded
 from tests.support.model.slow_target import set_rules
 from tests.support.model.steps import step
@@ -31,6 +31,30 @@ def _moment(run: Run, when: When) -> Moment:
     return need(run.backed_up)[-1 if when == "last" else 0]
 
 
+def _need_same_access(run: Run, moment: Moment, *, accounts: bool) -> None:
+    """A restore leaves out access that has ended since, if the backup has copied that. The reference cannot know."""
+    then = moment.state
+    for later in run.states[moment.later_states :]:
+        need(not accounts or _credentials(then) <= _credentials(later))
+        for bucket in then.buckets.values():
+            for same in [one for one in later.buckets.values() if one.id == bucket.id]:
+                need(_rights(bucket) == _rights(same))
+                public = {key for key, version in bucket.versions() if version.public}
+                need(all(version.public for key, version in same.versions() if key in public))
+
+
+def _credentials(state: Reference) -> set[object]:
+    people = [one for one in state.senders.values() if one.user and one.user.enabled and not one.parent]
+    clerks = [clerk for tenant, clerk in state.clerks.items() if tenant != OPERATORS]
+    shares = [one for one in state.shares if state.bucket_of(one) and not (one.revoked or one.ended)]
+    keys = {one.credentials for one in (*people, *clerks) if not one.revoked}
+    return keys | {(one.id, one.edit, one.until) for one in shares}
+
+
+def _rights(bucket: Bucket) -> object:
+    return bucket.policy, bucket.principal, bucket.blocks_public
+
+
 @step(backup=3, rollback=4, disaster=3, lag=1)
 def back_up(run: Run):
     """Adds the backup if it is missing, and waits as `atoll backup status --wait` does."""
@@ -52,7 +76,7 @@ def back_up(run: Run):
     if backup["state"] == "held":
         assert run.is_behind_backup, f"past: the backup is held without a rollback: {backup}"
     else:
-        run.backed_up.append(Moment(backup["copied_up_to"], deepcopy(run.ref)))
+        run.backed_up.append(Moment(backup["copied_up_to"], deepcopy(run.ref), len(run.states)))
         run.safe, run.safe_current = run.ref.contents(), run.ref.current_contents()
 
 
@@ -102,6 +126,7 @@ def confirm_backup(run: Run):
 def lose_everything(run: Run, when: When):
     """A new cluster restores everything, and takes the backup over."""
     moment, cluster = _moment(run, when), run.cluster
+    _need_same_access(run, moment, accounts=True)
     cluster.close()
     shutil.rmtree(cluster.layout.data)
     cluster.start_all()
@@ -131,6 +156,8 @@ def restore(
     files = need(then.objects(name))
     target_name, _, folder = (into or source).partition("/")
     need(not folder or (name and is_folder(name)))
+    if target_name == source and source not in ref.buckets:
+        _need_same_access(run, moment, accounts=False)
     before = deepcopy(ref)
     ran = restore_at(run, moment, f"{source}/{name}", answer, *(["--into", into] if into else []))
     run.history.clear()  # restored versions keep their times, and so change what a rewind finds
