@@ -24,7 +24,7 @@ from tools.clikit.common_options import current
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import Records, clean, count_text, size_text
 from tools.clikit.progress import Steps, Transfers
-from tools.clikit.session import can_ask, confirm, note
+from tools.clikit.session import confirm, note
 from tools.restoring import decisions
 from tools.restoring.access.ended import withhold_ended
 from tools.restoring.access.grants import revived_access
@@ -153,7 +153,7 @@ class RestoreCommand(BaseCommand):
             if preview.replaced and not has_warned:
                 print_notes(self._warnings())
         risks = Risks(to_delete, preview.replaced if preview else 0, has_new_readers, revives_access)
-        for question in decisions.questions(risks, in_terminal=can_ask()):
+        for question in decisions.questions(risks):
             confirm(question_text(question, risks))
         if self._lagging:
             self._lagging.confirm_recovery()

@@ -81,16 +81,13 @@ class Question(Enum):
     OLD_ACCESS = auto()
 
 
-def questions(risks: Risks, *, in_terminal: bool) -> list[Question]:
-    """Return the questions to ask. The caller prints all risks before the first one, because --yes answers them all.
-
-    Only a terminal is asked about revived access, and a script just gets the warning: going back to the users and
-    policies of an earlier time is the very purpose of a recovery from ransomware."""
+def questions(risks: Risks) -> list[Question]:
+    """Return the questions to ask. The caller prints all risks before the first one, because --yes answers them all."""
     needed = {
         Question.DELETE: risks.deleted > 0,
         Question.REPLACE: risks.replaced > 0,
         Question.NEW_READERS: risks.has_new_readers,
-        Question.OLD_ACCESS: risks.revives_access and in_terminal,
+        Question.OLD_ACCESS: risks.revives_access,
     }
     return [question for question, is_needed in needed.items() if is_needed]
 

@@ -276,7 +276,6 @@ def commands_in_memory(places=("/a", "/b")):
             start=int, send_now=int, stop=int
         ),
         # In this order: a module that is imported after the last would keep the replacement.
-        "tools.restoring.command.can_ask": lambda: True,
         "tools.restoring.lagging_backup.can_ask": lambda: True,
         "tools.clikit.session.can_ask": lambda: True,
         "click.confirm": lambda question, **_: _RUNNING["answer"](question),
