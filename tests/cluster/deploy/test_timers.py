@@ -18,8 +18,7 @@ PAGES = {"atoll-certificate": "security.md", "atoll-endpoints": "homes.md", "ato
 
 
 def test_no_recipe_needs_cron() -> None:
-    pages = [page for page in MANUAL if page.name != "upgrade.md"]  # it says what to delete
-    assert [page.name for page in pages if re.search("/etc/cron|crontab", page.read_text())] == []
+    assert [page.name for page in MANUAL if re.search("/etc/cron|crontab", page.read_text())] == []
     assert {timer.stem for timer in UNITS.glob("*.timer")} == set(PAGES)
 
 
