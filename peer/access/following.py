@@ -29,7 +29,7 @@ from peer.accounts.service import Accounts
 from peer.accounts.tables import in_batches
 from peer.base.times import SECOND_US
 from peer.errors import Denied, Full, NotFound, Unavailable
-from peer.objects import fields, listing
+from peer.objects import listing
 from peer.objects.callers import Caller
 from peer.objects.heads import Bucket, Head
 from peer.objects.names import MAX_KEY_BYTES
@@ -79,7 +79,7 @@ class Follower:
             stays = to is None and link.version != "null"
             if stays or not here or here[0][1].version != link.version:
                 return None
-        since_us = max([self._now_us(), *(_stored_us(head) for _, head in here or ())])
+        since_us = max([self._now_us(), *(head.arrived_us for _, head in here or ())])
         moving = Moving(since_us, here[0][0] if here else link.key)
         if to is None:
             return moving, "deleted"
@@ -149,21 +149,21 @@ class Follower:
             return True
         link = self.link
         objects = await self._objects(link.bucket, link.bucket_id, link.key, version=link.version)
-        return None if objects is None else any(_stored_us(head) <= moving.since_us for _, head in objects)
+        return None if objects is None else any(head.arrived_us <= moving.since_us for _, head in objects)
 
     async def _is_restored(self, moving: Moving) -> bool:
         link = self.link
         if not await self._has_first(moving):  # asked first, because a deleted folder is slow to list
             return False
         objects = await self._objects(link.bucket, link.bucket_id, link.key, version=link.version)
-        return objects is not None and all(_stored_us(head) <= moving.since_us for _, head in objects)
+        return objects is not None and all(head.arrived_us <= moving.since_us for _, head in objects)
 
     async def _has_first(self, moving: Moving) -> bool:
         link = self.link
         objects = await self._objects(
             link.bucket, link.bucket_id, moving.first, alone=True, version=link.version
         )
-        return any(_stored_us(head) <= moving.since_us for _, head in objects or ())
+        return any(head.arrived_us <= moving.since_us for _, head in objects or ())
 
     async def _arrived(self, moving: Moving) -> bool:
         """Whether the oldest object at the new name came from the old name (GUEST-6); after a stop, whether all did."""
@@ -272,12 +272,7 @@ def _keeps_moving() -> Unavailable:
 
 def _is_added_marker(head: Head) -> bool:
     """Whether sharing has just stored this marker, which says nothing about where the folder's files came from."""
-    return bool(fields.IMPLIED.of(head.more)) and head.origin is None
-
-
-def _stored_us(head: Head) -> int:
-    """When an object got its name. One from a backup keeps its old time, and may have had another name then."""
-    return max(head.modified_us, fields.RESTORED.of(head.more) or 0)
+    return head.is_implied and head.origin is None
 
 
 async def _isolated(work: Coroutine[Any, Any, T]) -> T:

@@ -69,9 +69,9 @@ class ShareIds:
             head = await self._holder(link)  # first, because this refreshes the bucket's record
             if not await self._can_check(link):
                 return link
-            if head is None or fields.SHARE_ID.of(head.more) != link.share_id:
+            if head is None or head.share_id != link.share_id:
                 return self._ended(link, head)
-            if fields.IMPLIED.of(head.more) and not await self.has_files(link):
+            if head.is_implied and not await self.has_files(link):
                 if not link.lost_files:  # otherwise the folder is just being restored
                     with suppress(AtollError):  # the link ends even if the marker stays
                         await self._objects.delete(link.bucket, holder_of(link), Conditions(judged=head))
@@ -86,14 +86,13 @@ class ShareIds:
             if not await self._can_check(link, fresh=True):
                 return link
             head, key = await self._holder(link), holder_of(link)
+            if head is not None and head.share_id:
+                return updated(link, {SHARE_ID: head.share_id})
             if link.is_prefix and (head is None or head.is_marker) and await self.has_files(link):
                 with suppress(Conflict):  # a client has just stored one
                     await self._objects.write(link.bucket, key, EmptyBody(), _IMPLIED_MARKER)
             try:
-                share_id = head and fields.SHARE_ID.of(head.more)
-                share_id = share_id or await self._objects.set_share_id(
-                    link.bucket, key, link.version or None
-                )
+                share_id = await self._objects.set_share_id(link.bucket, key, link.version or None)
             except NotFound:
                 return self._ended(link, head)
             return updated(link, {SHARE_ID: share_id})
@@ -105,7 +104,7 @@ class ShareIds:
         if link.is_prefix:
             with as_system():
                 head = await self._holder(link)
-        return head is not None and fields.SHARE_ID.of(head.more) == link.share_id
+        return head is not None and head.share_id == link.share_id
 
     async def has_files(self, link: Link) -> bool:
         """Whether a link's folder has anything but implied markers. It looks twice, because a listing can miss a file
@@ -119,7 +118,9 @@ class ShareIds:
         def is_due(now_us: int, link: Link) -> bool:
             if not self.applies_to(link):
                 return False
-            return link.is_prefix and not link.is_partial if link.share_id else link.moving is None
+            if not link.share_id:
+                return link.moving is None
+            return link.is_prefix and not link.is_partial  # an implied marker may be all that is left
 
         async def check(link: Link) -> None:
             if (next := await self.checked(link)) != link:
@@ -152,7 +153,7 @@ class ShareIds:
             page = await list_objects(
                 self._objects, self._replica, link.bucket, prefix=holder_of(link), delimiter=b"", after=after, limit=8
             )  # fmt: skip
-            if not all(fields.IMPLIED.of(head.more) for _, head in page.objects):
+            if not all(head.is_implied for _, head in page.objects):
                 return True
             after = page.next
         return False
@@ -164,8 +165,7 @@ class ShareIds:
         former = {(e.key, e.head.etag) for e in entries if e.head.modified_us <= ending.since_us}
         others = [e.head for e in entries if e.latest and (e.key, e.head.etag) not in former]
         # The removal of a delete marker leaves no time, so then all other files count.
-        back_us = max(marker.modified_us, fields.RESTORED.of(marker.more) or 0)
-        return any(not ending.since_us < back_us <= head.modified_us for head in others)
+        return any(not ending.since_us < marker.arrived_us <= head.modified_us for head in others)
 
     def _ended(self, link: Link, successor: Head | None) -> Link:
         """`successor`: what has replaced the link's object, which tells when that happened."""

@@ -49,11 +49,7 @@ class Vacant(Conditions):
     before: Cutoff | None = None
 
     def refusal(self, current: Head | None) -> Conflict | Denied | NotFound | None:
-        if (
-            current is None
-            or fields.IMPLIED.of(current.more)
-            or (self.before and self.before.is_after(current))
-        ):
+        if current is None or current.is_implied or (self.before and self.before.is_after(current)):
             return Conditions.refusal(self, current)
         since = "" if self.before is None else ", which was stored after the move began"
         return Conflict(f"the new name belongs to another file{since}", code="NameTaken")

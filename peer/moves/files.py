@@ -75,9 +75,7 @@ class FileMove(NamedTuple):
         )
         move = renaming if renames else plain
         conditions = await target.guarded(conditions)
-        if fields.IMPLIED.of(
-            found.head.more
-        ):  # no client has stored this marker, so it is no obstacle to a merge
+        if found.head.is_implied:  # no client has stored this marker, so it is no obstacle to a merge
             conditions = target.guard(Conditions(size=0))
         return await move(found, to_bucket, to_key, conditions=conditions, operation=operation)
 

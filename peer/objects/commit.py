@@ -137,7 +137,7 @@ class Commit:
         self._proposed = False
         """Whether the last change proposed the head. If not, and the operation is done, an earlier request did it."""
         self._announcement: Announcement | None = None
-        self._inherited: bytes | None = None
+        self._inherited = b""
         """The share id of the object that the last proposal would have replaced."""
 
     async def run(self, known: Bucket, attempts: contextlib.ExitStack) -> CommitResult:
@@ -182,8 +182,7 @@ class Commit:
                 await versions.settle()
             elif step == INHERIT:
                 assert head is not None and self._head is not None
-                share_id = self._inherited or fields.SHARE_ID.of(self._head.more)
-                head = head._replace(more=fields.SHARE_ID.into(head.more, share_id))
+                head = head.with_share_id(self._inherited or self._head.share_id)
             elif step == RENEW:
                 assert head is not None
                 head = await self._renew(head, known, max(read.ballot, read.floor), attempts)
@@ -235,7 +234,7 @@ class Commit:
             return Cancelled()
         if not versioned and conditions is None and (current.payload or b"").startswith(PLAIN_HEAD):
             # A head of format 1 is a null version without a share id, so it need not be decoded.
-            return self._inheriting(None, current) or wanted
+            return Keep if self._must_inherit(b"", current) else wanted
         try:
             old = decoded(current)
         except Corrupt as error:
@@ -246,7 +245,7 @@ class Commit:
         existing = None if old is None or old.is_marker else old
         if conditions is not None and (refusal := conditions.refusal(existing)):
             return refusal
-        if self._inheriting(existing, current):
+        if self._must_inherit(existing.share_id if existing else b"", current):
             return Keep
         if not versioned:
             return wanted
@@ -260,13 +259,13 @@ class Commit:
             return Keep
         return wanted
 
-    def _inheriting(self, existing: Head | None, current: Current) -> type[Keep] | None:
-        """Keep if the head must first take or lose a share id. Each try asks anew, or it would undo a deletion."""
-        share_id = existing and fields.SHARE_ID.of(existing.more)
+    def _must_inherit(self, share_id: bytes, current: Current) -> bool:
+        """Whether the head must first take the replaced object's share id; if so, that is the next step. Each try asks
+        again, because an id from an earlier try would revive the links of an object that was deleted since."""
         if self._head is None or share_id == self._inherited:
-            return None
+            return False
         self._inherited, self._next_step = share_id, (INHERIT, current)
-        return Keep
+        return True
 
     async def _prepare_head(self, known: Bucket, attempts: contextlib.ExitStack) -> Head | None:
         """Return the head with this bucket's flags and default retention; for a deletion, a delete marker or None."""

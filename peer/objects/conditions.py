@@ -50,7 +50,7 @@ class Conditions:
                 return Conflict(
                     f"the object's ETag is {current.etag}, which If-Match does not name"
                 ).with_details(Condition="If-Match")
-        if self.if_none_match and current is not None and not fields.IMPLIED.of(current.more):
+        if self.if_none_match and current is not None and not current.is_implied:
             if "*" in self.if_none_match:
                 return Conflict("the object exists already").with_details(Condition="If-None-Match")
             if current.etag in self.if_none_match:
@@ -62,7 +62,7 @@ class Conditions:
 
 def _kept(head: Head) -> Head:
     """Return the head in a form whose comparison ignores whether history has a copy, and whether it is shared."""
-    return head._replace(flags=head.flags | KEPT, more=fields.without(head.more, fields.SHARE_ID))
+    return head._replace(flags=head.flags | KEPT).with_share_id(b"")
 
 
 def try_again(message: str) -> Conflict:

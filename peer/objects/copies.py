@@ -129,9 +129,7 @@ class Copies:
             now_us = await writes.replica.env.clocks.stamp_us()
             head = writes.allowed(self._new_head(source.head, changes, attempt)._replace(modified_us=now_us))
             if (source.bucket_id, source.key) == (known.id, key):  # a restored file is the same file
-                head = head._replace(
-                    more=fields.SHARE_ID.into(head.more, fields.SHARE_ID.of(source.head.more))
-                )
+                head = head.with_share_id(source.head.share_id)
             old, new, side = KeyId(source.bucket_id, head.key_number), KeyId.of(known), source.inline
             if head.kind == INLINE:
                 if isinstance(source.customer, CustomerKey):  # the copy keeps that key

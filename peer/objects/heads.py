@@ -195,9 +195,26 @@ class Head(NamedTuple):
     def envelope(self) -> bytes:
         return fields.CUSTOMER.of(self.more) or b""
 
+    @property
+    def arrived_us(self) -> int:
+        """When the version got its name. One from a backup keeps its old time, and may have had another name then."""
+        return max(self.modified_us, fields.RESTORED.of(self.more) or 0)
+
+    @property
+    def is_implied(self) -> bool:
+        """Whether this is a folder's marker that no client has stored (`fields.IMPLIED`)."""
+        return bool(fields.IMPLIED.of(self.more))
+
+    @property
+    def share_id(self) -> bytes:
+        return fields.SHARE_ID.of(self.more) or b""
+
+    def with_share_id(self, share_id: bytes) -> Head:
+        return self._replace(more=fields.SHARE_ID.into(self.more, share_id))
+
     def marks_shared_folder(self, key: bytes) -> bool:
         """Whether this is a folder's marker with a share id. Deleting it would end the folder's links (GUEST-8)."""
-        return key.endswith(b"/") and not self.size and fields.SHARE_ID.of(self.more) is not None
+        return key.endswith(b"/") and not self.size and bool(self.share_id)
 
     @property
     def has_moved(self) -> bool:

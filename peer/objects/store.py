@@ -337,13 +337,8 @@ class Objects:
     async def set_share_id(self, bucket: str, key: bytes, version: str | None) -> bytes:
         """Give a version a share id in place, unless it has one. This ignores locks and sends no event."""
         new_id = self._env.rng.getrandbits(64).to_bytes(8, "big")
-
-        def changed(head: Head) -> Head:
-            return head._replace(
-                more=fields.SHARE_ID.into(head.more, fields.SHARE_ID.of(head.more) or new_id)
-            )
-
-        return fields.SHARE_ID.of((await self._update(bucket, key, version, changed)).more) or new_id
+        head = await self._update(bucket, key, version, lambda old: old.with_share_id(old.share_id or new_id))
+        return head.share_id or new_id
 
     async def lock(
         self, bucket: str, key: bytes, change: Callable[[Lock], Lock], version: str | None = None, *,

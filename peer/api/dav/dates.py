@@ -10,7 +10,6 @@ from peer.base.filetimes import changed_us
 from peer.base.times import SECOND_US
 from peer.errors import Conflict, Denied, NotFound
 from peer.http.conditions import parse_date, write_conditions
-from peer.objects import fields
 from peer.objects.conditions import Conditions
 from peer.objects.heads import Head
 
@@ -24,14 +23,9 @@ class Unmodified(Conditions):
     def refusal(self, current: Head | None) -> Conflict | Denied | NotFound | None:
         if current is None:
             return Conflict("there is no such file, so If-Unmodified-Since does not hold")
-        if max(arrived_us(current), changed_us(current.metadata, 0)) // SECOND_US > self.since_s:
+        if max(current.arrived_us, changed_us(current.metadata, 0)) // SECOND_US > self.since_s:
             return Conflict("the file was stored or changed after the date in If-Unmodified-Since")
         return Conditions.refusal(self, current)
-
-
-def arrived_us(head: Head) -> int:
-    """When a version got its name."""
-    return max(head.modified_us, fields.RESTORED.of(head.more) or 0)
 
 
 def conditions_of(call: Call) -> Conditions | None:

@@ -24,7 +24,6 @@ from peer.api.sharing.parties import link_context
 from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.http.accesslog import ACCESS_LOG
 from peer.moves import links
-from peer.objects import fields
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Changes
 from peer.objects.encryption.blocking import refuse_if_blocked
@@ -61,7 +60,7 @@ async def keep_parent(call: Call, gone: Place) -> None:
     with suppress(AtollError), separate_permits():
         for after in (gone.key, b""):  # clients delete in order, and deleted keys are slow to pass
             page = await page_of(call, folder, after, 2)
-            if page.next or not all(fields.IMPLIED.of(head.more) for _, head in page.objects):
+            if page.next or not all(head.is_implied for _, head in page.objects):
                 return
         bucket = await visible.drive(call, folder.bucket)
         await call.context.mover.refuse_if_moving([(bucket.id, folder.prefix)])

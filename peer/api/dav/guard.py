@@ -14,7 +14,6 @@ from typing import NamedTuple
 
 from peer.api.context import Call
 from peer.api.dav import visible
-from peer.api.dav.dates import arrived_us
 from peer.api.dav.ifheader import Clause, parse_if
 from peer.api.dav.locktable import Lock, LockTable, contains, locked
 from peer.api.dav.places import Place, find, resolve_in_header
@@ -195,7 +194,7 @@ class Guard:
             return conditions
         if conditions and conditions.if_match - {"*"}:  # the sender says itself which file it replaces
             return conditions
-        if old.size and arrived_us(old) > since_us and not fields.BY_HOLDER.of(old.more):
+        if old.size and old.arrived_us > since_us and not fields.BY_HOLDER.of(old.more):
             raise Conflict("the file was changed elsewhere since you opened it; save under another name")
         return replace(conditions or Conditions(), attempt=old.attempt)
 

@@ -19,7 +19,6 @@ from peer.access.actions import Action
 from peer.access.gate import Permit
 from peer.api.context import Call
 from peer.api.dav import placeholders, visible
-from peer.api.dav.dates import arrived_us
 from peer.api.dav.documents import DAV, document, element, escaped, malformed, read_document
 from peer.api.dav.guard import Guard, applies, bucket_id, clauses_of, if_failed, is_own, locks_in
 from peer.api.dav.locktable import MAX_TIMEOUT_S, Lock, LockTable, new_id
@@ -140,7 +139,7 @@ async def _requested(call: Call, info: Element, entry: Entry) -> Lock:
     owner = "".join(map(_content, info.findall(DAV + "owner")))
     if len(owner.encode()) > MAX_OWNER_BYTES:
         raise malformed(f"the owner of a lock may have {MAX_OWNER_BYTES} bytes")
-    id = new_id(max(call.context.replica.env.wall_us(), arrived_us(entry.head) if entry.head else 0))
+    id = new_id(max(call.context.replica.env.wall_us(), entry.head.arrived_us if entry.head else 0))
     return Lock(
         id,
         call.principal.caller.user,

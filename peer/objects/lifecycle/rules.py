@@ -156,7 +156,7 @@ class Lifecycle:
             if head.is_marker or not rule.covers(key, head) or head.marks_shared_folder(key):
                 continue
             if rule.days is not None:
-                since_us = max(_arrived_us(head), fields.RETURNED.of(head.more) or 0)
+                since_us = max(head.arrived_us, fields.RETURNED.of(head.more) or 0)
                 times.append((self._after(since_us, rule.days), rule.id))
             if rule.date is not None:
                 times.append((_midnight_us(rule.date), rule.id))
@@ -174,7 +174,7 @@ class Lifecycle:
             rule.old_days is not None
             and newer >= rule.keep
             and rule.covers(key, head)
-            and self._after(max(replaced_us, _arrived_us(head)), rule.old_days) <= now_us
+            and self._after(max(replaced_us, head.arrived_us), rule.old_days) <= now_us
             for rule in self.rules
         )
 
@@ -200,7 +200,7 @@ class Lifecycle:
         """Return the next time at which this version's age may expire it or its predecessor. A rule's `date` is ignored."""
         times = (
             self._after(since_us, days)
-            for since_us in {head.modified_us, _arrived_us(head)}
+            for since_us in {head.modified_us, head.arrived_us}
             for rule in self.rules
             if rule.covers(key)
             for days in (rule.days, rule.old_days)
@@ -223,10 +223,6 @@ class Lifecycle:
     def _after(self, since_us: int, days: int) -> int:
         """Return the first midnight that is at least `days` days after `since_us` (LIFE-1)."""
         return -(-(self.corrected_us(since_us) + days * self._day_us) // self._day_us) * self._day_us
-
-
-def _arrived_us(head: Head) -> int:
-    return max(head.modified_us, fields.RESTORED.of(head.more) or 0)
 
 
 @lru_cache(1000)
