@@ -345,6 +345,20 @@ def test_a_backup_has_providers_and_whose_accounts_are_whose(plain: bool) -> Non
     in_cluster(NEW, after)
 
 
+def test_a_deleted_users_name_stays_retired_after_a_restore() -> None:
+    async def before(it: CatalogPeer) -> Any:
+        await it.accounts.users.delete(await it.accounts.users.create(NewUser("ann")))
+        return await it.states(plain=True)
+
+    states = in_cluster(OLD, before)
+
+    async def after(it: CatalogPeer) -> None:
+        await it.restore(states)
+        assert (await People(it.accounts).admit("i", "s", ["ann"], OWN)).name != "ann"
+
+    in_cluster(NEW, after)
+
+
 def test_stored_providers_stay_readable() -> None:
     rules = (Rule("g", "s", b"tenant-1", "t", USER, ("p",)), Rule("own"))
     record = providers.Provider("n", "i", "c", b"x", ("a",), ("s",), "u", "g", "L", "", True, rules, 7, b"m")
