@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 import msgpack
@@ -76,16 +77,16 @@ async def change_and_record(
     """Make a `change` that takes these members out of `base` (FORMER-1). A row that cannot be written does not stop
     it, since the change may be what heals the cluster."""
     members = [member for member in base.members if member.id in ids]
-    try:
+    is_recorded = False
+    with suppress(AtollError):
         await record(replica, base, members, on_request=on_request)
-    except AtollError:
-        changed = await change()
-    else:
-        return await change()
-    try:
-        await record(replica, base, members, on_request=on_request)
-    except AtollError as error:
-        log.warning("cannot record why %s left the ring: %s", members[0].name, error)
+        is_recorded = True
+    changed = await change()
+    if not is_recorded:
+        try:
+            await record(replica, base, members, on_request=on_request)
+        except AtollError as error:
+            log.warning("cannot record why %s left the ring: %s", members[0].name, error)
     return changed
 
 

@@ -8,7 +8,6 @@ proposes the change.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from functools import partial
 from typing import Final
 
 from peer.base.words import counted, names
@@ -101,7 +100,7 @@ class RingAdmin:
         try:
             nodes = await self._find_all(name)
         except NotFound:
-            if evicted := await self._evicted(name):
+            if evicted := await self._evicted(self._replica.epoch, name):
                 return await self._keep_out(evicted, plan)
             raise
         ids, title = [node.id for node in nodes], f"remove {self._describe_target(name, nodes)}"
@@ -116,28 +115,25 @@ class RingAdmin:
             return wanted
 
         async def make(base: Epoch) -> Epoch:
-            # `_remove_dead` can take several steps, because it may have to abort a change under way first.
-            remove = (
-                partial(self._replica.change_ring, change)
-                if living
-                else partial(self._remove_dead, dead, base)
-            )
-            # The dead need the record. The living note their removal themselves, and a full one may keep the row from
-            # being written. So may a change under way.
-            if dead and base.kind == "final":
-                await former.record(
-                    self._replica, base, [*nodes, *await self._evicted(name)], on_request=True
-                )
+            async def remove() -> Epoch:
+                # `_remove_dead` can take several steps, because it may have to abort a change under way first.
+                return await (self._replica.change_ring(change) if living else self._remove_dead(dead, base))
+
+            if dead and base.kind == "final":  # only the row keeps a dead peer out, so it must be written
+                evicted = await self._evicted(base, name)
+                await former.record(self._replica, base, [*nodes, *evicted], on_request=True)
                 return await remove()
+            # A full disk or a change under way may keep the row from being written until the peer has left. A living
+            # peer notes its removal itself.
             changed = await former.change_and_record(self._replica, base, ids, remove, on_request=True)
-            await former.record(self._replica, changed, await self._evicted(name), on_request=True)
+            await former.record(self._replica, changed, await self._evicted(base, name), on_request=True)
             return changed
 
         return await self._run(title, change, plan, make=make, leaving=ids)
 
-    async def _evicted(self, name: str) -> list[former.Former]:
+    async def _evicted(self, base: Epoch, name: str) -> list[former.Former]:
         """The evicted peers that `name` stands for. As in `find_all`, a peer's name goes before a machine's."""
-        if any(name in (member.id, member.name, "self") for member in self._replica.epoch.members):
+        if any(name in (member.id, member.name, "self") for member in base.members):
             return []
         rows = await former.evicted(self._replica)
         peers = [row for row in rows if name in (row.id, row.name)]
