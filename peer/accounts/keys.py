@@ -232,9 +232,8 @@ class AccessKeys:
                 given, await self._tables.given.change(given.id.encode(), lambda current: current or claim)
             )
             if before is not None and self.secret_of(before) != given.secret:
-                await self._remove_made(
-                    before, given.sender, keeps_given=True
-                )  # a repeat would skip the second call
+                # Also before the change: a request that is repeated after it no longer sees that the secret is new.
+                await self._remove_made(before, given.sender, keeps_given=True)
             stored = await self._table.change(row, update) or stored
             self.fresh.forget(row)
             if before is not None and self.secret_of(before) == self.secret_of(stored):
@@ -287,7 +286,7 @@ class AccessKeys:
             if other.number not in (key.number, sender) and not (keeps_given and other.is_given)
         ]
         ending = [key]
-        for maker in ending:  # grows meanwhile
+        for maker in ending:  # the loop also visits the keys that it appends
             ending += [other for other in others if _maker_of(other) == maker.number]
         numbers = {maker.number for maker in ending}
         links = await self._tables.links.all(key.user, MAX_ROWS)
@@ -329,10 +328,9 @@ class AccessKeys:
         if isinstance(record, Link):
             return await self._tables.links.delete(record.user + record.id)
         tombstone = AccessKey(record.user, record.number, b"", "", record.created_us, more={REVOKED: True})
-        await self._table.change(
-            record.user + record.number, lambda _: tombstone if record.is_given else None
-        )
-        self.fresh.forget(record.user + record.number)
+        row = record.user + record.number
+        await self._table.change(row, lambda _: tombstone if record.is_given else None)
+        self.fresh.forget(row)
 
     def as_maker(self, key: AccessKey) -> Maker:
         return Maker(key.number, mark_of(self.secret_of(key)))

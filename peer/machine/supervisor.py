@@ -441,10 +441,8 @@ class MachineSupervisor:
         """Start the job for `--apply` once a peer is ready, and retry it after a failure."""
         task = self._apply_task
         if (child := task.pop_ended_child()) is not None and not task.problem:
-            self._is_applied, task.problem = (
-                True,
-                child.value or "",
-            )  # a problem that must not keep the machine down
+            self._is_applied = True
+            task.problem = child.value or ""  # status reports it, but the machine becomes ready
         if child is not None and task.problem:
             self._is_apply_due = True
             task.pause()

@@ -244,9 +244,7 @@ def adopt(command: click.Command) -> click.Command:
         is_path = isinstance(option.type, click.Path) or option.metavar == "FILE"
         if isinstance(option, click.Option) and is_path and not (option.multiple or option.callback):
             option.callback = _expand_home
-        if option.multiple and not isinstance(
-            option.type, click.Path
-        ):  # directories are separated as in PATH
+        if option.multiple and not isinstance(option.type, click.Path):  # paths are separated as in PATH
             option.type = copy.copy(option.type)
             option.type.envvar_list_splitter = "\0"  # type: ignore[misc]  # click would split a variable at spaces
         if isinstance(option, click.Option) and option.envvar is None:

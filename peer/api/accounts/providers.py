@@ -149,11 +149,7 @@ async def set_provider(
     ).marked()  # fmt: skip
     if body.secret not in (None, secret):
         new = new._replace(sealed=providers.seal(name, body.secret or ""))
-    # A client that sends the default back, as `atoll provider set` does, has not chosen it.
-    repeats_default = old is not None and not old.has_chosen_lapse and body.lapse_s == old.lapse_s != 0
-    if body.lapse_s is not UNSET and not repeats_default:
-        new = new.with_lapse(math.ceil(body.lapse_s))
-    new = new.with_lapse_begun(0)  # a new button must not revive people who have lapsed
+    new = _with_requested_lapse(new, old, body.lapse_s)
     if new.has_chosen_lapse and new.lapse_s:
         need(call.context.replica.epoch, LAPSE_LEVEL)  # also for a plan
     settings.check(new, list(others.values()), old)
@@ -171,6 +167,17 @@ async def set_provider(
         if new.lapse_s or (old and old.lapse_s):
             await People(accounts).hand_lapse(new)
     return entry
+
+
+def _with_requested_lapse(
+    new: stored.Provider, old: stored.Provider | None, lapse_s: float | UnsetType
+) -> stored.Provider:
+    # A client that sends the default back, as `atoll provider set` does, has not chosen it.
+    repeats_default = old is not None and not old.has_chosen_lapse and lapse_s == old.lapse_s != 0
+    if lapse_s is not UNSET and not repeats_default:
+        new = new.with_lapse(math.ceil(lapse_s))
+    # Unlike an upgrade, getting a label does not count as a sign-in. That would revive people who have lapsed.
+    return new.with_lapse_begun(0)
 
 
 @route(

@@ -144,7 +144,7 @@ class GivenKey:
     changed: tuple[str, ...]
     """If the access key existed already: the names of the fields that were changed."""
     warning: str = ""
-    """A warning that the access key has lost its last policy, or that some actions in its own policy have no effect."""
+    """A warning that some actions in the access key's own policy have no effect."""
     ended: tuple[str, ...] = ()
     """With `plan`: describes the links, shares and access keys that would end with the old secret."""
 

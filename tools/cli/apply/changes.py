@@ -308,6 +308,17 @@ class Comparison:
                 None if is_new else get_or_none(partial(client.bucket_setting, name, tenant=tenant), setting)
             )
 
+        yield from self._documents(actual, values, present, put)
+
+    def _documents(
+        self,
+        actual: BucketInfo,
+        values: Mapping[str, Any],
+        present: Callable[[str], Json | None],
+        put: Callable[[str, Json | None], object],
+    ) -> Iterator[Change]:
+        """The changes of the settings that are documents. `present` reads one from the bucket, and `put` writes it."""
+        name = actual.name
         if values.get("public") is False and _is_public_by_short_form(name, former := present(POLICY.name)):
             closed = with_statements(former, statements_of(former, "Deny"))
             yield Change("no longer public", partial(put, POLICY.name, closed))

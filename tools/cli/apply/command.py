@@ -92,9 +92,8 @@ def apply_at_start(spec: Spec, client: Client) -> str:
         comparison.apply(entry, _log)
         _register(client, spec, [entry], done=True)
     try:
-        return missing_lines(
-            spec, client
-        )  # of all entries: without its line, one may equal an older, applied one
+        # This includes the entries that are not due: without its line, an entry may equal an older one that was applied.
+        return missing_lines(spec, client)
     except AtollError as error:
         return f"{spec.source} was applied, but its buckets cannot be checked: {error}"
 

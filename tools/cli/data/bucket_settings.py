@@ -296,9 +296,7 @@ def _publish(client: Client, name: str, documents: dict[str, str | None]) -> Non
             f" `atoll bucket setting {name} public-access-block --remove` lifts it"
         )
     policy = _setting_or_empty(client, name, "policy")
-    parse_json(
-        policy.get("policy", "{}"), f"the policy of {name}"
-    )  # a repeated key must not be dropped silently
+    parse_json(policy.get("policy", "{}"), f"the policy of {name}")  # refuses a repeated key
     statements = statements_of(policy)
     if public not in statements:
         statements.append(public)
