@@ -226,10 +226,10 @@ def test_a_takeover_names_the_files_that_a_drill_has_deleted(docs, tmp_path, mon
         docs.atoll.use_real(spare, 0)
         client.delete(docs.name, "trip/3")
         monkeypatch.setattr("tools.clikit.session.can_ask", lambda: True)
-        asked = []
-        monkeypatch.setattr("click.confirm", lambda question, **_: asked.append(question))
-        assert docs.atoll(*target.add, "--confirm", "--yes").code == 6 and not client.backups()
-        assert f"newest state of 1 file, such as {docs.name}/trip/3" in asked[0]
+        monkeypatch.setattr("click.confirm", lambda question, **_: False)
+        declined = docs.atoll(*target.add, "--confirm")
+        assert declined.code == 6 and not client.backups()
+        assert f"newest state of 1 file, such as {docs.name}/trip/3" in declined.err
         assert (
             docs.atoll(*target.restore, docs.name).code == 0
             and client.get(docs.name, "trip/3").read() == b"3"
