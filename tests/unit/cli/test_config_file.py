@@ -293,6 +293,13 @@ def test_a_variable_that_is_meant_for_the_server_is_refused_by_it_and_by_setup(
         check_files(serve.atoll.home / "atoll.toml", f"{variable}='hush'\n")
 
 
+def test_the_recipient_of_backups_stops_no_server(serve: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`atoll backup add` reads it, and may share the file or the container with the server."""
+    assert serve('encrypt-to = "age1x"\n' + SERVE).code == 0
+    monkeypatch.setenv("ATOLL_ENCRYPT_TO", "age1x")
+    assert serve(SERVE).code == 0
+
+
 def test_variables_of_other_programs_stop_no_server(serve: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     for service in ("ATOLL", "ATOLL_TLS", "ATOLL_ENCRYPTION", "ATOLL_S_3"):
         monkeypatch.setenv(f"{service}_SERVICE_HOST", "127.0.0.1")

@@ -22,8 +22,8 @@ _NOT_A_NAME = {
     r"\*|^\$": "has a * or a variable, which only a shell expands; write the names out",
 }
 """What a part of a path looks like if it was not meant as the name of a directory, and the advice."""
-_PROTECTIONS = (r"(?i)encrypt|master.?key", r"(?i)(\b|_)(tls|ssl)(.?(ce?rt|key|enable)|$)")
-"""They match the names of settings for encryption at rest, and for TLS."""
+_PROTECTIONS = (r"(?i)encrypt(?![-_]to\b)|master.?key", r"(?i)(\b|_)(tls|ssl)(.?(ce?rt|key|enable)|$)")
+"""They match the names of settings for encryption at rest, and for TLS. `encrypt-to` is for backups."""
 _MASTER_KEY = "ATOLL_ENCRYPTION_KEY"
 _OFF = ("0", "false", "no", "off")
 _SERVICE_LINK = r"\w+_(SERVICE_(HOST|PORT\w*)|PORT_\d+_\w+)=.*|\w+_PORT=\w+://.*"
