@@ -90,13 +90,13 @@ def test_both_folders_change_while_the_peer_of_their_move_dies(tmp_path, when):
 
 @pytest.mark.slow
 def test_a_broken_law_is_found_and_its_story_shrunk(model, monkeypatch):
-    """Goal: the negative control. Here `atoll rm` keeps silent about the links that remain."""
-    monkeypatch.setattr(Audience, "tell_remaining", lambda *_, **__: None)
+    """Goal: the negative control. Here commands keep silent about who will see the files that they store."""
+    monkeypatch.setattr(Audience, "stores", lambda *_, **__: None)
     with pytest.raises(AssertionError, match="openness") as failure:
         for seed in range(50):
             model.explore(seed, ["links"])
     story = str(failure.value).rpartition("\n\n")[2].splitlines()
-    assert len(story) <= 5 and story[-1].startswith("rm ")
+    assert len(story) <= 5 and story[-1].startswith(("put ", "copy ", "move", "sync "))
 
 
 @pytest.mark.soak

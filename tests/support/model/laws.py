@@ -7,12 +7,22 @@ from contextlib import suppress
 
 from tests.support.model import sight
 from tests.support.model.cluster import CLIENT_KEY
-from tests.support.model.reference import Bucket, Content, Share, Version
+from tests.support.model.reference import (
+    MARKER,
+    Bucket,
+    Sender,
+    Share,
+    Version,
+    covers,
+    is_folder,
+    new_id,
+)
 from tests.support.model.run import Moment, NotNow, Run, judge
 from tests.support.model.steps.backup import back_up
 from tests.support.model.steps.buckets import empty_bucket
 from tests.support.model.steps.halfway import finish
 from tests.support.model.steps.objects import end_upload
+from tests.support.model.steps.sharing import share_rows
 from tests.support.waiting import wait_until
 
 
@@ -24,6 +34,7 @@ def after_step(run: Run, number: int) -> None:
         run.cluster.run_worker("upkeep")
         run.ref.apply_lifecycle()
     _check_buckets(run)
+    _check_shares(run)
     for bucket in run.ref.buckets.values():
         run.keys_used.update(bucket.keys)
         run.ever_encrypted.update([bucket.id] if bucket.encrypted else [])
@@ -32,7 +43,7 @@ def after_step(run: Run, number: int) -> None:
     sight.check(run, [sight.WAYS[number % len(sight.WAYS)]])
     run.history.append(run.moment())
     run.states.append(run.history[-1].state)
-    run.safe &= run.ref.contents() - {Content(0)}  # empty files cannot be told apart
+    run.safe &= run.ref.contents() - {MARKER}  # empty files cannot be told apart
     run.safe_current &= run.safe & run.ref.current_contents()
 
 
@@ -87,36 +98,96 @@ def _check_content(run: Run, bucket: Bucket, key: str, version: Version) -> None
 
 
 def _check_openness(run: Run, bucket: Bucket) -> None:
-    """What the page marks as shared and public."""
-    ref = run.ref
     if bucket.policy == "public" and not bucket.blocks_public:
         assert run.as_clerk(bucket, "GET", "")["public"], f"openness: {bucket.name} is not shown as public"
-    lasting = [one for one in ref.shares if one.bucket == bucket.id and ref.lasts(one)]
-    if not lasting:
-        return
-    rows = {}
-    for name in [name for name, one in ref.buckets.items() if one.tenant == bucket.tenant]:
-        answer = run.api(ref.clerks[bucket.tenant], "GET", "/v1/shares", bucket=name, people="true")
-        rows |= {row["id"]: row for row in answer.json["shares"]}
-    for share in lasting:
-        assert share.id in rows, f"openness: the owners of {bucket.name} are not shown {share}"
-        _check_share(run, bucket, share, rows[share.id])
 
 
-def _check_share(run: Run, bucket: Bucket, share: Share, row: dict) -> None:
-    place, has_ended = (
-        (run.ref.buckets[row["bucket"]].id, row.get("key", row.get("prefix"))),
-        "files_gone" in row,
-    )
-    if place in share.undecided and not share.ended:
-        (share.bucket, share.name), share.ended = place, has_ended
-    elif share.ended and not has_ended:
-        files = {(key, one.content) for key, one in bucket.objects(share.name).items()}
-        assert files and files <= share.files, f"sight: {share} works again, for other files: {files}"
+def _check_shares(run: Run) -> None:
+    """The list of links and shares counts as their use, so it comes before the versions are compared."""
+    ref = run.ref
+    shares = [one for one in ref.shares if ref.bucket_of(one) and not one.revoked]
+    rows = share_rows(run) if shares else {}
+    for share in shares:
+        row = rows.get(share.id)
+        assert row or not ref.lasts(share), f"openness: the bucket's owners are not shown {share}"
+        if row and share.undecided and not share.ended:
+            _decide(run, share, row)
+        elif share.name and not share.undecided:
+            _settle(run, share, row)
+        assert not ref.lasts(share) or _shown(run, row) == (share.bucket, share.name, share.ended), (
+            f"openness: {share} is shown as {row}"
+        )
+
+
+def _shown(run: Run, row: dict) -> tuple[int, str, bool]:
+    return run.ref.buckets[row["bucket"]].id, row.get("key", row.get("prefix")), "files_gone" in row
+
+
+def _decide(run: Run, share: Share, row: dict) -> None:
+    """After a move that was done in part, take over where a link is."""
+    bucket_id, name, has_ended = _shown(run, row)
+    assert (bucket_id, name) in share.undecided, f"sight: {share} leads to {row}"
+    has_followed = (bucket_id, name) != (share.bucket, share.name)
+    share.bucket, share.name, share.ended = bucket_id, name, has_ended
+    bucket = run.ref.bucket_of(share)
+    if has_followed:
+        share.file, share.files, share.undecided = 0, set(), []
+        _settle(run, share, row)
+    elif has_ended:
+        share.undecided = []
+        _adopt_marker(run, bucket, name)
+    else:
+        may_look = run.ref.allows(Sender(share.maker), "read", bucket, name)
+        assert bucket.objects(name) or not may_look, f"sight: {share} outlasts its files"
+        _adopt_marker(run, bucket, name)
+        if bucket.current(name):
+            _tie(bucket, share)
+
+
+def _settle(run: Run, share: Share, row: dict | None) -> None:
+    """A link belongs to its file, or to its folder's marker."""
+    ref, bucket, name = run.ref, run.ref.bucket_of(share), share.name
+    if not share.file and not share.ended:
+        if is_folder(name) and not bucket.current(name) and bucket.has_files(name):
+            bucket.add(name, Version(MARKER, ref.day, implied=True))
+        if bucket.current(name):
+            _tie(bucket, share)
+    holder = bucket.current(name)
+    if not (holder and share.file and holder.file == share.file):
+        share.ended = True
+    elif not is_folder(name):
         share.ended = False
-    assert (place, has_ended) == ((share.bucket, share.name), share.ended), (
-        f"openness: {share} is shown as {row}"
-    )
+    elif share.ended:
+        if row and "files_gone" not in row:
+            files = {(key, one.content) for key, one in bucket.objects(name).items()}
+            assert bucket.has_files(name) and files <= share.files, (
+                f"sight: {share} works again, for other files: {files}"
+            )
+            share.ended = False
+    elif bucket.may_be_empty(name):
+        if ref.lasts(share) and not bucket.has_files(name):
+            ref.delete(bucket, name)
+        else:
+            _adopt_marker(run, bucket, name)
+        share.ended = not bucket.current(name)
+    if not share.ended:
+        share.files |= {(key, one.content) for key, one in bucket.versions() if covers(name, key)}
+
+
+def _tie(bucket: Bucket, share: Share) -> None:
+    holder = bucket.current(share.name)
+    share.file = holder.file = holder.file or new_id()
+
+
+def _adopt_marker(run: Run, bucket: Bucket, name: str) -> None:
+    """If the link was used, a folder with files has got an implied marker, and one without has lost it."""
+    if not is_folder(name):
+        return
+    is_listed = any(one.content for one in run.listed(bucket).get(name, [])[-1:])
+    if is_listed and not bucket.current(name) and bucket.has_files(name):
+        bucket.add(name, Version(MARKER, run.ref.day, implied=True))
+    elif not is_listed and bucket.current(name) and bucket.may_be_empty(name):
+        run.ref.delete(bucket, name)
 
 
 def _check_listings(run: Run, bucket: Bucket) -> None:

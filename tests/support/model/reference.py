@@ -38,6 +38,10 @@ class Content(NamedTuple):
         return f"label{self.size}x"
 
 
+MARKER = Content(0)
+"""Of a folder."""
+
+
 @dataclass(eq=False)
 class Version:
     content: Content | None
@@ -54,6 +58,14 @@ class Version:
     """The day on which it came from a backup."""
     returned: int = 0
     """The day on which a removal made it current, under a rule that expires it."""
+    file: int = 0
+    """The number of its file or folder, once that is shared. Only an overwrite or a restore passes it on."""
+    implied: bool | None = False
+    """Whether it is a marker that sharing has stored. None if a command brought it, and it may be either."""
+
+    @property
+    def marks_shared_folder(self) -> bool:
+        return self.content == MARKER and bool(self.file)
 
 
 @dataclass(eq=False)
@@ -84,15 +96,23 @@ class Bucket:
             key: self.current(key) for key in sorted(self.keys) if covers(name, key) and self.current(key)
         }
 
+    def has_files(self, folder: str) -> bool:
+        return any(not one.implied for one in self.objects(folder).values())
+
+    def may_be_empty(self, folder: str) -> bool:
+        return all(one.implied is not False for one in self.objects(folder).values())
+
     def versions(self) -> list[tuple[str, Version]]:
         return [(key, one) for key in sorted(self.keys) for one in self.keys[key] if one.content]
 
     def add(self, key: str, version: Version, *, keeps_null: bool = False) -> None:
         versions = self.keys.setdefault(key, [])
+        if version.content and self.current(key):
+            version.file = self.current(key).file or version.file
         if self.versioning == "off" or (self.versioning == "suspended" and not keeps_null):
             version.id = "null"
             versions[:] = [one for one in versions if one.id != "null"]
-        if version.content and self.lock == "default":
+        if version.content and self.lock == "default" and not version.implied:
             version.retained_until = version.day + LOCK_DAYS
         if version.content or self.versioning != "off":
             versions.append(version)
@@ -147,8 +167,10 @@ class Share:
     until: int | None = None
     revoked: bool = False
     ended: bool = False
+    file: int = 0
+    """The `Version.file` to which it belongs; 0 while it is new at its name, or if it is of a whole bucket."""
     files: set[tuple[str, Content]] = field(default_factory=set)
-    """What its name held, old versions too, when it ended. Nothing else may revive it."""
+    """What its name held, old versions too, until it ended. A folder with anything else must not revive it."""
     undecided: list[tuple[int, str]] = field(default_factory=list)
     """After a move that was done in part: the buckets and names at which it may be. It may also end."""
 
@@ -296,7 +318,10 @@ class Reference:
         target.add(key, Version(version.content, self.day, tagged=version.tagged), keeps_null=keeps_null)
 
     def rename(self, bucket: Bucket, key: str, target: Bucket, to_key: str) -> None:
-        self.copy(bucket.keys[key].pop(), target, to_key, keeps_null=True)
+        old = bucket.keys[key].pop()
+        target.add(
+            to_key, Version(old.content, self.day, tagged=old.tagged, implied=old.implied), keeps_null=True
+        )
         bucket.add(key, Version(None, self.day, renamed=True), keeps_null=True)
 
     def remove(self, bucket: Bucket, key: str, version: Version) -> None:
@@ -317,7 +342,8 @@ class Reference:
                 versions = bucket.keys[key]
                 since = max(versions[-1].day, versions[-1].restored, versions[-1].returned) if versions else 0
                 if bucket.lifecycle == "expire" and bucket.current(key) and since < self.day:
-                    self.delete(bucket, key)
+                    if not versions[-1].marks_shared_folder:
+                        self.delete(bucket, key)
                 elif bucket.lifecycle == "expire" and len(versions) == 1 and versions[0].day < self.day:
                     versions.clear()  # a delete marker that hides nothing
                 if bucket.lifecycle == "expire_old":

@@ -10,6 +10,7 @@ from tests.support.cli.runner import Ran
 from tests.support.cluster.world import Answer
 from tests.support.model.cluster import GatewayCluster
 from tests.support.model.reference import (
+    MARKER,
     OPERATORS,
     Bucket,
     Content,
@@ -188,11 +189,25 @@ class Run:
                     assert is_as_locked, f"keeping: the lock of {key} became weaker"
                 else:
                     added.append((key, version))
+            self._pass_on_files(bucket, key)
             if bucket.versioning == "suspended" and any(one.id == "null" for one in bucket.keys[key]):
                 known.pop(("null", None), None)  # a write replaces the null delete marker
             is_replaced = bucket.versioning == "off" and bucket.keys[key]
             assert not known or is_replaced, f"keeping: {bucket.name}/{key} lost {list(known)}"
         return added
+
+    def _pass_on_files(self, bucket: Bucket, key: str) -> None:
+        """No listing shows `file` and `implied`. Versions keep them, and an overwrite inherits `file`."""
+        earlier = [one for state in self.states[-1:] for one in state.buckets.values() if one.id == bucket.id]
+        before = earlier[0].keys.get(key, []) if earlier else []
+        known = {(one.id, one.content): one for one in before}
+        file = before[-1].file if before else 0
+        for version in bucket.keys[key]:
+            if same := known.get((version.id, version.content)):
+                version.file, version.implied = same.file, same.implied
+            else:
+                version.file = file = file if version.content else 0
+                version.implied = None if version.content == MARKER else False
 
     def check_audience_is_named(self, ran: Ran, who: Sender, bucket: Bucket, keys) -> None:
         """Openness: a command that stores files says who else will see them."""

@@ -172,6 +172,12 @@ def restore(
         assert version.content in [one.content for one in then.keys.get(origin, [])], (
             f"past: a restore gave {key} {version}"
         )
+        saved = [one for one in then.keys[origin] if one.content == version.content]
+        inherited = (
+            now.current(key).file if now and now.current(key) and version is target.current(key) else 0
+        )
+        if (target.id, key) == (then.id, origin):
+            version.file = inherited or next((one for one in saved if one.id == version.id), saved[-1]).file
         named = ref.tenants["red"] if answer == "--tenant=red" else None
         assert target.tenant in (then.tenant, now and now.tenant, OPERATORS, named), (
             f"sight: another tenant got {key}: {ran}"

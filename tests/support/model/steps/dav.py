@@ -2,12 +2,11 @@
 
 from typing import Literal
 
-from tests.support.model.reference import Bucket, Content, Sender, Version, is_folder
+from tests.support.model.reference import MARKER, Bucket, Sender, Version, is_folder
 from tests.support.model.run import Run, judge, need
 from tests.support.model.steps import step
 from tests.support.model.steps.objects import judge_move, shares_within
-
-MARKER = Content(0)
+from tests.support.model.steps.sharing import share_rows
 
 
 def _parent(name: str) -> str:
@@ -36,7 +35,8 @@ def _saved(run: Run, who: Sender, bucket: Bucket, key: str) -> bool:
     """A device stores a file that it may just have deleted: its shares may work again. Return whether it had tags."""
     shares, was_tagged = run.dav_saves.get((who.credentials, bucket.id, key), ([], False))
     for share in shares:
-        share.files |= {(key, bucket.current(key).content)}
+        if "files_gone" not in share_rows(run).get(share.id, ["files_gone"]):
+            bucket.current(key).file = share.file
     return was_tagged
 
 
@@ -52,10 +52,14 @@ def _remove(run: Run, who: Sender, bucket: Bucket, name: str) -> None:
 
 
 def _keep_parent(run: Run, who: Sender, bucket: Bucket, name: str) -> None:
-    if _has_parent(bucket, name) or not run.ref.allows(who, "write", bucket, folder := _parent(name)):
+    folder = _parent(name)
+    if not (folder and bucket.may_be_empty(folder) and run.ref.allows(who, "write", bucket, folder)):
         return
-    if not run.ref.has_quota(bucket) or any(one.content for one in run.listed(bucket).get(folder, [])[-1:]):
-        bucket.add(folder, Version(MARKER, run.ref.day))
+    if run.ref.has_quota(bucket) or bucket.has_files(folder):  # it may lack room, or need no marker
+        stored, old = run.listed(bucket).get(folder, [])[-1:], bucket.current(folder)
+        if not (stored and stored[0].content) or (old and old.id == stored[0].id != "null"):
+            return
+    bucket.add(folder, Version(MARKER, run.ref.day))
 
 
 @step(webdav=6)

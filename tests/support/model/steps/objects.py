@@ -269,20 +269,17 @@ def judge_move(run: Run, ran, who: Sender, source, destination, how: str, shares
         ):
             share.undecided += [(share.bucket, share.name), *([place] if follows else [])]
         elif follows and how != "keeping":
-            share.bucket, share.name = place
+            (share.bucket, share.name), share.file, share.files = place, 0, set()
         else:
             share.ended = True
     return moved
 
 
 def shares_within(run: Run, bucket: Bucket, name: str) -> list[Share]:
-    """The shares that follow or end with a name. Notes the files with which each may work again."""
-    shares = [
+    """The shares that follow or end with a name."""
+    return [
         one for one in run.ref.shares if one.bucket == bucket.id and covers(name, one.name) and not one.ended
     ]
-    for share in shares:
-        share.files = {(key, one.content) for key, one in bucket.versions() if covers(share.name, key)}
-    return shares
 
 
 def _delete_in_bulk(run: Run, bucket: Bucket, keys, who: Sender, way: str) -> None:
@@ -317,7 +314,6 @@ def delete(run: Run, bucket: Bucket, name: str, who: Sender, way: Literal["api",
 def rm(run: Run, bucket: Bucket, name: str, who: Sender):
     ref, keys = run.ref, need(bucket.objects(name))
     need(is_folder(name) or bucket.policy != "deny_read")
-    emptied = [one for one in ref.open_shares(bucket) if covers(name, one.name) and bucket.objects(one.name)]
     ran = run.cli(who, "rm", "-y", *_recursive(name), f"{bucket.name}/{name}")
     allowed = [
         key
@@ -326,9 +322,7 @@ def rm(run: Run, bucket: Bucket, name: str, who: Sender):
     ]
     for key in allowed:
         ref.delete(bucket, key)
-    if judge(ran, len(allowed) == len(keys)) and ref.owns(who, bucket):
-        for share in emptied:
-            assert share.called in ran.out + ran.err, f"openness: no word that {share} remains: {ran}"
+    judge(ran, len(allowed) == len(keys))
 
 
 @step(shares=2, links=2)
@@ -362,14 +356,9 @@ def undelete(run: Run, bucket: Bucket, key: str, who: Sender):
     need(version.content and not bucket.current(key) and not is_folder(key))
     allowed = ref.allows(who, "read_old", bucket, key) and ref.allows(who, "write", bucket, key)
     ran = run.cli(who, "restore", "-y", f"{bucket.name}/{key}")
-    may_uncover = any(one.ended and covers(one.name, key) for one in ref.shares) and ref.allows(
-        who, "purge", bucket, key
-    )
-    if may_uncover and len(run.listed(bucket)[key]) == versions.index(version) + 1 and judge(ran):
-        while versions[-1] is not version:
-            ref.remove(bucket, key, versions[-1])
-    elif judge(ran, run.may_store(allowed, bucket)):
+    if judge(ran, run.may_store(allowed, bucket)):
         ref.copy(version, bucket, key)
+        bucket.current(key).file = version.file
 
 
 @step(versions=3, quotas=1, rewinds=3)
@@ -420,6 +409,9 @@ def rewind_to(run: Run, bucket: Bucket, folder: str, who: Sender, then: Moment) 
             assert version.content in {None, *readable} and not version.public, (
                 f"sight: a rewind exposed {version}"
             )
+            if one is bucket and (old := past[0].current(key)) and old.content == version.content:
+                sources = [same.file for same in bucket.keys[key] if same.id == old.id]
+                version.file = version.file or max(sources, default=0)
     lost = to_keep - ref.current_contents()
     assert not lost or was_removed, f"halfway: a rewind removed {lost}, which it was to keep: {ran}"
     if succeeded(ran) and not was_removed:
@@ -427,6 +419,9 @@ def rewind_to(run: Run, bucket: Bucket, folder: str, who: Sender, then: Moment) 
             {key: version.content for key, version in one.objects(folder).items()}
             for one in (bucket, past[0])
         )
+        for key in now.keys() ^ then.keys():
+            if key in now and bucket.current(key).marks_shared_folder:
+                del now[key]  # a rewind leaves it
         assert now == then, f"success: a rewind gave {now}, not {then}: {ran}"
 
 

@@ -3,11 +3,20 @@
 from typing import Literal
 from urllib.parse import urlsplit
 
-from tests.support.model.reference import Bucket, Content, Sender, Share, Version, is_folder
+from tests.support.model.reference import MARKER, Bucket, Sender, Share, Version, is_folder
 from tests.support.model.run import GUEST, Run, judge, need
 from tests.support.model.steps import step
 
 Which = Literal["first", "last"]
+
+
+def share_rows(run: Run) -> dict[str, dict]:
+    """The links and shares that the owners of the buckets are shown, by id."""
+    rows = {}
+    for name, bucket in run.ref.buckets.items():
+        answer = run.api(run.ref.clerks[bucket.tenant], "GET", "/v1/shares", bucket=name, people="true")
+        rows |= {row["id"]: row for row in answer.json["shares"]}
+    return rows
 
 
 def _create(
@@ -17,6 +26,13 @@ def _create(
     if not is_folder(name):
         version = need(bucket.current(name))
         possible = possible and ref.allows(who, "read", bucket, name) and not version.content.needs_key
+    if is_folder(name) and (marker := bucket.current(name)):
+        need(marker.implied is not None or ("receive" not in fields and len(bucket.objects(name)) > 1))
+    is_missing = bool(name) and not bucket.has_files(name)
+    creates = run.may_store(ref.allows(who, "write", bucket, name), bucket)
+    if is_missing and possible:
+        need(creates is not None)
+        possible = creates
     answer = run.api(
         who,
         "POST",
@@ -27,6 +43,9 @@ def _create(
         return None
     if known := next((one for one in ref.shares if one.id == answer.json["id"]), None):
         return known
+    marker = bucket.current(name)
+    if is_missing or ("receive" in fields and (not marker or marker.implied)):
+        bucket.add(name, Version(MARKER, ref.day))
     ref.shares.append(
         Share(answer.json["id"], who.user, bucket.id, name, path=urlsplit(answer.json["url"]).path)
     )
@@ -66,8 +85,6 @@ def link_that_receives(run: Run, bucket: Bucket, folder: Literal["apple/", "berr
     possible = run.ref.allows(who, "write", bucket, folder)
     if made := _create(run, bucket, folder, who, {"receive": 10**6, "forever": True}, possible=possible):
         made.receives = True
-        for key, version in run.adopt(bucket, folder):
-            assert (key, version.content) == (folder, Content(0)), f"success: a link has stored {key}"
 
 
 @step(links=2)
