@@ -90,10 +90,17 @@ def check_policy(text: str, *, session: bool = False, new: bool = True) -> None:
     for stmt in statements:
         with locator.at(stmt.number, "Action"):
             stmt.statement.check_obeyed()
-    for stmt, lack in _idle_parts(statements):
-        if stmt.statement.effect == DENY:  # its author would count on a protection that is not there
-            with locator.at(stmt.number, "Resource"):
-                raise malformed(f"this statement {lack}")
+    # The author of such a Deny or exclusion would count on a protection that is not there.
+    idle = [(stmt, lack) for stmt, lack in _idle_parts(statements) if stmt.statement.effect == DENY]
+    idle += [
+        (stmt, lack)
+        for stmt in statements
+        if stmt.statement.other_resources
+        for lack in _typo_warnings(stmt.statement)
+    ]
+    for stmt, lack in idle:
+        with locator.at(stmt.number, "Resource"):
+            raise malformed(f"this statement {lack}")
     if not session:
         account_denials(text, "name", strict=True)
 

@@ -122,3 +122,10 @@ def test_a_deny_that_versions_escape_gets_one() -> None:
     assert "does not cover s3:DeleteObjectVersion" in warning("Deny DeleteObject box/*")
     assert "does not cover s3:ListBucketVersions" in warning("Deny ListBucket box")
     assert not warning("Deny GetObject,DeleteObject* box/*", "Deny getobjectversion box/*")
+
+
+def test_an_allow_whose_exclusion_is_mistyped_is_refused() -> None:
+    statement = {"Effect": "Allow", "Action": "s3:GetObject", "NotResource": "arn:aws:s3:::Plain/secret/*"}
+    with pytest.raises(PolicyError, match="no bucket can have such a name"):
+        check_policy(json.dumps({"Statement": statement}))
+    check_policy(json.dumps({"Statement": statement}).replace("Plain", "plain"))
