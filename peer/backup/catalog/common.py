@@ -44,6 +44,7 @@ LEFT_OUT: Final = {
     40: "running moves",
     41: "ended moves",
     42: "WebDAV locks",
+    50: "former members of this cluster",
 }
 """The spaces that are not backed up. A test fails if a space is neither here nor in `areas.BACKED_UP_SPACES`."""
 

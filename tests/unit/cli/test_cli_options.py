@@ -94,6 +94,7 @@ UNSEEN = (
     r"backup restore.* --undelete$",  # needs a backup: test_backup_undelete.py
     r"backup (ls|get).* --output",  # need a backup: test_backup_reading.py
     r"backup check --from.* --output",  # needs a backup: test_backup_inventory.py
+    r"mv .* --(yes|no-input)",  # need a backup: test_cli_move_folder.py
     r"setup.* --(yes|no-input)",  # need systemd: test_setup.py
     r"sim ring --space --seed",  # draws nothing, but was released as accepted
     r"sim registers .* joiners_vote --messages",  # only one peer runs, so there are none
