@@ -40,7 +40,7 @@ _IMPLIED_MARKER: Final = ObjectPut(
 )
 
 
-def holder_of(link: Link) -> bytes:
+def id_key_of(link: Link) -> bytes:
     """The key of the object that has the link's id; b"" if the link needs none."""
     if link.is_prefix:
         return link.key[: link.key.rfind(b"/") + 1]
@@ -55,7 +55,7 @@ class ShareIds:
         self._replica = replica
 
     def applies_to(self, link: Link) -> bool:
-        return self._replica.epoch.format_level >= SHARE_IDS_LEVEL and bool(holder_of(link))
+        return self._replica.epoch.format_level >= SHARE_IDS_LEVEL and bool(id_key_of(link))
 
     async def checked(self, link: Link) -> Link:
         """Return the link as GUEST-8 wants it: unchanged, ended, revived, or with an id. No move may be announced."""
@@ -66,7 +66,7 @@ class ShareIds:
                 return await self.identified(link)
             return link
         with as_system():
-            head = await self._holder(link)  # first, because this refreshes the bucket's record
+            head = await self._head_of(link)  # first, because this refreshes the bucket's record
             if not await self._can_check(link):
                 return link
             if head is None or head.share_id != link.share_id:
@@ -74,7 +74,7 @@ class ShareIds:
             if head.is_implied and not await self.has_files(link):
                 if not link.lost_files:  # otherwise the folder is just being restored
                     with suppress(AtollError):  # the link ends even if the marker stays
-                        await self._objects.delete(link.bucket, holder_of(link), Conditions(judged=head))
+                        await self._objects.delete(link.bucket, id_key_of(link), Conditions(judged=head))
                 return self._ended(link, None)
             if link.moving is None or (link.is_prefix and await self._was_reused(link, link.moving, head)):
                 return link
@@ -85,7 +85,7 @@ class ShareIds:
         with as_system():
             if not await self._can_check(link, fresh=True):
                 return link
-            head, key = await self._holder(link), holder_of(link)
+            head, key = await self._head_of(link), id_key_of(link)
             if head is not None and head.share_id:
                 return updated(link, {SHARE_ID: head.share_id})
             if link.is_prefix and (head is None or head.is_marker) and await self.has_files(link):
@@ -103,7 +103,7 @@ class ShareIds:
             return True
         if link.is_prefix:
             with as_system():
-                head = await self._holder(link)
+                head = await self._head_of(link)
         return head is not None and head.share_id == link.share_id
 
     async def has_files(self, link: Link) -> bool:
@@ -137,11 +137,11 @@ class ShareIds:
         is_open = bucket.id == link.bucket_id and not bucket.is_closed
         return is_open or (not fresh and await self._can_check(link, fresh=True))
 
-    async def _holder(self, link: Link) -> Head | None:
-        """The object or delete marker at `holder_of`."""
+    async def _head_of(self, link: Link) -> Head | None:
+        """The object or delete marker at `id_key_of`."""
         try:
             found = await self._objects.find(
-                link.bucket, holder_of(link), inline=False, version=link.version or None
+                link.bucket, id_key_of(link), inline=False, version=link.version or None
             )
         except NotFound as error:
             return error.head if isinstance(error, DeleteMarker) else None
@@ -151,7 +151,7 @@ class ShareIds:
         after: bytes | None = b""
         while after is not None:
             page = await list_objects(
-                self._objects, self._replica, link.bucket, prefix=holder_of(link), delimiter=b"", after=after, limit=8
+                self._objects, self._replica, link.bucket, prefix=id_key_of(link), delimiter=b"", after=after, limit=8
             )  # fmt: skip
             if not all(head.is_implied for _, head in page.objects):
                 return True
@@ -173,4 +173,4 @@ class ShareIds:
             return link
         now_us = self._replica.env.wall_us()
         since_us = now_us if successor is None else successor.modified_us - 1
-        return link.noting(Moving(since_us, holder_of(link))).ended(now_us)
+        return link.noting(Moving(since_us, id_key_of(link))).ended(now_us)

@@ -12,7 +12,7 @@ from peer.access.actions import Action
 from peer.access.facts import Params
 from peer.access.following import Follower, all_settled, map_links
 from peer.access.gate import Visibility, separate_permits
-from peer.access.share_ids import holder_of
+from peer.access.share_ids import id_key_of
 from peer.accounts.intake import Intake
 from peer.accounts.links import ID_CHARACTERS, LinkTarget, id_text
 from peer.accounts.policies import is_within, narrowing, need_within
@@ -122,21 +122,18 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
 async def _tied_to_files(call: Call, link: Link) -> Link:
     """Give a new link the id of its files (GUEST-8). A folder that is missing, or is to receive files, is first created in
     the sender's name, so that it lasts while it is empty."""
-    ids, folder = call.context.gate.share_ids, holder_of(link)
-    if (
-        link.is_prefix
-        and folder
-        and (link.receives or (ids.applies_to(link) and not await ids.has_files(link)))
-    ):
+    ids, key = call.context.gate.share_ids, id_key_of(link)
+    is_folder = link.is_prefix and bool(key)
+    if is_folder and (link.receives or (ids.applies_to(link) and not await ids.has_files(link))):
         with suppress(Conflict, Denied, Full), separate_permits():
-            permit = await call.need(Action.PutObject, link.bucket, folder)
+            permit = await call.need(Action.PutObject, link.bucket, key)
             put = ObjectPut(Attributes(DEFAULT_TYPE), 0, Conditions(if_none_match=frozenset("*")))
-            await permit.objects.write(link.bucket, folder, EmptyBody(), put)
+            await permit.objects.write(link.bucket, key, EmptyBody(), put)
     link = await following.settled(link_context(call), link)
     if link.lost_files:
         await call.context.accounts.links.revoke(link.user, id_text(link))
         raise NotFound(
-            f"bucket {link.bucket!r} has no {text_of(folder)[:80]!r}; store a file there before you share it",
+            f"bucket {link.bucket!r} has no {text_of(key)[:80]!r}; store a file there before you share it",
             code="NoSuchKey",
         )
     return link
