@@ -11,7 +11,7 @@ from contextlib import ExitStack, closing
 from datetime import UTC, datetime, timedelta
 from itertools import islice
 from tempfile import TemporaryFile
-from typing import IO, Any
+from typing import IO, Any, NamedTuple
 
 from tools.clikit.differences import merged
 from tools.clikit.parallel import Tally, run_parallel
@@ -26,6 +26,14 @@ from tools.importing.report import Report
 DRY_RUN_KEYS = 1000
 MAX_CLOCK_SKEW = timedelta(minutes=15)
 """S3 refuses the requests of a client whose clock is further off."""
+
+
+class _Seen(NamedTuple):
+    """What a pass has seen of a key. `stamp` and `etag` are those of its current version at the source."""
+
+    stamp: str
+    etag: str
+    was_at_target: bool
 
 
 class _CopiedKeys:
@@ -124,7 +132,7 @@ class BucketSync:
         # What was stored behind the listing's cursor can be older than what the listing has found later.
         listed = histories(source.place, source.bucket, self._prefix, versions=versions)
         for _, (at_source, seen) in merged(listed, _read_seen(self._seen)):
-            if at_source and (seen is None or seen[0] != _stamp(at_source[-1])):
+            if at_source and (seen is None or seen.stamp != _stamp(at_source[-1])):
                 self._miss(at_source, copied_until(self._context.checkpoints, source.bucket, at_source[-1]))
         return name, Checkpoint.of(self._newest, self._missed, versions=versions).text
 
@@ -180,7 +188,7 @@ class BucketSync:
                 merged(source, target if context.exists else ()), _read_seen(self._seen)
             ):
                 at_source, at_target = (side or [] for side in both or ([], []))
-                _, last_etag, was_at_target = last or ("", None, False)
+                last_etag, was_at_target = (last.etag, last.was_at_target) if last else (None, False)
                 if (copied := self._copied.etag(key)) is not None:
                     last_etag, was_at_target = copied, True
                 if at_source:
@@ -188,8 +196,8 @@ class BucketSync:
                     if key != self._prefix:  # a key that is imported by its name needs no checkpoint
                         self._newest = max(self._newest, *(version.modified for version in at_source))
                     copy_deleted = was_at_target and not at_target and at_source[-1].etag == last_etag
-                    row = [key, _stamp(at_source[-1]), at_source[-1].etag, bool(at_target) or copy_deleted]
-                    seen.write(json.dumps(row) + "\n")
+                    row = _Seen(_stamp(at_source[-1]), at_source[-1].etag, bool(at_target) or copy_deleted)
+                    seen.write(json.dumps([key, *row]) + "\n")
                     matches = len(at_source) == len(at_target) and all(
                         map(looks_copied, at_source, at_target)
                     )
@@ -256,10 +264,10 @@ def _stamp(version: Version) -> str:
     return f"{version.modified.timestamp()} {version.etag} {version.id}"
 
 
-def _read_seen(file: IO[str] | None) -> Iterator[tuple[str, tuple[str, str, bool]]]:
-    """Yield (key, (`_stamp` and ETag at the source, whether it was seen at the target)) from the last pass's file."""
+def _read_seen(file: IO[str] | None) -> Iterator[tuple[str, _Seen]]:
+    """Yield the keys of the last pass's file."""
     if file is not None:
         file.seek(0)
         for line in file:
-            key, stamp, etag, was_at_target = json.loads(line)
-            yield key, (stamp, etag, was_at_target)
+            key, *row = json.loads(line)
+            yield key, _Seen(*row)
