@@ -130,7 +130,7 @@ def test_the_root_key_cannot_destroy_what_was_backed_up(target: Target, brisk: b
 
     with site(tmp_path / "new", brisk=brisk) as new:
         assert "not restored: empty, odd, photos, sealed" in succeed(new, *target.restore, "--dry-run")
-        succeed(new, *target.restore, "--at", good.isoformat())
+        succeed(new, *target.restore, "--at", good.isoformat(), "--yes")
         # The attacker's deletions of access look like revocations, so the operator gives that access again.
         with new.client() as client:
             assert not client.access_keys(everybody=True) and not client.bucket("photos").public
