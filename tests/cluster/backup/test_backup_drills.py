@@ -134,6 +134,9 @@ def test_the_root_key_cannot_destroy_what_was_backed_up(target: Target, brisk: b
         # The attacker's deletions of access look like revocations, so the operator gives that access again.
         with new.client() as client:
             assert not client.access_keys(everybody=True) and not client.bucket("photos").public
+            for name in ("ann", "bob"):
+                assert client.user(name).state == "disabled"
+                client.change_user(name, state="active")
             client.give_access_key(*known.ann, user="ann", label="laptop")
             client.give_access_key(*known.reader, user="ann", grants=[Grant("photos", "2026/", read=True)])
         s3_of(new, known.ann).put_bucket_policy(Bucket="photos", Policy=policy)

@@ -75,6 +75,8 @@ class Run:
         """The states to which a rewind can go."""
         self.backed_up: list[Moment] = []
         """The times that the backup has called complete."""
+        self.last_pause = -1
+        """Where in `states` a step last disabled a tenant for a moment."""
         self.states: list[Reference] = []
         """After each step, also those that were rolled back."""
         self.safe: set[Content] = set()

@@ -9,6 +9,7 @@ import msgspec
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from peer.access.policy import MAX_BYTES
 from peer.backup.leader.coverage import ALL_BUCKETS, Coverage
 from peer.backup.leader.events import Round
 from peer.backup.options import DEFAULT
@@ -17,7 +18,7 @@ from peer.backup.target.folders import Folder
 from peer.backup.target.listings import Listing
 from peer.backup.target.names import LAST_US, Content, Record, Removal, SizeAndHash
 from peer.backup.target.store import Entry
-from tools.restoring.access.grants import narrow_rights
+from tools.restoring.access.grants import narrow_rights, narrow_user, with_denials
 from tools.restoring.reading.history import History
 from tools.restoring.reading.recovering import recovered_key, versions_since
 
@@ -137,11 +138,27 @@ def test_a_recovered_name_is_a_key_of_its_own(name: str, above: str) -> None:
     assert len(names - {key}) == 2 and all(len(name.encode()) <= 1024 for name in names)
 
 
-def test_late_rights_revoke_but_do_not_grant() -> None:
-    def policy(*rules: str) -> dict[str, str]:
-        statements = [dict(zip(("Effect", "Resource"), rule.split(), strict=True)) for rule in rules]
-        return {"policy": json.dumps({"Statement": statements}, separators=(",", ":"))}
+def policy(*rules: str) -> dict[str, str]:
+    statements = [dict(zip(("Effect", "Resource"), rule.split(), strict=True)) for rule in rules]
+    return {"policy": json.dumps({"Statement": statements}, separators=(",", ":"))}
 
+
+def test_later_denials_join_the_earlier_ones_if_both_fit_into_a_policy() -> None:
+    assert with_denials({}, policy("Allow a", "Deny b"))["policy"] == policy("Deny b")["policy"]
+    assert with_denials(policy("Deny a"), policy("Deny b"))["policy"] == policy("Deny a", "Deny b")["policy"]
+    then, last = (policy("Deny " + name * (MAX_BYTES // 2)) for name in "ab")
+    assert with_denials(then, last)["policy"] == last["policy"]
+
+
+def test_a_sign_in_through_a_provider_cannot_undo_what_a_restore_withholds() -> None:
+    user = {"state": "active", "role": "viewer", "tenant": "a", "more": None}
+    unmapped = user | {"state": "disabled", "more": {"unmapped": True}}
+    assert narrow_user(unmapped, {}) == user | {"state": "disabled"}
+    lowered = user | {"role": "user", "more": {"overruled": [None, "viewer", []]}}
+    assert narrow_user(user, lowered) == lowered
+
+
+def test_late_rights_revoke_but_do_not_grant() -> None:
     before = policy("Allow a", "Allow b", "Deny c")
     assert narrow_rights(before, before) == before and narrow_rights(before, {}) == {}
     assert narrow_rights(before, policy("Allow a", "Allow d", "Deny c", "Deny e")) == policy(

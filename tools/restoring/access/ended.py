@@ -1,4 +1,4 @@
-"""Keeps a restore to an earlier time from reviving the access keys, links and public access that were ended later.
+"""Keeps a restore to an earlier time from reviving the users, access keys, links and public access that were ended later.
 
 An attacker's deletions look like revocations, so those are left out as well. A key or link is cheap to make again, whereas
 a stolen one that works again goes unnoticed.
@@ -14,12 +14,15 @@ from tools.restoring.access.grants import (
     DISABLED,
     KEY_PREFIX,
     LINK_PREFIX,
+    TENANT_PREFIX,
     USER_PREFIX,
     Fields,
     last_settings_if_changed,
     narrow_rights,
+    narrow_user,
     row_name,
     rows_at,
+    with_denials,
 )
 from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
@@ -36,10 +39,14 @@ def withhold_ended(plan: RestorePlan) -> list[str]:
     """Remove from the plan what has ended since the restored time, and return its names."""
     names = [name for part in plan.parts for name in _withhold_rights(plan, part)]
     if plan.is_full_restore and plan.at_us is not None:
-        for prefix in (USER_PREFIX, KEY_PREFIX, LINK_PREFIX):
+        for prefix, withhold in (
+            (USER_PREFIX, _narrow_user),
+            (TENANT_PREFIX, _keep_tenant_disabled),
+            (KEY_PREFIX, _withhold_rows),
+            (LINK_PREFIX, _withhold_rows),
+        ):
             for history in plan.source.histories(prefix_of(ACCOUNTS, prefix)):
                 if last_change_us(history) > plan.at_us:
-                    withhold = _keep_disabled if prefix == USER_PREFIX else _withhold_rows
                     names += withhold(plan, history)
     return names
 
@@ -59,19 +66,33 @@ def _withhold_rights(plan: RestorePlan, part: Part) -> Iterator[str]:
     if part.scope.into or plan.at_us is None or not isinstance(restored, VersionDescription):
         return
     if last := last_settings_if_changed(plan.bucket_states(part.scope.bucket), restored):
-        rights = narrow_rights(last.description.state["rights"], restored.state["rights"])
-        if rights != restored.state["rights"]:
-            part.settings = restored._replace(state=restored.state | {"rights": rights})
+        denying = with_denials(restored.state["rights"], last.description.state["rights"])
+        rights = narrow_rights(last.description.state["rights"], denying)
+        part.settings = restored._replace(state=restored.state | {"rights": rights})
+        if denying != restored.state["rights"]:
+            yield f"the access that later Deny statements of bucket {part.scope.bucket} forbid; they stay in its policy"
+        if rights != denying:
             yield f"the access that the policy or ACL of bucket {part.scope.bucket} gave to others"
 
 
-def _keep_disabled(plan: RestorePlan, history: History) -> Iterator[str]:
-    """Disabling a user ends the user's keys and links without changing their rows."""
+def _narrow_user(plan: RestorePlan, history: History) -> Iterator[str]:
+    """A disabled user's keys and links do not work, but the user's tenant and files come back."""
     last = rows_at(plan.source, history, None)
     for id, user in rows_at(plan.source, history, plan.at_us).items():
-        if user["state"] != DISABLED and last.get(id, {}).get("state") == DISABLED:
-            _override(plan, history, {id: user | {"state": DISABLED}})
-            yield f"all access of user {user['name']}, who stays disabled"
+        narrowed = narrow_user(user, last.get(id, {}))
+        _override(plan, history, {id: narrowed})
+        if narrowed["state"] != user["state"]:
+            yield f"all access of user {user['name']}, who comes back disabled"
+        if narrowed["role"] != user["role"]:
+            yield f"the role {user['role']} of user {user['name']}, who keeps the role {narrowed['role']}"
+
+
+def _keep_tenant_disabled(plan: RestorePlan, history: History) -> Iterator[str]:
+    last = rows_at(plan.source, history, None)
+    for id, tenant in rows_at(plan.source, history, plan.at_us).items():
+        if tenant["state"] != DISABLED and last.get(id, {}).get("state") == DISABLED:
+            _override(plan, history, {id: tenant | {"state": DISABLED}})
+            yield f"all access of tenant {tenant['name']}, which stays disabled"
 
 
 def _withhold_rows(plan: RestorePlan, history: History) -> Iterator[str]:

@@ -27,10 +27,15 @@ from tools.restoring.reading.key_versions import last_change_us
 from tools.restoring.reading.source import Damaged, Source
 
 Fields = dict[str, Any]
-USER_PREFIX, KEY_PREFIX, LINK_PREFIX = b"1/", b"3/key-", b"4/"
-"""The names of users, of access keys, and of links and shares, under ACCOUNTS begin with these."""
+USER_PREFIX, TENANT_PREFIX, KEY_PREFIX, LINK_PREFIX = b"1/", b"2/", b"3/key-", b"4/"
+"""The names of users, of tenants, of access keys, and of links and shares, under ACCOUNTS begin with these."""
 DISABLED = "disabled"
-"""The state of a user whom an operator has disabled."""
+"""The state of a user or tenant that an operator has disabled."""
+_ROLES = ("user", "viewer", "operator")
+"""From the lowest to the highest."""
+_NARROWING = ("policies", "groups", "confined")
+"""With any of these fields, a user may only do what policies allow."""
+_MAX_POLICY_BYTES = 20 << 10
 _ACCOUNT_KINDS = {
     b"1/user": "user",
     b"3/key": "access key",
@@ -156,19 +161,35 @@ def revived_access(plan: RestorePlan) -> Iterator[str]:
         restored = part.settings
         if not isinstance(restored, VersionDescription):
             continue
-        if last := last_settings_if_changed(plan.bucket_states(part.scope.bucket), restored):
-            last_state = last.description.state
-            lacks_denials = _lifts_denials(last_state["rights"], restored.state["rights"])
-            if lacks_denials or restored.state["tenant"] != last_state["tenant"]:
-                yield f"the policy or tenant of bucket {part.scope.bucket}"
+        last = last_settings_if_changed(plan.bucket_states(part.scope.bucket), restored)
+        if last and restored.state["tenant"] != last.description.state["tenant"]:
+            yield f"the tenant of bucket {part.scope.bucket}"
     for history in plan.source.histories(prefix_of(ACCOUNTS)):
         kind = _account_kind(history)
         if kind not in (None, "access key") and last_change_us(history) > plan.at_us:
             then, now = rows_at(plan.source, history, plan.at_us), rows_at(plan.source, history, None)
             for id, row in then.items():
                 last_row = now.get(id, {})
-                if last_row.get("state") != DISABLED and _access_fields(row) != _access_fields(last_row):
+                row = narrow_user(row, last_row) if kind == "user" else row
+                if row.get("state") != DISABLED and _access_fields(row) != _access_fields(last_row):
                     yield f"{kind} {row['name']}"
+
+
+def narrow_user(then: Fields, last: Fields) -> Fields:
+    """Return a user's row without the access that its `last` row has lost. That row is empty if the user was deleted."""
+    more, last_more = dict(then["more"] or {}), last.get("more") or {}
+    # Any other policy or group may allow less, or deny more.
+    limits, last_limits = ([fields.get(name) for name in _NARROWING] for fields in (more, last_more))
+    is_narrowed = any(last_limits) and last_limits != limits
+    if not last or last["state"] == DISABLED or last["tenant"] != then["tenant"] or is_narrowed:
+        if not last_more.get("unmapped"):
+            more.pop("unmapped", None)  # it lets a sign-in through a provider enable the user
+        then = then | {"state": DISABLED}
+    if last and _ROLES.index(last["role"]) < _ROLES.index(then["role"]):
+        if "overruled" in last_more:  # it keeps a provider's rules from giving the role back
+            more["overruled"] = last_more["overruled"]
+        then = then | {"role": last["role"]}
+    return then | {"more": more or None}
 
 
 def last_settings_if_changed(
@@ -197,11 +218,9 @@ def narrow_rights(before: dict[str, str], now: dict[str, str]) -> dict[str, str]
     safe_statements = [] if _lifts_denials(before, now) else _statements(before)
     statements = [rule for rule in _statements(now) if rule["Effect"] == "Deny" or rule in safe_statements]
     if statements != _statements(now):
-        policy = json.loads(rights.pop("policy"))  # if no statement is left, there is no policy
+        del rights["policy"]  # if no statement is left, there is no policy
         if statements:
-            rights["policy"] = json.dumps(
-                policy | {"Statement": statements}, ensure_ascii=False, separators=(",", ":")
-            )
+            rights["policy"] = _policy_with(now, statements)
     safe_acl = None if _lifts_denials(before, now) else before.get("acl")
     if now.get("acl", "private") not in ("private", safe_acl):
         del rights["acl"]
@@ -211,6 +230,27 @@ def narrow_rights(before: dict[str, str], now: dict[str, str]) -> dict[str, str]
     if before.get("ownership") == "BucketOwnerEnforced":  # this setting disables ACLs
         rights["ownership"] = before["ownership"]
     return rights
+
+
+def with_denials(then: dict[str, str], last: dict[str, str]) -> dict[str, str]:
+    """Return the bucket rights `then`, with the Deny statements that the `last` rights have added."""
+    if not _lifts_denials(last, then):
+        return then
+    statements = _statements(then)
+    statements += [rule for rule in _statements(last) if rule["Effect"] == "Deny" and rule not in statements]
+    if (
+        len(_policy_with(last, statements).encode()) > _MAX_POLICY_BYTES
+    ):  # the cluster would refuse the bucket
+        statements = [rule for rule in _statements(last) if rule in statements]
+    # A policy comes with the ids of the users and tenants that it names, and the cluster in which those are valid.
+    ids = json.loads(then.get("principals", "{}")) | json.loads(last.get("principals", "{}"))
+    cluster = {name: text for name, text in last.items() if name == "principals of"}
+    return then | cluster | {"policy": _policy_with(last, statements), "principals": json.dumps(ids)}
+
+
+def _policy_with(rights: dict[str, str], statements: list[Fields]) -> str:
+    policy = json.loads(rights["policy"]) | {"Statement": statements}
+    return json.dumps(policy, ensure_ascii=False, separators=(",", ":"))
 
 
 def _lifts_denials(before: dict[str, str], now: dict[str, str]) -> bool:

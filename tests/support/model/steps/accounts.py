@@ -117,6 +117,7 @@ def temporary_key(run: Run, of: Literal["ann", "ben", "limited"]):
 def pause_tenant(run: Run, tenant: str):
     """Only within this step, because it stops the tenant's clerk, too."""
     run.operate("PATCH", f"/v1/tenants/{tenant}", {"state": "disabled"})
+    run.last_pause = len(run.states)
     run.ref.disabled_tenants = {run.ref.tenants[tenant]}
     sight.check(run, [sight.api_objects, sight.s3_objects])
     run.operate("PATCH", f"/v1/tenants/{tenant}", {"state": "active"})

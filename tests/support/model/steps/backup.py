@@ -34,6 +34,7 @@ def _moment(run: Run, when: When) -> Moment:
 def _need_same_access(run: Run, moment: Moment, *, accounts: bool) -> None:
     """A restore leaves out access that has ended since, if the backup has copied that. The reference cannot know."""
     then = moment.state
+    need(not accounts or run.last_pause < moment.later_states)
     for later in run.states[moment.later_states :]:
         need(not accounts or _credentials(then) <= _credentials(later))
         for bucket in then.buckets.values():
@@ -48,7 +49,8 @@ def _credentials(state: Reference) -> set[object]:
     clerks = [clerk for tenant, clerk in state.clerks.items() if tenant != OPERATORS]
     shares = [one for one in state.shares if state.bucket_of(one) and not (one.revoked or one.ended)]
     keys = {one.credentials for one in (*people, *clerks) if not one.revoked}
-    return keys | {(one.id, one.edit, one.until) for one in shares}
+    users = {(one.user.id, one.user.tenant, one.user.policy, one.user.group) for one in people}
+    return keys | users | {(one.id, one.edit, one.until) for one in shares}
 
 
 def _rights(bucket: Bucket) -> object:
