@@ -305,7 +305,12 @@ class BucketKeys:
         policy = await self.policy_in_force()
         if policy is None or not policy.new_buckets:
             return 0
-        await self.make(KeyId(bucket, 1))
+        key = KeyId(bucket, 1)
+        try:
+            await self.make(key)
+        except MissingMaster:
+            await self._remove(key)  # a rotation may have passed it, and the next one could not open it
+            raise
         return 1
 
     async def make(self, key: KeyId) -> None:
@@ -385,12 +390,14 @@ class BucketKeys:
     async def remove(self, bucket: Bucket) -> None:
         """Remove a deleted bucket's keys. Other peers may still cache them. After a failure, `upkeep` removes the rest."""
         for number in range(1, bucket.key_number + 1):
-            key = KeyId(bucket.id, number)
-            self._opened.pop(key, None)
-            result = await self._registers.change(self._row(column_of(key)), judges.delete)
-            if result.replaced is not None and self._garbage is not None:
-                old = KeyRecord.decode(result.replaced)
-                self._garbage.replaced(old.attempt, old.name, 0)
+            await self._remove(KeyId(bucket.id, number))
+
+    async def _remove(self, key: KeyId) -> None:
+        self._opened.pop(key, None)
+        result = await self._registers.change(self._row(column_of(key)), judges.delete)
+        if result.replaced is not None and self._garbage is not None:
+            old = KeyRecord.decode(result.replaced)
+            self._garbage.replaced(old.attempt, old.name, 0)
 
     # --- the rows
 
