@@ -11,8 +11,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from peer.errors import StartupError
+from ring.changes import ChangeRefused
 from ring.epoch import Epoch
-from ring.wishes import AUTO, OFF
+from ring.wishes import AUTO, OFF, with_code_choice
 
 Given = tuple[tuple[str, str], ...]
 """Names of `_COMMANDS`, with their values. The root key's is a hash."""
@@ -55,7 +56,7 @@ def check(given: Given, stored: Any, epoch: Epoch) -> list[str]:
         "--chunk-size": str(epoch.chunk_bytes),
     }
     for name, value in given:
-        if value == actual[name] or (value == AUTO and actual[name] != OFF):
+        if value == actual[name] or (value == AUTO and (epoch.code or not _has_room_for_code(epoch))):
             continue
         if name == ROOT_KEY:
             problem = "the given root key (ATOLL_ROOT_SECRET_KEY, or its option) is not this cluster's"
@@ -69,6 +70,14 @@ def check(given: Given, stored: Any, epoch: Epoch) -> list[str]:
         if value != AUTO:  # it allows plain copies
             outdated.append(f"{problem}. If the cluster is as you want it, update or remove the setting")
     return outdated
+
+
+def _has_room_for_code(epoch: Epoch) -> bool:
+    try:
+        with_code_choice(epoch, AUTO)
+    except ChangeRefused:
+        return False
+    return True
 
 
 def _recorded(stored: Any) -> dict[str, str] | None:

@@ -297,7 +297,18 @@ def test_the_recipient_of_backups_stops_no_server(serve: Server, monkeypatch: py
     """`atoll backup add` reads it, and may share the file or the container with the server."""
     assert serve('encrypt-to = "age1x"\n' + SERVE).code == 0
     monkeypatch.setenv("ATOLL_ENCRYPT_TO", "age1x")
+    monkeypatch.setenv("ATOLL_NO_ENCRYPT", "1")
     assert serve(SERVE).code == 0
+
+
+@pytest.mark.parametrize("variable", ["ATOLL_ENCRYPTION_KEY", "ATOLL_ENCRYPTION_KEY_FILE"])
+def test_an_empty_master_key_is_refused(
+    serve: Server, monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
+    """That is what a shell or Compose makes of a variable that is not set."""
+    monkeypatch.setenv(variable, "")
+    refused = serve(SERVE)
+    assert refused.code == 2 and f"{variable} is empty" in refused.err
 
 
 def test_variables_of_other_programs_stop_no_server(serve: Server, monkeypatch: pytest.MonkeyPatch) -> None:

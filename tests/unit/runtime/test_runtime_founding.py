@@ -11,6 +11,7 @@ import pytest
 from peer.errors import StartupError
 from peer.runtime.founding import check, entry, given_in
 from ring.levels import MACHINES_LEVEL
+from tests.support.replication.world import member, ring_of
 from tests.support.ring_samples import epoch
 
 RING = replace(epoch(), root_access_key="admin", root_secret_key="first")
@@ -51,4 +52,9 @@ def test_a_ring_that_still_grows_or_has_no_code_yet_is_what_was_asked_for() -> N
         check(given, entry(given, None), replace(RING, wanted_replicas=7, format_level=MACHINES_LEVEL)) == []
     )
     with pytest.raises(StartupError, match="set-code auto"):
-        check(given_in({}, "auto"), entry((), None), RING)
+        check(given_in({}, "auto"), entry((), None), ring_of(*map(member, range(3))))
+
+
+def test_auto_agrees_with_a_ring_that_is_too_small_for_a_code() -> None:
+    alone = ring_of(member(0))
+    assert check(given_in({}, "auto"), entry(given_in({}, "off"), None), alone) == []

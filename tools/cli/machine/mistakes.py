@@ -22,8 +22,12 @@ _NOT_A_NAME = {
     r"\*|^\$": "has a * or a variable, which only a shell expands; write the names out",
 }
 """What a part of a path looks like if it was not meant as the name of a directory, and the advice."""
-_PROTECTIONS = (r"(?i)encrypt(?![-_]to\b)|master.?key", r"(?i)(\b|_)(tls|ssl)(.?(ce?rt|key|enable)|$)")
-"""They match the names of settings for encryption at rest, and for TLS. `encrypt-to` is for backups."""
+_PROTECTIONS = (
+    r"(?i)(?<!no[-_])encrypt(?![-_]to\b)|master.?key",
+    r"(?i)(\b|_)(tls|ssl)(.?(ce?rt|key|enable)|$)",
+)
+"""They match the names of settings for encryption at rest, and for TLS.
+`encrypt-to` is for backups, and `no-encrypt` for setup."""
 _MASTER_KEY = "ATOLL_ENCRYPTION_KEY"
 _OFF = ("0", "false", "no", "off")
 _SERVICE_LINK = r"\w+_(SERVICE_(HOST|PORT\w*)|PORT_\d+_\w+)=.*|\w+_PORT=\w+://.*"
@@ -68,7 +72,11 @@ def refuse_unread(
     names = [*given, *(["encryption"] if environment.get(_MASTER_KEY) else [])]
     lacking = [topic for topic in _PROTECTIONS if not any(re.search(topic, name) for name in names)]
     unread = list(unread_by_server(config, str(server.name), server, root)) if config else []
-    refused = []
+    refused = [
+        f"the variable {variable} is empty, so nothing would be encrypted; give it a value, or remove it"
+        for variable in (_MASTER_KEY, f"{_MASTER_KEY}_FILE", f"{_MASTER_KEY}_COMMAND")
+        if environment.get(variable) == "" and _PROTECTIONS[0] in lacking
+    ]
     for variable, near in _unread_variables(server, root, environment):
         message = f"the variable {variable} is not read; {_advice(near, server)}"
         if variable.replace("_", "") == f"ATOLL{near}".replace("_", ""):
