@@ -29,7 +29,10 @@ UNKNOWN: Final = ""
 MAX_HOPS: Final = 32
 """The limit on X-Forwarded-For entries. A client behind more proxies is UNKNOWN."""
 WARN_EVERY_S: Final = 3600.0
-PROXY_HEADERS: Final = (hdrs.X_FORWARDED_FOR, hdrs.X_FORWARDED_PROTO, hdrs.FORWARDED, "X-Real-IP")
+PROXY_HEADERS: Final = (
+    *(hdrs.X_FORWARDED_FOR, hdrs.X_FORWARDED_PROTO, hdrs.X_FORWARDED_HOST),
+    *(hdrs.FORWARDED, hdrs.VIA, "X-Real-IP", "CF-Connecting-IP"),
+)
 """Headers that show that a request has passed a proxy."""
 SOURCE_IP: Final = "aws:SourceIp"
 _MAX_ENTRY_LENGTH: Final = 80

@@ -113,6 +113,7 @@ def test_the_scheme_is_what_the_clients_own_proxy_says(
         ("10.0.0.1", "aws:SourceIp", {PROTO: "https"}, "send X-Forwarded-For"),
         ("10.0.0.1", "aws:SourceIp", {"X-Real-IP": ANN}, "send X-Forwarded-For"),
         ("10.0.0.1", "aws:SecureTransport", {PROTO: "https"}, ""),
+        (ANN, "aws:SourceIp", {"Via": "1.1 proxy"}, "--trusted-proxies"),
         (ANN, "aws:SecureTransport", {FOR: BOB, PROTO: "http"}, ""),
         (ANN, "aws:SecureTransport", {PROTO: "https"}, "--trusted-proxies"),
     ],
