@@ -104,6 +104,8 @@ class Story:
         """What the key has been since one of these backups last copied its bucket, up to the step `last`."""
         steps = [n for n in range(last + 1) if any((place, bucket) in self.copied[n] for place in places)]
         values = {state.get((bucket, key)) for state in self.states[max(steps, default=0) : last + 1]}
+        if key == "" and not all(state.get((bucket, key), True) for state in self.states[last + 1 :]):
+            values.add(False)  # public access that was ended later is left out
         return values if steps else {*values, None}
 
 
@@ -148,6 +150,7 @@ def in_memory(tmp_path, monkeypatch):
 @example(((), ("photos",), ("photos",)), [("away", "/a"), ("put", "photos", "y")], None, None, None)
 @example(((), ("photos",), ("photos",)), [("away", "/a"), ("policy", "photos")], None, None, None)
 @example((("docs",), (), ("docs",)), [("scope", "/a", ()), ("away", "/b"), ("rb", "docs")], 0, None, None)
+@example(((), (), ()), [("policy", "docs")], 0, None, None)
 @example((("docs",), ("photos",), ("docs",)), [("put", "docs", "y")], None, None, "/b")
 def test_a_restore_from_several_backups_is_complete_advised_and_quiet(scopes, steps, at, bucket, lost):
     check(scopes, steps, at, bucket, lost)

@@ -348,6 +348,13 @@ class _Seed:
     def epoch(self) -> Epoch:
         return self.world.rings[self.cluster_id]
 
+    @property
+    def registers(self) -> _Seed:
+        return self
+
+    async def change(self, row: bytes, judge: object) -> None:
+        """Drops the record of a replaced member, since none returns here."""
+
     async def answers(self, host: str, port: int, member_id: str, timeout_s: float) -> bool:
         return member_id in self.world.running()
 
