@@ -18,7 +18,8 @@ IMPORT-5  A key is deleted only if this run has seen it at the source, and the s
 IMPORT-6  The source's current version becomes current, even if older ones cannot be copied.
 IMPORT-7  Locks and tags are requested explicitly, because stores silently omit those that the access key may not read.
 IMPORT-11  A later pass does not undo what was deleted or restricted at the target: it copies no version that a checkpoint
-    covers, and widens neither the ACL of a copy nor the access to a bucket that has a checkpoint.
+    covers, and widens neither the ACL of a copy nor the access to a bucket that has a checkpoint. An earlier
+    import whose tags are lost counts as complete.
 
 plan           which buckets there are, and how much they hold
 places         a connection to a store: addresses, keys, retries, errors as AtollError

@@ -13,6 +13,8 @@ from typing import NamedTuple
 from tools.importing.histories import Version
 
 TAG_PREFIX = "atoll-import-"
+BEGUN = "begun"
+"""Stands in for a checkpoint until a pass completes, so that an interrupted import differs from one whose tags are lost."""
 MAX_MISSED = 20
 """The digests of this many keys fit into a tag."""
 NEVER = datetime.min.replace(tzinfo=UTC)

@@ -8,7 +8,7 @@ from hashlib import sha256
 
 from peer.errors import KeyNeeded
 from tools.importing.descriptions import ETAG
-from tools.importing.histories import histories
+from tools.importing.histories import Version, histories
 from tools.importing.places import Place
 
 TAG = "atoll-import"
@@ -61,10 +61,25 @@ def holds_only_copies(source: Place, target: Place, bucket: str, into: str, *, v
         if name != key:
             return False
         etags = {"", *(item.etag for item in originals)}  # "": a delete marker
-        for copy in (item for item in copies if item.etag not in etags):
-            try:
-                if ETAG not in target.ask("head_object", Bucket=into, Key=key, VersionId=copy.id)["Metadata"]:
-                    return False
-            except KeyNeeded:
-                return False
+        if not all(item.etag in etags or _is_imported(target, into, item) for item in copies):
+            return False
     return True
+
+
+def holds_copies(source: Place, target: Place, bucket: str, into: str, *, versions: bool) -> bool:
+    """Whether an import has stored a version in `into` under one of the keys of `bucket`."""
+    at_source = (key for key, _ in histories(source, bucket, "", versions=versions))
+    name: str | None = ""
+    for key, copies in histories(target, into, "", versions=True):
+        while name is not None and name < key:
+            name = next(at_source, None)
+        if name == key and any(_is_imported(target, into, copy) for copy in copies if not copy.marker):
+            return True
+    return False
+
+
+def _is_imported(target: Place, into: str, copy: Version) -> bool:
+    try:
+        return ETAG in target.ask("head_object", Bucket=into, Key=copy.key, VersionId=copy.id)["Metadata"]
+    except KeyNeeded:
+        return False

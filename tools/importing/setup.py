@@ -14,7 +14,9 @@ from typing import NamedTuple
 
 from peer.errors import Denied, Invalid
 from tools.importing import settings
-from tools.importing.marks import Mark, holds_only_copies
+from tools.importing.checkpoints import BEGUN, NEVER, Checkpoint, tag_name
+from tools.importing.histories import histories
+from tools.importing.marks import Mark, holds_copies, holds_only_copies
 from tools.importing.places import Json, Place
 from tools.importing.report import Report
 from tools.importing.settings import (
@@ -166,8 +168,10 @@ class Setup:
         self._target.create_or_adopt(
             lambda: holds_only_copies(
                 self._source, self._target_store, self._bucket, self._into, versions=bool(status)
-            )
+            ),
+            encrypted=self._is_encrypted(),
         )
+        self._target.begin(tag_name(self._bucket, ""), lambda: self._first_checkpoint(versions=bool(status)))
         for extra in settings.versioning_extras(versioning):
             self._report.not_copied(f"versioning: Atoll does not have {extra}")
         if not status and self._target.find("get_bucket_versioning").get("Status"):
@@ -215,6 +219,26 @@ class Setup:
     def store_checkpoint(self, name: str, text: str) -> None:
         self._target.store_checkpoint(name, text)
 
+    def _first_checkpoint(self, *, versions: bool) -> str:
+        """If an earlier import has left no checkpoint, it may have copied all that the source has now (IMPORT-11)."""
+        if not self._target.exists or not (
+            self._target.load_mark()
+            or holds_copies(self._source, self._target_store, self._bucket, self._into, versions=versions)
+        ):
+            return BEGUN
+        self._report.warn(
+            f"no tag of {self._into} tells how far its earlier import came, so what it lacks now counts as deleted; "
+            f"to copy everything, import into a new bucket, as in `atoll import {self._bucket} NEW --from ...`"
+        )
+        listed = histories(self._source, self._bucket, "", versions=versions)
+        newest = max((version.modified for _, history in listed for version in history), default=NEVER)
+        return Checkpoint(newest, versions=True, missed=()).text
+
+    def _is_encrypted(self) -> bool:
+        with suppress(Denied, Invalid):  # `_report_others` tells of that
+            return settings.is_set(self._source.find("get_bucket_encryption", self._bucket))
+        return False
+
     def _enable_locks(self, keeps_versions: bool) -> bool:
         """Switch object lock on if that is possible. Returns whether the target has it."""
         if "ObjectLockConfiguration" in self._target.find("get_object_lock_configuration"):
@@ -241,6 +265,8 @@ class Setup:
         return others
 
     def _is_set_at_target(self, name: str) -> bool:
+        if name == "encryption" and not self._target.exists:  # a dry run
+            return self._is_encrypted()
         with suppress(Denied):
             return settings.is_set(self._target.find(settings.OTHERS[name]))
         return False

@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cached_property
 
-from peer.errors import AtollError, Denied, Invalid, Unavailable
+from peer.errors import AtollError, Conflict, Denied, Invalid, Unavailable
 from tools.importing import settings
-from tools.importing.checkpoints import TAG_PREFIX
+from tools.importing.checkpoints import BEGUN, TAG_PREFIX
 from tools.importing.marks import TAG, Mark
 from tools.importing.places import Json, Place
 from tools.importing.plan import bucket_exists, owner_of
@@ -54,7 +54,7 @@ class TargetBucket:
         self.is_ours: bool | None = None
         """Whether the import may change the bucket's settings; None until `create_or_adopt` has decided."""
         self.checkpoints: dict[str, str] = {}
-        """Their tags, as they were last read or written."""
+        """Their tags, as they were last read or written, even if a client has removed them since."""
         self._was_imported = False
         """Whether the bucket had a checkpoint when this pass began."""
         self._place = place
@@ -69,20 +69,46 @@ class TargetBucket:
         """The former values of relaxed settings; None until this pass has tried to relax them."""
         self._relax_lock = threading.RLock()
 
-    def create_or_adopt(self, holds_only_copies: Callable[[], bool]) -> None:
+    def create_or_adopt(self, holds_only_copies: Callable[[], bool], *, encrypted: bool) -> None:
         """Create the bucket if it is missing, and decide whether the import may change its settings."""
         self.exists = bucket_exists(self._place, self.name)
         if not self.exists:
             self.is_ours = True
-            self.mark.digests = {}
+            self.mark.digests, self.checkpoints = {}, {}
             if not self._dry:
                 self._place.ask("create_bucket", Bucket=self.name)
                 self.exists = True
+                if encrypted:
+                    self._encrypt_or_remove()
+            elif encrypted:
+                self._report.warn("it is encrypted, so it is copied only if this cluster has a master key")
         if self.load_mark():
             self.is_ours = True
         elif self.is_ours is None:
             self.is_ours = holds_only_copies()
-        self._was_imported = bool(self.checkpoints)
+
+    def _encrypt_or_remove(self) -> None:
+        """Encrypt the new bucket. It must not stay plain, because the next run would take that for the user's choice."""
+        rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+        try:
+            if not settings.is_set(self.find("get_bucket_encryption")):
+                self._place.ask(
+                    "put_bucket_encryption", Bucket=self.name, ServerSideEncryptionConfiguration=rules
+                )
+        except BaseException as error:
+            self._place.clean_up("delete_bucket", Bucket=self.name)
+            if not isinstance(error, Denied | Invalid):
+                raise
+            raise Conflict(
+                "nothing was copied, because the source is encrypted. Give the cluster a master key, or accept plain "
+                f"storage with `atoll mb {self.name}`, and import again. {error}"
+            ) from error
+
+    def begin(self, name: str, first_checkpoint: Callable[[], str]) -> None:
+        """Store the mark, and the tag `name` if it is missing."""
+        if name not in self.checkpoints:
+            self.store_checkpoint(name, first_checkpoint())
+        self._was_imported = any(text != BEGUN for text in self.checkpoints.values())
         self._write_mark()
 
     # --- reading
@@ -99,7 +125,8 @@ class TargetBucket:
                 if setting is TAGS:
                     tags = {tag["Key"]: tag["Value"] for tag in answer.get("TagSet", ())}
                     self._stored_mark = tags.get(TAG, "")
-                    self.checkpoints = {name: tags[name] for name in tags if name.startswith(TAG_PREFIX)}
+                    found = {name: tags[name] for name in tags if name.startswith(TAG_PREFIX)}
+                    self.checkpoints = self.checkpoints | found
             self._cache[setting.name] = parts
         return self._cache[setting.name]
 
@@ -152,9 +179,12 @@ class TargetBucket:
 
     def store_checkpoint(self, name: str, text: str) -> None:
         self.clear_cache()  # clients may have changed the tags during the pass
-        if (tags := self.read(TAGS)) is not None:
-            with reporting(self._report, "the tag by which a later import leaves deleted objects deleted"):
-                self.checkpoints = self.checkpoints | {name: text}
+        tags = self.read(TAGS)
+        self.checkpoints = self.checkpoints | {name: text}
+        if tags is not None:
+            with reporting(
+                self._report, "the tag by which a later import tells deleted objects from new ones"
+            ):
                 self.send(TAGS, tags)
         self.clear_cache()
 

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from contextlib import closing
 from hashlib import sha256
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
+from peer.errors import Conflict
 from tests.support.accounts.world import accounts_of
 from tests.support.importing.world import Store, both, moved, new, old
 from tests.support.s3.inside import HOST, request_of
 from tools.cli.data.import_command import Import
-from tools.importing.plan import plan
+from tools.importing.plan import bucket_exists, plan
 
 __all__ = ["both", "new", "old"]
 Said = pytest.CaptureFixture[str]
@@ -109,6 +112,63 @@ def test_a_later_run_opens_no_bucket(old: Store, new: Store, capsys: Said, widen
     old.ask("put_bucket_policy", **BOX, Policy=policy(PUBLIC))
     assert moved(old, new, "box") == 7 and not is_public(new, "ours")
     assert "what would give more access to box" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("only_mark", [False, True])
+def test_an_import_without_its_checkpoint_counts_as_complete(
+    old: Store, new: Store, capsys: Said, only_mark: bool
+) -> None:
+    """Goal: nothing returns after a client has replaced the tags, or after 0.35, which left only the mark."""
+    old.put("box", "gone")
+    old.ask("put_bucket_policy", **BOX, Policy=policy(PUBLIC))
+    assert moved(old, new, "box") == 0
+    mark = [tag for tag in new.ask("get_bucket_tagging", **BOX)["TagSet"] if tag["Key"] == "atoll-import"]
+    new.ask(
+        "put_bucket_tagging", **BOX, Tagging={"TagSet": mark if only_mark else [{"Key": "a", "Value": "b"}]}
+    )
+    new.ask("delete_bucket_policy", **BOX)
+    kept = set() if only_mark else {"k"}
+    for key in {"gone", "k"} - kept:
+        new.ask("delete_object", **BOX, Key=key)
+    assert moved(old, new, "box") == 7 and set(new.keys("box")) == kept and not is_public(new)
+    assert "import into a new bucket" in capsys.readouterr().err
+    old.port.run(asyncio.sleep(10))
+    old.put("box", "later")
+    assert (
+        moved(old, new, "box") == 7
+        and set(new.keys("box")) == kept | {"later"}
+        and not is_public(new, "later")
+    )
+
+
+def test_an_interrupted_import_finishes(old: Store, new: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    old.put("box", "other")
+    old.ask("put_bucket_policy", **BOX, Policy=policy(PUBLIC))
+    old.meddle = lambda method, path: DENIED if path.startswith("/box/other") else None
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(
+            "tools.importing.bucket_sync.BucketSync.new_checkpoint", Mock(side_effect=KeyboardInterrupt)
+        )
+        moved(old, new, "box")
+    assert set(new.keys("box")) == {"k"}
+    old.meddle = lambda method, path: None
+    assert moved(old, new, "box") == 0 and is_public(new, "other")
+
+
+def test_an_encrypted_bucket_is_stored_plain_only_in_a_bucket_that_the_user_made(
+    old: Store, new: Store
+) -> None:
+    rule = b"<ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault>"
+    answer = (
+        200,
+        b"<ServerSideEncryptionConfiguration><Rule>%s</Rule></ServerSideEncryptionConfiguration>" % rule,
+    )
+    old.meddle = lambda method, path: answer if path.endswith("?encryption") else None
+    with pytest.raises(Conflict, match=r"master key.*atoll mb box"):
+        moved(old, new, "box")
+    assert not new.copied and not bucket_exists(new.place, "box")
+    new.create("box")
+    assert moved(old, new, "box") == 7 and set(new.keys("box")) == {"k"}
 
 
 def test_a_policy_that_denies_puts_stops_no_run(old: Store, new: Store) -> None:
