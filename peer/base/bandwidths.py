@@ -15,7 +15,7 @@ def bandwidth_text(bytes_per_s: float) -> str:
     return f"{round(bytes_per_s / 1e6, 3):g} MB/s ({round(bytes_per_s * 8 / 1e6, 2):g} Mbit/s)"
 
 
-def parse_bandwidth(text: str) -> int:
+def parse_bandwidth(text: str, *, least: int = MIN_BYTES_PER_S) -> int:
     """Bytes a second, from `1.5MB`, `500kb/s`, `1MiB`, `8Mbit` or `8Mbps`. Raises Invalid."""
     if not (found := _RATE.fullmatch(text)):
         raise Invalid(f"{text!r} is neither a number of items, nor a rate such as 1MB, 500kB or 8Mbit")
@@ -25,6 +25,6 @@ def parse_bandwidth(text: str) -> int:
         raise Invalid(f"{text!r} may mean bytes or bits; write {number}{prefix}B or {number}{prefix}bit")
     factor: int = (1024 if prefix[1:] else 1000) ** " kmg".index(prefix[:1].lower())
     rate = float(number) * factor / (8 if in_bits else 1)
-    if rate and not MIN_BYTES_PER_S <= rate <= MAX_BYTES_PER_S:
-        raise Invalid(f"{text!r} is not between 10kB and 1000GB a second; 0MB lifts the limit")
+    if rate and not least <= rate <= MAX_BYTES_PER_S:
+        raise Invalid(f"{text!r} is not between {least / 1000:g}kB and 1000GB a second; 0MB lifts the limit")
     return round(rate)

@@ -172,7 +172,7 @@ def parse_time(text: str | float, what: str = "the time") -> float:
     return sum(float(number) * _TIME_UNITS[unit] for number, unit in parts)
 
 
-def refuse_months(text: str, what: str = "the time") -> None:
+def refuse_months(text: str, what: str = "the time", *, letters: str = "M") -> None:
     """Raise Invalid for a time such as `6M`, which other programs read as months. Beside hours or seconds, M is clear."""
-    if re.search(r"[0-9]\s*M(?![A-Za-z])", text) and not re.search(r"(?i)[0-9] ?[hs]", text):
+    if re.search(rf"[0-9]\s*[{letters}](?![A-Za-z])", text) and not re.search(r"(?i)[0-9] ?[hs]", text):
         raise Invalid(f"{what} {text!r} could mean months or minutes; write it like 180d or 6min")

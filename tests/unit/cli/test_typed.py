@@ -17,8 +17,9 @@ from peer.runtime import mail, masterkeys
 from peer.runtime.option import parse_time
 from peer.runtime.settings import OPTIONS, PeerConfig
 from tests.support.cli.runner import Atoll, started_peers
-from tools.cli.backup.commands import Keep
+from tools.cli.backup.commands import Keep, Rate
 from tools.cli.data.cors_origins import as_browsers_send
+from tools.cli.data.sync import sync
 from tools.cli.setup import host, system
 
 ORIGINS = {
@@ -47,9 +48,30 @@ def test_a_capital_m_without_smaller_neighbours_is_refused() -> None:
 
 def test_a_backup_is_not_kept_for_minutes_unless_that_is_spelled_out() -> None:
     for text in ("6M", "6m", "1m15d"):
-        with pytest.raises(click.BadParameter, match="months or minutes"):
+        with pytest.raises(click.BadParameter, match=f"'{text}' could mean months or minutes"):
             Keep().convert(text, None, None)
     assert [Keep().convert(text, None, None) for text in ("6min", "1h30m", "2D")] == [360, 5400, 172_800]
+
+
+def test_the_limit_of_a_backup_is_read_like_that_of_repair() -> None:
+    with pytest.raises(click.BadParameter, match="write 10MB or 10Mbit"):
+        Rate().convert("10Mb", None, None)
+    clear = {"10MB/s": 10**7, "80Mbit": 10**7, "10M": 10**7, "1kB": 1000, "5000": 5000, "none": 0}
+    assert {text: Rate().convert(text, None, None) for text in clear} == clear
+
+
+def test_several_patterns_in_the_variable_for_one_are_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    atoll = Atoll(tmp_path, monkeypatch)
+    monkeypatch.setattr(sync, "callback", lambda **_: 0)
+    monkeypatch.setenv("ATOLL_EXCLUDE", "*.tmp *.log")
+    refused = atoll("sync", ".", "box")
+    assert refused.code == 2 and "--exclude '*.tmp' --exclude '*.log'" in refused.err
+    assert atoll("sync", ".", "box", "--exclude", "My *").code == 0
+    for one in ("My Photos", "*.tmp"):
+        monkeypatch.setenv("ATOLL_EXCLUDE", one)
+        assert atoll("sync", ".", "box").code == 0
 
 
 def test_a_peer_refuses_months_and_warns_of_passwords(

@@ -16,6 +16,7 @@ import click
 
 from peer.base.addresses import is_own
 from peer.base.backoff import Backoff
+from peer.base.bandwidths import parse_bandwidth
 from peer.client.methods.backups import BackupInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Invalid, NotFound
@@ -50,21 +51,33 @@ _NAMED = Case("NAME", lambda given: given["name"] is not None)
 
 
 class Rate(Size):
-    """Bytes a second, as in 10MB or 10MB/s."""
+    """Bytes a second, as in 10MB, 10MB/s or 80Mbit. A number without a unit is bytes."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        return super().convert(str(value).strip().removesuffix("/s"), param, ctx)
+        text = str(value).strip()
+        if "b" not in text.lower():
+            return super().convert(text.removesuffix("/s"), param, ctx)
+        try:
+            return parse_bandwidth(text, least=1)  # the peer knows the lowest limit of a backup
+        except Invalid as problem:
+            self.fail(str(problem), param, ctx)
 
 
 class Keep(Seconds):
     """A duration that needs a clear unit: a user who types 30 means days, and restic reads 6m as months."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        from peer.runtime.option import refuse_months  # imported here, as few commands get a time
+
         if isinstance(value, str) and re.fullmatch(r"\s*\+?[\d._]+\s*", value):
             self.fail(f"give a unit, as in {value.strip()}d for days", param, ctx)
         if weeks := re.fullmatch(r"(?i)\s*(\d{1,9})\s*w(?:eeks?)?\s*", str(value)):
             value = f"{7 * int(weeks[1])}d"
-        return super().convert(str(value).replace("m", "M"), param, ctx)  # so that 6m is refused like 6M
+        try:
+            refuse_months(str(value), letters="Mm")
+        except Invalid as problem:
+            self.fail(str(problem), param, ctx)
+        return super().convert(value, param, ctx)
 
 
 class Share(click.ParamType):  # type: ignore[type-arg]  # not generic in all versions of click

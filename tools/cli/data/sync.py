@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from peer.client.model import ObjectInfo
 from peer.errors import AtollError
@@ -73,6 +74,21 @@ def _matches(path: str, pattern: str) -> bool:
     return any(fnmatchcase(name, pattern.rstrip("/")) for name in {*parts, *paths, *from_top})
 
 
+def _refuse_joined_patterns(
+    context: click.Context, option: click.Parameter, patterns: Sequence[str]
+) -> Sequence[str]:
+    """The variable holds one pattern. `*.tmp *.log` would match nothing, and those files would be sent."""
+    if context.get_parameter_source(str(option.name)) is ParameterSource.ENVIRONMENT:
+        for pattern in patterns:
+            if len(words := pattern.split()) > 1 and re.search(r"[*?[]", pattern):
+                flags = " ".join(f"--exclude {shlex.quote(word)}" for word in words)
+                raise click.UsageError(
+                    f"ATOLL_EXCLUDE holds one pattern, but {pattern!r} looks like several; give {flags}, or a list "
+                    f"in a settings file. If you mean one pattern, give --exclude {shlex.quote(pattern)}"
+                )
+    return patterns
+
+
 @click.command()
 @click.argument("source", shell_complete=files_or_objects)
 @click.argument("target", shell_complete=files_or_objects)
@@ -87,6 +103,7 @@ def _matches(path: str, pattern: str) -> bool:
     "--exclude",
     metavar="PATTERN",
     multiple=True,
+    callback=_refuse_joined_patterns,
     help="Leave out files and folders of this name or relative path on both sides, as in '*.tmp'. 'cache/' matches only "
     "folders, '/cache' only at the top of the tree. '**/' stands for any folders, or none. Can be given several times.",
 )
