@@ -26,6 +26,7 @@ from peer.accounts.records import (
     VIEWER,
     AccessKey,
     Grant,
+    Issuer,
     Link,
     Maker,
     Session,
@@ -277,6 +278,8 @@ class Credentials:
             user, tenant = (None, None) if session is None else await self._user(session.user)
             if session is None or user is None or tenant is None:
                 return None
+            if await self._keys.has_ended(Issuer.of(session)):
+                return None
             if not self._sessions.is_invalid(session, user):
                 return session, user, tenant
             # After a new password, one of the two records that this peer knows may be older than the other.
@@ -330,10 +333,11 @@ def _principal(
     grants = _granted(keys)
     unlimited = grants is None and not limits
     makers = (as_maker, *keys[-1].narrowing.makers) if as_maker and has_policies(keys[-1]) else ()
+    issuer = Issuer.of(session) if session else as_maker and Issuer(user.id, as_maker)
     return Principal(
         Caller(tenant.id, user.id), user.name, user.role == OPERATOR and unlimited, grants,
         keys[-1].id if keys else "", b"" if session is None else session.id, user.role == VIEWER and unlimited,
-        bool(keys) and all(key.unlock for key in keys), limits=limits, makers=makers, key=as_maker,
+        bool(keys) and all(key.unlock for key in keys), limits=limits, makers=makers, issuer=issuer,
     )  # fmt: skip
 
 

@@ -31,6 +31,7 @@ from peer.accounts.records import (
     UNNARROWED,
     AccessKey,
     Grant,
+    Issuer,
     Link,
     Maker,
     Narrowing,
@@ -296,12 +297,17 @@ class AccessKeys:
         """Delete a new key or link, and raise Denied, if the key that made it has ended meanwhile (REVOKE-2)."""
         if not record.narrowing.made_with:
             return
-        key = await self._read(record.user + record.narrowing.made_with)
-        if key is None or 0 < key.until_us <= self._env.wall_us() or self.as_maker(key) != sender.key:
+        self.fresh.forget(record.user + record.narrowing.made_with)
+        if await self.has_ended(sender.issuer):
             await self._delete(record)
-            raise Denied(
-                f"access key {sender.access_key} has ended; use another key", code="InvalidCredentials"
-            )
+            raise Denied("your access key has ended; use another key", code="InvalidCredentials")
+
+    async def has_ended(self, issuer: Issuer | None) -> bool:
+        """Whether the key was revoked, has expired or has a new secret, as of a few seconds ago (FRESH-1)."""
+        if issuer is None:
+            return False
+        key = await self.fresh.get(issuer.user + issuer.key.number)
+        return key is None or 0 < key.until_us <= self._env.wall_us() or self.as_maker(key) != issuer.key
 
     async def _remove_made(self, key: AccessKey, sender: bytes, *, keeps_given: bool = False) -> None:
         made = await self.made_with(key, keeps_given=keeps_given)

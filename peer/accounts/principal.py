@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple
 
-from peer.accounts.records import READ, WRITE, Grant, Maker
+from peer.accounts.records import READ, WRITE, Grant, Issuer, Maker
 from peer.errors import Denied
 from peer.objects import callers
 from peer.objects.callers import Caller
@@ -47,8 +47,8 @@ class Principal:
     temporary: bool = False
     makers: tuple[Maker, ...] = field(default=(), repr=False)
     """The makers that its new keys and links inherit: its own key and that key's makers; () for a key without policies."""
-    key: Maker | None = field(default=None, repr=False, compare=False)
-    """The user's access key that sends the request, with or without policies."""
+    issuer: Issuer | None = field(default=None, repr=False, compare=False)
+    """The access key that sends the request, or with whose sign-in link the session began."""
 
     def __post_init__(self) -> None:
         if self.operator and (self.limits or self.temporary):
@@ -61,7 +61,7 @@ class Principal:
 
     def made_with(self, user: bytes) -> bytes:
         """What a new key or link of `user` records as its `Narrowing.made_with`."""
-        return self.key.number if self.key and user == self.caller.user else b""
+        return self.issuer.key.number if self.issuer and user == self.issuer.user else b""
 
     def may(self, action: str, bucket: str, key: bytes | None = None) -> bool:
         """Whether the grants allow READ or WRITE on a key or prefix; with None, on the whole bucket. Neither this nor

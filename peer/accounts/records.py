@@ -53,6 +53,8 @@ UNCONFIRMED: Final = "unconfirmed"
 """The optional field of a user with the address that it was last asked to confirm. It is only shown to that user."""
 POLICY, MAKERS, MADE_IN, MADE_WITH = "policy", "makers", "made in", "made with"
 """With POLICIES, the optional fields of a key or link that hold its `Narrowing`."""
+ISSUER: Final = "issuer"
+"""The optional field of a proof or session that holds its `Issuer`."""
 ACTING_KEY: Final = "key"
 DETAIL: Final = "detail"
 """The optional field of a row of the audit log."""
@@ -156,6 +158,18 @@ class Maker(NamedTuple):
 
     number: bytes
     mark: bytes
+
+
+class Issuer(NamedTuple):
+    """The access key, of any user, that has made a sign-in link or an invitation (SIGNIN-3)."""
+
+    user: bytes
+    key: Maker
+
+    @classmethod
+    def of(cls, record: Proof | Session) -> Issuer | None:
+        fields = value_of(record, ISSUER)
+        return None if fields is None else cls(fields[0], Maker(*fields[1]))
 
 
 class Narrowing(NamedTuple):

@@ -86,7 +86,8 @@ class Accounts:
         proofs = Proofs(env, self.tables, sealer)
         self.factors = Factors(env, self.users, proofs, sealer, self.throttles, self.outbox, mails)
         self.signin = SignIn(
-            self.tenants, self.users, self.sessions, proofs, self.factors, self.throttles, self.outbox, mails, self.audit
+            self.tenants, self.users, self.sessions, proofs, self.factors, self.throttles, self.outbox, mails, self.audit,
+            self.keys,
         )  # fmt: skip
         self.registration = Registration(
             self.users, proofs, self.throttles, self.outbox, mails, self.audit, options.registration,

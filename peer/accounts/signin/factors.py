@@ -20,7 +20,7 @@ import pyotp
 from peer.accounts.mail.outbox import Outbox
 from peer.accounts.mail.texts import Mails
 from peer.accounts.networks import Origin
-from peer.accounts.records import Proof, User
+from peer.accounts.records import Issuer, Proof, User
 from peer.accounts.sealing import Sealer
 from peer.accounts.signin.proofs import APP, RECOVERY, SETUP, SIGN_IN, Proofs, expired, wrong_code
 from peer.accounts.signin.throttles import Throttles, knows
@@ -79,11 +79,15 @@ class Factors:
 
     # --- signing in
 
-    async def ask(self, user: User, kinds: Sequence[str], origin: Origin) -> SecondFactorRequired:
+    async def ask(
+        self, user: User, kinds: Sequence[str], origin: Origin, issuer: Issuer | None = None
+    ) -> SecondFactorRequired:
         """Start a pending sign-in, and return the error for the client. Sends a code at once unless TOTP is accepted."""
         sent = () if TOTP in kinds else kinds
         code = await self._new_code(user, origin) if sent else ""
-        ticket = await self._proofs.begin(user, SIGN_IN, CODE_S, code=code, about=" ".join(kinds))
+        ticket = await self._proofs.begin(
+            user, SIGN_IN, CODE_S, code=code, about=" ".join(kinds), issuer=issuer
+        )
         self._send(user, sent, code, CODE_S)
         return SecondFactorRequired(ticket, kinds)
 

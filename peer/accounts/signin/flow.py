@@ -6,6 +6,8 @@ SIGNIN-1  Without the password, a sender learns nothing about an account. If the
     read and written, a password is hashed, and the answer is the same.
 SIGNIN-2  A session has the generation of the user's record that the password was checked against. So a session that
     begins while the password changes, or the user is disabled, is void (SESSION-1).
+SIGNIN-3  A link or invitation ends with the access key that made it. So does a session that began with such a link. Each
+    names the key as its `Issuer`, which is checked at every use.
 """
 
 from __future__ import annotations
@@ -17,12 +19,13 @@ from functools import partial
 from typing import Final, TypeVar
 
 from peer.accounts.audit import Audit
+from peer.accounts.keys import AccessKeys
 from peer.accounts.mail.outbox import Outbox
 from peer.accounts.mail.texts import Mails
 from peer.accounts.names import folded
 from peer.accounts.networks import Origin
 from peer.accounts.principal import Principal
-from peer.accounts.records import ACTIVE, NEW, Proof, User
+from peer.accounts.records import ACTIVE, NEW, Issuer, Proof, User
 from peer.accounts.signin.factors import EMAIL, Factors
 from peer.accounts.signin.passwords import MAX_PASSWORD_BYTES, check_password
 from peer.accounts.signin.proofs import LINK, RESET, Proofs
@@ -52,7 +55,7 @@ T = TypeVar("T")
 class SignIn:
     def __init__(
         self, tenants: Tenants, users: Users, sessions: Sessions, proofs: Proofs, factors: Factors, throttles: Throttles,
-        outbox: Outbox, mails: Mails, audit: Audit,
+        outbox: Outbox, mails: Mails, audit: Audit, keys: AccessKeys,
     ) -> None:  # fmt: skip
         self._tenants = tenants
         self._users = users
@@ -63,6 +66,7 @@ class SignIn:
         self._outbox = outbox
         self._mails = mails
         self._audit = audit
+        self._keys = keys
 
     # --- in and out
 
@@ -91,15 +95,15 @@ class SignIn:
     async def _code(self, proof: Proof, user: User, code: str, origin: Origin) -> NewSession:
         await self._factors.check(proof, user, code, origin)
         await self._check_usable(user)
-        return await self._begin(user, origin)
+        return await self._begin(user, origin, await self._checked_issuer(proof))
 
-    async def make_link(self, user: User) -> str:
+    async def make_link(self, user: User, issuer: Issuer | None = None) -> str:
         """Return a ticket for `by_link` that signs in once, within LINK_S. Ending all of the user's sessions voids it."""
         need_local(user)
         await self._check_usable(user)
-        return await self._proofs.begin(user, LINK, LINK_S)
+        return await self._proofs.begin(user, LINK, LINK_S, issuer=issuer)
 
-    async def invite(self, user: User, *, mail: bool = False) -> str:
+    async def invite(self, user: User, issuer: Issuer | None = None, *, mail: bool = False) -> str:
         """Return a code with which a user chooses a first password within INVITED_S (`reset`). `mail`: also send it."""
         need_local(user)
         await self._check_usable(user)
@@ -111,7 +115,7 @@ class SignIn:
             )
         if mail and not user.email:
             raise Conflict(f"{user.name} has no e-mail address; set one first", code="NotMailed", status=409)
-        code = await self._proofs.begin(user, RESET, INVITED_S)
+        code = await self._proofs.begin(user, RESET, INVITED_S, issuer=issuer)
         if mail:
             await self._outbox.mail_now(user.email, self._mails.invitation(user.name, code, INVITED_S))
         return code
@@ -132,20 +136,21 @@ class SignIn:
 
     async def _by_link(self, proof: Proof, user: User, origin: Origin) -> NewSession:
         await self._check_usable(user)
+        issuer = await self._checked_issuer(proof)
         await self._proofs.use(proof)
         if user.factors:
-            raise await self._factors.ask(user, user.factors, origin)
-        return await self._begin(user, origin)
+            raise await self._factors.ask(user, user.factors, origin, issuer)
+        return await self._begin(user, origin, issuer)
 
     async def admit(self, user: User, origin: Origin) -> NewSession:
         """Begin a session of a user whom a provider has vouched for."""
         await self._check_usable(user)
         return await self._begin(user, origin)
 
-    async def _begin(self, user: User, origin: Origin) -> NewSession:
+    async def _begin(self, user: User, origin: Origin, issuer: Issuer | None = None) -> NewSession:
         """Begin a session, and record its time and network in the user. That is best effort, except with single
         sign-on, where the user's keys may depend on it (PROVIDER-2)."""
-        begun = await self._sessions.begin(user, str(origin))
+        begun = await self._sessions.begin(user, str(origin), issuer)
         now_us = begun.session.created_us
         is_due = not knows(user, origin.network) or now_us - signed_in_us(user) > SIGNED_IN_S * SECOND_US
         if user.sso or is_due:
@@ -205,6 +210,7 @@ class SignIn:
         """Set a password with a mailed code. That ends all sessions, and so voids the code (USER-2)."""
         check_password(password)
         proof = await self._proofs.find(RESET, code)
+        await self._checked_issuer(proof)
         user = await self._proofs.owner(proof)
         await self._audited("user.password", user, origin, self._users.set_password(user, password))
         if user.password:  # a first password is no change
@@ -222,6 +228,14 @@ class SignIn:
             raise Denied(refusal, code="InvalidCredentials")
         await self._check_usable(user)
         return user
+
+    async def _checked_issuer(self, proof: Proof) -> Issuer | None:
+        issuer = Issuer.of(proof)
+        if await self._keys.has_ended(issuer):
+            raise Denied(
+                "the access key that made this link has ended; ask for another link", code="CodeExpired"
+            )
+        return issuer
 
     async def _check_usable(self, user: User) -> None:
         """Call this only after authentication, because the error reveals the account's state."""

@@ -17,7 +17,7 @@ import hmac
 import secrets
 from typing import Final
 
-from peer.accounts.records import ACTIVE, Proof, User, updated
+from peer.accounts.records import ACTIVE, ISSUER, Issuer, Proof, User, updated
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Tables
 from peer.base.times import SECOND_US
@@ -43,13 +43,23 @@ class Proofs:
         self._users = tables.users
         self._sealer = sealer
 
-    async def begin(self, user: User, kind: str, life_s: float, *, code: str = "", about: str = "") -> str:
+    async def begin(
+        self,
+        user: User,
+        kind: str,
+        life_s: float,
+        *,
+        code: str = "",
+        about: str = "",
+        issuer: Issuer | None = None,
+    ) -> str:
         """Store an expiring row, and return its ticket. `code`: what the user must enter besides the ticket, if anything."""
         secret = user.id + secrets.token_bytes(TICKET_BYTES - ID_BYTES)
         proof = Proof(
             user.id, kind, _id(secret), until_us=self._env.wall_us() + int(life_s * SECOND_US),
             generation=user.generation, about=about,
         )  # fmt: skip
+        proof = updated(proof, {ISSUER: issuer})
         await self.put(self.with_code(proof, code) if code else proof)
         return base64.b32encode(secret).decode().lower()
 

@@ -10,7 +10,7 @@ import secrets
 from typing import Final, NamedTuple
 
 from peer.accounts.fresh import RecordCache
-from peer.accounts.records import TOKEN_BYTES, Session, User
+from peer.accounts.records import ISSUER, TOKEN_BYTES, Issuer, Session, User, updated
 from peer.accounts.sealing import url_text
 from peer.accounts.tables import Tables, in_batches
 from peer.accounts.tokens import secret_row_key
@@ -42,7 +42,7 @@ class Sessions:
         self.fresh = RecordCache(env, self._table.get)
         self._touching: set[bytes] = set()
 
-    async def begin(self, user: User, client: str = "") -> NewSession:
+    async def begin(self, user: User, client: str = "", issuer: Issuer | None = None) -> NewSession:
         """`user` must be the record that the password was checked against. `client`: User-Agent and network, for display."""
         secret = user.id + secrets.token_bytes(TOKEN_BYTES)
         now_us = self._env.wall_us()
@@ -50,6 +50,7 @@ class Sessions:
         session = Session(
             user.id, key[ID_BYTES:], user.generation, now_us, now_us + self._lifetime_us, now_us, client[:300]
         )
+        session = updated(session, {ISSUER: issuer})
         if not self._env.rng.getrandbits(4):
             await self._evict_oldest(user.id)
         await self._table.change(key, lambda _: session)

@@ -405,8 +405,12 @@ async def list_sessions(call: Call) -> Sessions:
     if principal.caller.user:
         principal.need_account()
         user = await accounts.users.get(principal.caller.user)
-        sessions = await accounts.sessions.of(user.id)
-        valid = [session for session in sessions if not accounts.sessions.is_invalid(session, user)]
+        valid = [
+            session
+            for session in await accounts.sessions.of(user.id)
+            if not accounts.sessions.is_invalid(session, user)
+            and not await accounts.keys.has_ended(records.Issuer.of(session))
+        ]
     valid.sort(key=lambda session: session.used_us, reverse=True)
     return Sessions([_session(session, principal.session) for session in valid])
 

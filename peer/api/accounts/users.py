@@ -306,12 +306,12 @@ async def make_link(call: Call, name: UserName, body: LinkWanted) -> SignInLink:
     accounts = call.context.accounts
     user = await accounts.users.find(name)
     if body.invite:
-        code = await accounts.signin.invite(user, mail=body.mail)
+        code = await accounts.signin.invite(user, call.principal.issuer, mail=body.mail)
         place, life_s = invitation_place(user.name, code), INVITED_S
     elif body.mail:
         raise invalid_argument("only an invitation can be mailed; give invite, too")
     else:
-        place, life_s = f"~in/{await accounts.signin.make_link(user)}", LINK_S
+        place, life_s = f"~in/{await accounts.signin.make_link(user, call.principal.issuer)}", LINK_S
     until_us = call.context.replica.env.wall_us() + life_s * SECOND_US
     return SignInLink(f"{links_url(call)}/#/{place}", iso_time(until_us))
 

@@ -68,3 +68,41 @@ def test_the_commands_list_what_ends_with_a_key_or_its_secret(cluster: ClusterWo
         second,
     ]
     assert not cluster.json_of(f"/v1/keys?user={name}")["keys"]
+
+
+def test_the_sign_in_links_of_a_key_and_their_sessions_end_with_it(cluster: ClusterWorld) -> None:
+    def post(path: str, body: object, by: str = "") -> Any:
+        headers = {"Authorization": f"Bearer {by}"} if by else {"Authorization": ""}
+        return cluster.call("POST", path, json.dumps(body).encode(), headers)
+
+    def link(by: str, user: str, *, invite: bool = False) -> str:
+        return post(f"/v1/users/{user}/link", {"invite": invite}, by).json["url"].split("#/")[1].split("/")[1]
+
+    def session(ticket: str) -> str:
+        return post("/v1/auth/link", {"link": ticket}).json["token"]
+
+    def status(by: str) -> int:
+        return cluster.call("GET", "/v1/auth/me", b"", {"Authorization": f"Bearer {by}"}).status
+
+    ann, bob = (f"{name}-{secrets.token_hex(4)}" for name in ("ann", "bob"))
+    with cluster.client(0, pin=True) as root:
+        for name in (ann, bob):
+            root.create_user(name, role="operator")
+        key = root.create_access_key(user=ann)
+        stolen = f"{key.access_key}:{key.secret_key}"
+        own, other = session(link(stolen, ann)), session(link(stolen, bob))
+        child = post("/v1/keys", {}, own).json
+        ending = [own, other, session(link(other, ann)), f"{child['access_key']}:{child['secret_key']}"]
+        unused, invitation = link(stolen, ann), link(stolen, ann, invite=True)
+        kept = session(root.make_sign_in_link(ann).url.rpartition("/")[2])
+        assert [status(by) for by in ending] == [200] * 4
+
+        root.revoke_access_key(key.access_key)
+        assert [status(by) for by in ending] == [401, 401, 401, 403]
+        assert post("/v1/auth/link", {"link": unused}).json["error"]["code"] == "CodeExpired"
+        reset = post("/v1/auth/reset", {"code": invitation, "password": secrets.token_hex(12)})
+        assert reset.json["error"]["code"] == "CodeExpired" and not root.user(ann).password
+        listed = cluster.call("GET", "/v1/auth/sessions", b"", {"Authorization": f"Bearer {kept}"})
+        assert [one["current"] for one in listed.json["sessions"]] == [True]
+        for name in (ann, bob):
+            root.delete_user(name)

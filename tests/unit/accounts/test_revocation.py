@@ -8,10 +8,12 @@ import pytest
 
 from peer.accounts.keys import Given
 from peer.accounts.links import LinkTarget
+from peer.accounts.networks import Origin
 from peer.accounts.policies import narrowing
 from peer.accounts.principal import Principal
 from peer.accounts.records import AccessKey, Link
 from peer.accounts.service import Accounts
+from peer.accounts.signin.factors import SecondFactorRequired
 from peer.accounts.users import NewUser
 from peer.errors import Unavailable
 from peer.objects.buckets import Buckets
@@ -92,5 +94,32 @@ def test_a_key_that_another_peer_still_accepts_makes_nothing_that_lasts(end: str
         left = [key.id for key in await here.keys.of(first.user)]
         assert left == ([] if end == "revoked" else ["first", "of-the-file"])
         assert await here.links.of(first.user) == []
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("end", ["expired", "secret"])
+def test_a_sign_in_by_the_link_of_a_key_ends_with_it_despite_a_second_factor(end: str) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        here = accounts_of(a)
+        first = await first_key(here)
+        ann = await here.users.change(first.user, lambda user: user._replace(factors=("totp",)))
+        codes = await here.factors.new_recovery_codes(ann)
+
+        async def challenge() -> str:
+            ticket = await here.signin.make_link(ann, (await sender(here, first)).issuer)
+            asked = await error_of(here.signin.by_link(ticket, Origin()))
+            assert isinstance(asked, SecondFactorRequired)
+            return asked.challenge
+
+        begun, waiting = await here.signin.code(await challenge(), codes[0], Origin()), await challenge()
+        assert (await here.credentials.of_token(begun.token)).name == "ann"
+        if end == "expired":
+            await here.keys.give(Given(first.id, ann.id, "the first secret", lifetime_s=1), replace=True)
+            await a.env.sleep(1)
+        else:
+            await here.keys.give(Given(first.id, ann.id, "the new secret"), replace=True)
+        assert (await error_of(here.credentials.of_token(begun.token))).code == "SessionEnded"
+        assert (await error_of(here.signin.code(waiting, codes[1], Origin()))).code == "CodeExpired"
 
     simulate(scenario)
