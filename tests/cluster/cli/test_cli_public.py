@@ -86,12 +86,34 @@ def test_a_bare_word_that_was_applied_before_still_passes(web: Web) -> None:
     assert "nothing to change" in web.apply('public = "site"').err
 
 
-def test_removing_a_website_closes_only_what_publishing_opened(web: Web) -> None:
+@pytest.mark.parametrize("way", ["website", "setting", "file"])
+def test_removing_a_website_closes_only_what_publishing_opened(web: Web, way: str) -> None:
     website = ("bucket", "website", web.name)
-    assert web.atoll(*website, "--publish").code == 0 and web.readable() == KEYS
-    assert web.atoll(*website, "--remove").code == 0 and not web.readable()
+
+    def remove() -> Ran:
+        if way == "file":
+            return web.apply("website = false")
+        return web.atoll(*(website if way == "website" else ("bucket", way, web.name, "website")), "--remove")
+
     assert web.open("command", "index").code == web.atoll(*website, "--publish").code == 0
-    assert web.atoll(*website, "--remove").code == 0 and web.readable() == {"index"}
+    assert remove().code == 0 and web.readable() == {"index"} and web.atoll(*website).code != 0
+    assert web.atoll("bucket", "policy", web.name, "--remove").code == 0
+    assert web.atoll(*website, "--publish").code == 0 and web.readable() == KEYS
+    assert remove().code == 0 and not web.readable()
+
+
+def test_a_file_that_removes_a_website_may_keep_the_bucket_public(web: Web) -> None:
+    assert web.atoll("bucket", "website", web.name, "--publish").code == 0
+    policy = web.client.bucket_setting(web.name, "policy")["policy"]
+    for line in ("public = true", f"policy = '{policy}'"):
+        assert web.apply(f"website = false\n{line}").code == 0 and web.readable() == KEYS
+
+
+def test_a_start_reports_a_bucket_that_was_published_after_its_entry_was_applied(web: Web) -> None:
+    assert (
+        web.apply("website = false").code == web.atoll("bucket", "website", web.name, "--publish").code == 0
+    )
+    assert "`public = false`" in apply_at_start(startup_spec(web.atoll.home / "store.toml", ""), web.client)
 
 
 @pytest.mark.parametrize(
@@ -128,13 +150,12 @@ def test_a_key_gets_a_prefix_only_with_a_star(web: Web) -> None:
         return web.atoll("key", "create", "--user", web.name, "--write", f"{web.name}/{place}")
 
     assert in_file("site").code == 2 and in_file("site/").code == 0
-    for refused in (in_file("site"), by_command("site")):
-        assert (
-            refused.code == 2
-            and f"'{web.name}/site/'" in refused.err
-            and f"'{web.name}/site*'" in refused.err
-        )
-    assert in_file("site*").code == by_command("site*").code == by_command("index").code == 0
+    for word in ("site", "index"):  # a key for the object `index` would reach index.bak, too
+        for refused in (in_file(word), by_command(word)):
+            assert refused.code == 2
+            assert f"'{web.name}/{word}/'" in refused.err and f"'{web.name}/{word}*'" in refused.err
+    assert in_file("site*").code == by_command("site*").code == by_command("index*").code == 0
+    assert f"write {web.name}/index*" in web.atoll("key", "list", "--user", web.name).out
     assert "nothing to change" in in_file("site").err, "as earlier versions have applied it"
     assert in_file("").code == 0
     assert prefixes() == ["index", "site", "site"]

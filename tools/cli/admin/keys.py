@@ -19,7 +19,7 @@ from tools.clikit.candidates import access_keys, objects, users
 from tools.clikit.common_options import LIFETIME, connects, current, lists
 from tools.clikit.exits import DENIED
 from tools.clikit.output import Column, Prose, Row, clean, emit, emit_one, time_text, write
-from tools.clikit.prefixes import check_place
+from tools.clikit.prefixes import check_granted
 from tools.clikit.rules import Case, excludes, needs
 from tools.clikit.session import connect, note, read_secret, split_target
 
@@ -107,6 +107,7 @@ def create(
     Operators can choose the KEY and its secret, so that a program can keep its existing credentials. Do not use
     --access-key for that: it names the key with which this command signs in.
     """
+    check_granted((*read, *write))
     grants = grants_of(read_only, read, write)
     expires = None if life is None else datetime.now(UTC) + timedelta(seconds=life)
     if policy_file == secret_file == "-":
@@ -118,8 +119,6 @@ def create(
         "policy": inline_policy.text or None,
     }
     with connect() as client, _explaining_access_key(), inline_policy.located():
-        for place in (*read, *write):
-            check_place(client, *split_target(place), with_bucket=True)
         if given is None:
             created = client.create_access_key(
                 label=label, expires=expires, grants=grants or None, user=user, **rights
@@ -281,4 +280,5 @@ def _granted(info: KeyInfo) -> str:
 
 
 def _place(grant: Grant) -> str:
-    return f"{grant.bucket or 'all buckets'}{f'/{grant.prefix}' if grant.prefix else ''}"
+    star = "" if grant.prefix.endswith("/") else "*"
+    return f"{grant.bucket or 'all buckets'}{f'/{grant.prefix}{star}' if grant.prefix else ''}"

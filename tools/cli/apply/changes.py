@@ -41,16 +41,21 @@ from peer.objects.levels import need
 from ring.levels import IDENTITY_LEVEL
 from tools.cli.apply.providers import FIELDS
 from tools.cli.apply.rights import Rights, get_or_none
-from tools.cli.apply.settings import DOCUMENTS, Ambiguous, Public, WithWarnings
+from tools.cli.apply.settings import DOCUMENTS, Ambiguous, Public, WithWarnings, unpublishes
 from tools.cli.apply.tables import error_context, heading
 from tools.cli.apply.wishes import BUCKETS, GROUPS, KEYS, POLICIES, PROVIDERS, TENANTS, USERS, Entry, Spec
 from tools.cli.data.aws_forms import Json
 from tools.cli.data.bucket_settings import encryption_ends_backup
 from tools.cli.data.lifecycle_words import deletions
-from tools.cli.data.public_access import public_place, statements_of, with_public, with_statements
+from tools.cli.data.public_access import (
+    public_place,
+    statements_of,
+    unpublished,
+    with_public,
+    with_statements,
+)
 from tools.clikit.output import size_text
-from tools.clikit.prefixes import check_place, is_bare
-from tools.clikit.session import split_target
+from tools.clikit.prefixes import check_granted, check_place, is_bare
 
 RETRY_DELAYS_S: Final = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
 """The delays between attempts to apply one entry."""
@@ -322,6 +327,8 @@ class Comparison:
         if values.get("public") is False and _is_public_by_short_form(name, former := present(POLICY.name)):
             closed = with_statements(former, statements_of(former, "Deny"))
             yield Change("no longer public", partial(put, POLICY.name, closed))
+        if unpublishes(values) and (closed := unpublished(former := present(POLICY.name), name)) != former:
+            yield Change("no longer lets everybody read all objects", partial(put, POLICY.name, closed))
         if isinstance(public := values.get(POLICY.name), Public):
             values = {**values, POLICY.name: self._public_policy(name, public.place, present(POLICY.name))}
         # The policy may deny the other changes, and the block may refuse the policy.
@@ -428,11 +435,11 @@ class Comparison:
                     f"there is no user {user!r}; check the name, or add {heading(USERS, user)}",
                     code=error.code,
                 ) from None
-            self._check_places(entry)
+            check_granted(entry.places)
             yield Change(_creation({"user": user}), give)
         else:
             if planned.new or "grants" in planned.changed:
-                self._check_places(entry)
+                check_granted(entry.places)
             if planned.new:
                 yield Change(_creation({"user": user}), give)
             elif planned.changed:
@@ -440,10 +447,6 @@ class Comparison:
                 ended = f", which ends: {', '.join(planned.ended)}" if planned.ended else ""
                 yield Change(f"{fields} changed{ended}", give)
         yield from self._foreign_grants(entry)
-
-    def _check_places(self, key: Entry) -> None:
-        for place in key.places:
-            check_place(self._client, *split_target(place), with_bucket=True)
 
     def _foreign_grants(self, key: Entry) -> Iterator[Change]:
         """Warn of grants that have no effect, because the file puts the user and the bucket in different tenants."""

@@ -56,7 +56,7 @@ def apply(file: Path, dry_run: bool) -> None:
             records.add(row, entry.name, clean(_line(entry, change)))
 
     with records, connect() as client:
-        if problem := missing_lines(spec, client):
+        if problem := missing_lines(spec, client, will_apply=True):
             raise Conflict(problem, code="CannotApply", status=409)
         comparison = Comparison(spec, client)
         for entry, changes in comparison.plans(spec.entries):

@@ -12,22 +12,22 @@ from contextlib import suppress
 
 from peer.client.sync import Client
 from peer.errors import Denied, NotFound, UnknownArgument
-from tools.cli.apply.settings import expiry_rules
+from tools.cli.apply.settings import expiry_rules, unpublishes
 from tools.cli.apply.wishes import Entry, Spec
 from tools.cli.data.aws_forms import Json
 from tools.cli.data.public_access import public_place
 
 
-def missing_lines(spec: Spec, client: Client) -> str:
-    """A sentence for each line that the file lacks; "" if there is none."""
+def missing_lines(spec: Spec, client: Client, *, will_apply: bool = False) -> str:
+    """A sentence for each line that the file lacks; "" if there is none. `will_apply`: all entries are applied next."""
     return "\n".join(
         f"{spec.source}: {entry.heading}: {problem}"
         for entry in spec.buckets
-        for problem in _problems(entry, client)
+        for problem in _problems(entry, client, will_apply)
     )
 
 
-def _problems(entry: Entry, client: Client) -> Iterator[str]:
+def _problems(entry: Entry, client: Client, will_apply: bool) -> Iterator[str]:
     def unmentioned(setting: str) -> Json | None:
         if setting not in entry.values:
             with suppress(NotFound, Denied, UnknownArgument):
@@ -37,6 +37,7 @@ def _problems(entry: Entry, client: Client) -> Iterator[str]:
     if (
         "public" not in entry.values
         and (place := public_place(unmentioned("policy"), entry.name)) is not None
+        and not (place == "" and will_apply and unpublishes(entry.values))
     ):
         line = f"public = {json.dumps(place or True, ensure_ascii=False)}"
         yield f"the bucket is public; write `public = false` to close it, or `{line}` to keep that"

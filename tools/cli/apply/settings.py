@@ -100,6 +100,11 @@ def parse_settings(table: Table, bucket: str) -> dict[str, Any]:
     return parsed
 
 
+def unpublishes(values: Mapping[str, Any]) -> bool:
+    """Whether an entry has `website = false`, and does not itself say who may read the bucket."""
+    return values.get("website", True) is None and values.keys().isdisjoint(("public", POLICY.name))
+
+
 def _lock(value: Any) -> bool | Json:
     if isinstance(value, bool):
         return value

@@ -22,7 +22,13 @@ from tools.cli.admin.policy_files import policy_in
 from tools.cli.data.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from_aws, with_cors_key
 from tools.cli.data.cors_origins import origin_warnings
 from tools.cli.data.lifecycle_words import conditions, deletions
-from tools.cli.data.public_access import public_statement, statements_of, with_public, with_statements
+from tools.cli.data.public_access import (
+    public_statement,
+    statements_of,
+    unpublished,
+    with_public,
+    with_statements,
+)
 from tools.cli.env_command import s3_access, s3_addresses
 from tools.clikit.candidates import buckets, targets, tenants
 from tools.clikit.common_options import confirms, connects, current, lists, warn
@@ -316,14 +322,13 @@ def _publish(client: Client, name: str, documents: dict[str, str | None]) -> Non
 def _unpublish(client: Client, name: str) -> None:
     """Close the bucket first, so that an interruption does not leave it public without its website."""
     policy = _setting_or_empty(client, name, "policy")
-    others = [item for item in statements_of(policy) if item != public_statement(name, "")]
-    if others != statements_of(policy):
-        client.set_bucket_setting(name, "policy", with_statements(policy, others))
+    if (closed := unpublished(policy, name)) != policy:
+        client.set_bucket_setting(name, "policy", closed)
         note(f"the statement that let everybody read all objects of {name} was removed")
     client.set_bucket_setting(name, "website", None)
     emit_done()
     note(f"the website of {name} was removed")
-    if any(item["Effect"] == "Allow" for item in others):
+    if statements_of(closed, "Allow"):
         note(f"other statements stay; `atoll bucket policy {name}` shows who may still read its objects")
 
 
@@ -367,6 +372,9 @@ def setting(name: str, called: str, source: str | None, remove: bool) -> None:
         with connect() as client:
             if value is None and not remove:
                 write(json_text(client.bucket_setting(name, called), indent=2))
+                return
+            if called == "website" and remove:
+                _unpublish(client, name)
                 return
             client.set_bucket_setting(name, called, value)
             if called == "lifecycle" and value is not None:

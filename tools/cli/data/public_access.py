@@ -40,6 +40,12 @@ def with_public(policy: Json | None, bucket: str, place: str) -> Json | None:
     return with_statements(policy, [*statements_of(policy, "Deny"), public_statement(bucket, place)])
 
 
+def unpublished(policy: Json | None, bucket: str) -> Json | None:
+    """The policy without the statement of `--publish`; `policy` itself if it has none."""
+    others = [item for item in statements_of(policy) if item != public_statement(bucket, "")]
+    return policy if others == statements_of(policy) else with_statements(policy, others)
+
+
 def public_place(policy: Json | None, bucket: str) -> str | None:
     """The place for which `with_public` makes exactly this policy, if there is one."""
     allows = statements_of(policy, "Allow")

@@ -146,7 +146,8 @@ function rights(one, user = "you") {
 function granted(one) {
   const [first, ...more] = one.grants;
   const title = drives.value?.find((drive) => drive.name === first.bucket)?.title ?? first.bucket;
-  const place = title ? `in ${title}${first.prefix && ` / ${first.prefix}`}` : "in all drives";
+  const star = first.prefix?.endsWith("/") ? "" : "*";
+  const place = title ? `in ${title}${first.prefix && ` / ${first.prefix}${star}`}` : "in all drives";
   const does = first.read ? (first.write ? "reads and changes files" : "reads files") : "stores files";
   return `${does} ${place}${more.length ? ` and ${more.length} more` : ""}${one.unlock ? "; may unlock files" : ""}`;
 }
