@@ -52,9 +52,13 @@ def test_a_ring_that_still_grows_or_has_no_code_yet_is_what_was_asked_for() -> N
         check(given, entry(given, None), replace(RING, wanted_replicas=7, format_level=MACHINES_LEVEL)) == []
     )
     with pytest.raises(StartupError, match="set-code auto"):
-        check(given_in({}, "auto"), entry((), None), ring_of(*map(member, range(3))))
+        check(
+            given_in({}, "auto"),
+            entry((), None),
+            replace(ring_of(*map(member, range(3))), chunk_bytes=1 << 20),
+        )
 
 
 def test_auto_agrees_with_a_ring_that_is_too_small_for_a_code() -> None:
-    alone = ring_of(member(0))
+    alone = replace(ring_of(member(0)), chunk_bytes=1 << 20)
     assert check(given_in({}, "auto"), entry(given_in({}, "off"), None), alone) == []
