@@ -22,7 +22,7 @@ from typing import Any, Final, Literal, NamedTuple, TypeAlias, TypeVar
 from peer.access.actions import Action
 from peer.access.facts import Facts, Params
 from peer.access.gate import Gate
-from peer.access.share_ids import SAMPLE_SIZE
+from peer.access.shared_folders import SAMPLE_SIZE
 from peer.accounts.principal import Principal
 from peer.accounts.records import Grant, Link, Moving
 from peer.accounts.service import Accounts

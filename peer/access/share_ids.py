@@ -2,9 +2,7 @@
 
 A file gets a random id when it is first shared (`fields.SHARE_ID`), and the link records it. An overwrite keeps the id
 (`commit`), and a restore under the same name brings it back. A deletion just loses it, and so needs to know of no link.
-
-A folder's id is on its marker. If it has none, sharing stores an *implied* marker. Many programs leave markers behind
-when they delete a folder, so an implied marker alone does not count as a folder.
+A folder's id is on its marker (`shared_folders`).
 
 GUEST-8  From SHARE_IDS_LEVEL on, a link opens its name only while the object there has its id. A link without an id
     takes that of the object which has the name at the link's next use or sweep, or ends if there is none. Links to a whole
@@ -13,31 +11,19 @@ GUEST-8  From SHARE_IDS_LEVEL on, a link opens its name only while the object th
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
-from typing import Final
 
+from peer.access.shared_folders import SAMPLE_SIZE, SharedFolders
 from peer.accounts.records import SHARE_ID, Link, Moving, updated
 from peer.accounts.service import Accounts
 from peer.accounts.sweep import Rule
-from peer.errors import AtollError, Conflict, Full, NotFound
-from peer.objects import fields
+from peer.errors import AtollError, Full, NotFound
 from peer.objects.callers import as_system
-from peer.objects.conditions import Conditions
-from peer.objects.heads import NULL, Attributes, Head
-from peer.objects.listing import list_objects
-from peer.objects.store import DeleteMarker, ObjectPut, Objects
-from peer.objects.upload import EmptyBody
+from peer.objects.heads import NULL, Head
+from peer.objects.store import DeleteMarker, Objects
 from peer.replication.replica import Replica
 from ring.levels import SHARE_IDS_LEVEL
-
-SAMPLE_SIZE: Final = 1000
-"""A folder is recognised by this many of its first objects."""
-_IMPLIED_MARKER: Final = ObjectPut(
-    Attributes("application/octet-stream", more=fields.IMPLIED.into(None, True)),
-    size=0,
-    conditions=Conditions(if_none_match=frozenset("*")),
-    silent=True,
-)
 
 
 def id_key_of(link: Link) -> bytes:
@@ -53,6 +39,8 @@ class ShareIds:
     def __init__(self, objects: Objects, replica: Replica) -> None:
         self._objects = objects
         self._replica = replica
+        self._folders = SharedFolders(objects, replica)
+        objects.report_shared_deletions(self._folders.after_deletion)
 
     def applies_to(self, link: Link) -> bool:
         return self._replica.epoch.format_level >= SHARE_IDS_LEVEL and bool(id_key_of(link))
@@ -70,32 +58,35 @@ class ShareIds:
             if not await self._can_check(link):
                 return link
             if head is None or head.share_id != link.share_id:
+                if link.is_prefix and not link.lost_files and await self._has_outlived_marker(link):
+                    return await self.identified(link, link.share_id)
                 return self._ended(link, head)
             if head.is_implied and not await self.has_files(link):
                 if not link.lost_files:  # otherwise the folder is just being restored
                     with suppress(AtollError):  # the link ends even if the marker stays
-                        await self._objects.delete(link.bucket, id_key_of(link), Conditions(judged=head))
+                        await self._folders.drop(link.bucket, id_key_of(link), head)
                 return self._ended(link, None)
             if link.moving is None or (link.is_prefix and await self._was_reused(link, link.moving, head)):
                 return link
             return link.revived()
 
-    async def identified(self, link: Link) -> Link:
-        """Return the link with the id of the object that has its name now, or ended if there is none."""
+    async def identified(self, link: Link, new_id: bytes = b"") -> Link:
+        """Return the link with the id of the object that has its name now, or ended if there is none. An object without
+        an id gets `new_id`, by default a random one."""
         with as_system():
             if not await self._can_check(link, fresh=True):
                 return link
             head, key = await self._head_of(link), id_key_of(link)
-            if head is not None and head.share_id:
-                return updated(link, {SHARE_ID: head.share_id})
             if link.is_prefix and (head is None or head.is_marker) and await self.has_files(link):
-                with suppress(Conflict):  # a client has just stored one
-                    await self._objects.write(link.bucket, key, EmptyBody(), _IMPLIED_MARKER)
-            try:
-                share_id = await self._objects.set_share_id(link.bucket, key, link.version or None)
-            except NotFound:
-                return self._ended(link, head)
-            return updated(link, {SHARE_ID: share_id})
+                await self._folders.imply(link.bucket, key)
+            if head is None or not head.share_id:
+                try:
+                    head = await self._objects.set_share_id(link.bucket, key, link.version or None, new_id)
+                except NotFound:
+                    return self._ended(link, head)
+            if head.is_implied:
+                await self._folders.watch(link.bucket, key, head)
+            return updated(link, {SHARE_ID: head.share_id})
 
     async def still_opens(self, link: Link, head: Head | None) -> bool:
         """Whether what was just read through a settled link belongs to it. `head`: the object that was read, if any."""
@@ -107,10 +98,9 @@ class ShareIds:
         return head is not None and head.share_id == link.share_id
 
     async def has_files(self, link: Link) -> bool:
-        """Whether a link's folder has anything but implied markers. It looks twice, because a listing can miss a file
-        that is being renamed."""
+        """Whether a link's folder has anything but implied markers."""
         with as_system():
-            return await self._lists_a_file(link) or await self._lists_a_file(link)
+            return bool(await self._folders.files(link.bucket, id_key_of(link), limit=8))
 
     def sweep_rule(self, accounts: Accounts) -> Rule[Link]:
         """Checks the links whose outcome a new file could change before their next use."""
@@ -125,6 +115,8 @@ class ShareIds:
         async def check(link: Link) -> None:
             if (next := await self.checked(link)) != link:
                 await accounts.links.relocate(link, next)
+            elif link.moving is None and (head := await self._head_of(link)) and head.is_implied:
+                await self._folders.watch(link.bucket, id_key_of(link), head)
 
         return Rule(table=accounts.tables.links, over=is_due, update=check)
 
@@ -147,25 +139,24 @@ class ShareIds:
             return error.head if isinstance(error, DeleteMarker) else None
         return found.head
 
-    async def _lists_a_file(self, link: Link) -> bool:
-        after: bytes | None = b""
-        while after is not None:
-            page = await list_objects(
-                self._objects, self._replica, link.bucket, prefix=id_key_of(link), delimiter=b"", after=after, limit=8
-            )  # fmt: skip
-            if not all(head.is_implied for _, head in page.objects):
-                return True
-            after = page.next
-        return False
+    async def _has_outlived_marker(self, link: Link) -> bool:
+        """Whether the shared folder is still there without its marker, which some programs delete when they sync."""
+        files = await self._folders.files(link.bucket, id_key_of(link), SAMPLE_SIZE)
+        return any(
+            head.share_id == link.share_id or head.arrived_us < link.created_us for head in files.values()
+        )
 
     async def _was_reused(self, link: Link, ending: Moving, marker: Head) -> bool:
         """Whether a restored folder also holds files that were stored under its name while it was deleted."""
         page = await self._objects.versions(link.bucket, prefix=link.key, limit=SAMPLE_SIZE)
         entries = [e for e in page.entries if not (e.head.is_marker or (page.next and e.key == page.next[0]))]
         former = {(e.key, e.head.etag) for e in entries if e.head.modified_us <= ending.since_us}
-        others = [e.head for e in entries if e.latest and (e.key, e.head.etag) not in former]
-        # The removal of a delete marker leaves no time, so then all other files count.
-        return any(not ending.since_us < marker.arrived_us <= head.modified_us for head in others)
+        # The removal of a delete marker leaves no time, so then all later files count.
+        back_us = marker.arrived_us if marker.arrived_us > ending.since_us else math.inf
+        others = {
+            e.key for e in entries if e.head.modified_us < back_us and (e.key, e.head.etag) not in former
+        }
+        return any(e.latest and e.key in others for e in entries)
 
     def _ended(self, link: Link, successor: Head | None) -> Link:
         """`successor`: what has replaced the link's object, which tells when that happened."""

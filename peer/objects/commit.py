@@ -44,6 +44,7 @@ from peer.objects.heads import (
 )
 from peer.objects.layout import named_in
 from peer.objects.notifications import COMPLETE, PUT
+from peer.objects.pages import MAX_LIMIT
 from peer.objects.versions.history import GarbageSink, History, contended, decoded, report_replaced
 from peer.objects.versions.locks import with_default_retention
 from peer.replication.ballot import NONE
@@ -90,6 +91,8 @@ class HeadChange:
     gains: QuotaScope = "all"
     silent: bool = False
     """Whether it makes no event and gets no default retention, like a version from a backup."""
+    restores: bytes = NONE
+    """The place of the key's old version that it copies. If that was deleted, it is not the file that it replaces."""
     same_bytes: Callable[[Head], bool] | None = None
     """Tests whether a head from an earlier try has the same bytes as `head`. By default ETags are compared."""
     began: bytes = NONE
@@ -181,8 +184,8 @@ class Commit:
             if step == SETTLE:
                 await versions.settle()
             elif step == INHERIT:
-                assert head is not None and self._head is not None
-                head = head.with_share_id(self._inherited or self._head.share_id)
+                assert head is not None
+                head = head.with_share_id(await self._share_id(versions))
             elif step == RENEW:
                 assert head is not None
                 head = await self._renew(head, known, max(read.ballot, read.floor), attempts)
@@ -266,6 +269,14 @@ class Commit:
             return False
         self._inherited, self._next_step = share_id, (INHERIT, current)
         return True
+
+    async def _share_id(self, versions: History) -> bytes:
+        """That of the replaced object, unless the head is a restore of another file; else the head's own."""
+        assert self._head is not None
+        restored = self._head_change.restores
+        recent = await versions.recent(MAX_LIMIT) if self._inherited and restored else []
+        is_other_file = any(old.is_marker and old.place > restored for old in recent)
+        return self._inherited if self._inherited and not is_other_file else self._head.share_id
 
     async def _prepare_head(self, known: Bucket, attempts: contextlib.ExitStack) -> Head | None:
         """Return the head with this bucket's flags and default retention; for a deletion, a delete marker or None."""

@@ -28,6 +28,7 @@ from peer.objects.upload import Sealed
 from peer.objects.versions.history import decoded
 from peer.objects.versions.locks import UNLOCKED, Lock
 from peer.objects.writes import Writes
+from peer.replication.ballot import NONE
 from peer.replication.registers.coordinator import Keep
 
 T = TypeVar("T")
@@ -128,8 +129,9 @@ class Copies:
             attempt = attempts.enter_context(writes.replica.attempts.one())
             now_us = await writes.replica.env.clocks.stamp_us()
             head = writes.allowed(self._new_head(source.head, changes, attempt)._replace(modified_us=now_us))
+            restores = NONE
             if (source.bucket_id, source.key) == (known.id, key):  # a restored file is the same file
-                head = head.with_share_id(source.head.share_id)
+                head, restores = head.with_share_id(source.head.share_id), source.head.place
             old, new, side = KeyId(source.bucket_id, head.key_number), KeyId.of(known), source.inline
             if head.kind == INLINE:
                 if isinstance(source.customer, CustomerKey):  # the copy keeps that key
@@ -146,7 +148,9 @@ class Copies:
             try:
                 if head.kind != INLINE and old.matches(new):
                     await self._reporting_loss(source, writes.refer(head, attempt, back))
-                change = HeadChange(head, side, conditions, operation, how=COPY, gains=gains)
+                change = HeadChange(
+                    head, side, conditions, operation, how=COPY, gains=gains, restores=restores
+                )
                 if last is not None:
                     change = await last(change)
                 done = await writes.commit(bucket, key, change, attempts, known)

@@ -150,6 +150,10 @@ class Objects:
         """Enforce these quotas. They depend on `self.buckets`, so the constructor cannot take them."""
         self._writes.quotas = quotas
 
+    def report_shared_deletions(self, report: Callable[[str, bytes, bool], Awaitable[None]]) -> None:
+        """Call `report(bucket, key, for_good)` after each deletion of an object that has a share id."""
+        self._writes.report_shared_deletion = report
+
     # --- writing
 
     async def put(
@@ -280,6 +284,7 @@ class Objects:
                 if conditions is not None and conditions.spare:
                     raise is_current()
                 done = await self._writes.delete_plain(known, key, conditions)
+                await self._writes.note_deleted(bucket, key, done.found)
                 return Deleted(done.found is not None, version, False)
             rules = (await self.rights.of(known) or {}).get(lifecycle.SETTING)
             if rules and not (conditions and conditions.judged):  # upkeep uncovers nothing
@@ -291,6 +296,7 @@ class Objects:
                 version,
                 partial(self.history(known, key).remove, version, conditions, bypass=bypass),
             )
+            await self._writes.note_deleted(bucket, key, removed, for_good=True)
             return Deleted(removed is not None, version, removed is not None and removed.is_marker)
 
         return await self.in_bucket(bucket, remove)
@@ -334,11 +340,13 @@ class Objects:
 
         return await self._update(bucket, key, None, changed)
 
-    async def set_share_id(self, bucket: str, key: bytes, version: str | None) -> bytes:
-        """Give a version a share id in place, unless it has one. This ignores locks and sends no event."""
-        new_id = self._env.rng.getrandbits(64).to_bytes(8, "big")
-        head = await self._update(bucket, key, version, lambda old: old.with_share_id(old.share_id or new_id))
-        return head.share_id or new_id
+    async def set_share_id(self, bucket: str, key: bytes, version: str | None, share_id: bytes = b"") -> Head:
+        """Give a version a share id in place, by default a random one, unless it has one. This ignores locks and sends no
+        event."""
+        share_id = share_id or self._env.rng.getrandbits(64).to_bytes(8, "big")
+        return await self._update(
+            bucket, key, version, lambda old: old.with_share_id(old.share_id or share_id)
+        )
 
     async def lock(
         self, bucket: str, key: bytes, change: Callable[[Lock], Lock], version: str | None = None, *,

@@ -32,7 +32,8 @@ class Audience:
         openings = self._of(bucket)
         for share in openings.shares_of(key, is_folder):
             if share.receive is None and (self._revives or share.version in (None, "null")):
-                self._once(f"note: {_who(share)} will see what you store at {_place(share)}")
+                will = "may again" if share.files_gone else "will"
+                self._once(f"note: {_who(share)} {will} see what you store at {_place(share)}")
         for who, does in openings.rules_of(key, is_folder):
             self._once(f"note: {who} can {does} what you store there, by the rules of bucket {bucket}")
         if openings.owner:

@@ -8,6 +8,7 @@ from urllib.parse import unquote_to_bytes
 
 from aiohttp import web
 
+from peer.access.shared_folders import KEEPS_FOLDERS
 from peer.api.browsers import is_browser
 from peer.api.context import Call
 from peer.api.dav import failures, locks, quirks, tree
@@ -69,6 +70,7 @@ async def _handle(call: Call, path: str) -> web.StreamResponse:
         return options(call)
     place = await resolve(call, path)
     call.subject = place.bucket, place.name, None
+    KEEPS_FOLDERS.set(True)  # see `folders.keep_parent`
     return await HANDLERS[call.method](call, place)
 
 

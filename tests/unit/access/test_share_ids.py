@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from peer.access import shared_folders
 from peer.access.share_ids import ShareIds
 from peer.accounts.links import LinkTarget
 from peer.accounts.records import Limits
@@ -71,7 +72,7 @@ class Box(InsideDav):
         answer = self.ask("GET", f"{link}/{name}" if name else link, key="")
         return answer.body if answer.status == 200 else answer.status
 
-    def keys(self) -> list[str]:
+    def names(self) -> list[str]:
         entries = self.run(self.objects.versions("box")).entries
         return [one.key.decode() for one in entries if one.latest and not one.head.is_marker]
 
@@ -156,7 +157,7 @@ def test_shares_with_people_and_upload_links_end_too(box):
         return [*reads, box.ask("PUT", f"{inbox}/sent", b"x", key="").status]
 
     assert answers() == [200, 200, 201]
-    box.delete(*box.keys())
+    box.delete(*box.names())
     for key in ("a", "d/a"):
         box.put(key, b"secret")
     assert answers() == [404, 404, ENDED]
@@ -176,22 +177,95 @@ def test_sharing_adds_no_version_and_needs_no_quota(versioned):
     assert not Lock.of(box.run(box.objects.find("box", b"d/")).head.more).mode
 
 
-@pytest.mark.parametrize("noticed_by", ["use", "sweep"])
+@pytest.mark.parametrize("noticed_by", ["deletion", "use", "sweep"])
 def test_a_folder_ends_although_a_program_leaves_the_marker_that_sharing_made(box, noticed_by):
     box.put("d/sub/a")
     link, inner = box.share("d/"), box.share("d/sub/")
     box.put("d/b")
     box.delete("d/sub/a")
     assert box.opens(link, "b") == b"old"
+    if noticed_by != "deletion":  # its peer has died
+        box.objects.report_shared_deletions(None)
     box.delete("d/b")
     if noticed_by == "use":
         assert box.opens(link) == box.opens(inner) == ENDED
-    else:
+    elif noticed_by == "sweep":
         box.sweep()
-    assert box.keys() == []
+    assert box.names() == []
     box.put("d/sub/a", b"secret")
     assert box.opens(link, "sub/a") == box.opens(inner, "a") == ENDED
     assert box.opens(box.share("d/"), "sub/a") == b"secret" and box.opens(link, "sub/a") == ENDED
+
+
+def test_the_marker_goes_with_the_last_file_in_any_order(box, monkeypatch):
+    """Goal: GUEST-9, with several pages, and with deletions, moves and overwrites at the same time."""
+    monkeypatch.setattr(shared_folders, "SAMPLE_SIZE", 3)
+    rng = random.Random(2)
+
+    async def remove(key: str) -> None:
+        await asyncio.sleep(rng.random() / 100)
+        how = rng.choice(["delete", "overwrite", "rename", "remove"])
+        if how == "overwrite":
+            await box.store(key, b"new")
+        found = await box.objects.find("box", key.encode())
+        if how == "rename":
+            await box.objects.renames.rename(found, "box", b"out")
+        else:
+            version = found.head.version if how == "remove" else None
+            await box.objects.delete("box", key.encode(), version=version)
+
+    async def remove_all(keys: list[str]) -> None:
+        await asyncio.gather(*map(remove, keys))
+
+    for round in range(6):
+        keys = [f"{round}/{name}" for name in ("a", "b", "c/1", "c/2", "d", "e", "f")]
+        for key in keys:
+            box.put(key)
+        links = box.share(f"{round}/"), box.share(f"{round}/c/")
+        rng.shuffle(keys)
+        box.run(remove_all(keys[:-1]))
+        assert f"{round}/" in box.names()
+        box.run(remove_all(keys[-1:]))
+        assert [key for key in box.names() if key != "out"] == []
+        secret = box.put(f"{round}/c/1", b"secret")
+        assert box.opens(links[0], "c/1") == box.opens(links[1], "1") == ENDED
+        box.delete(f"{round}/c/1", version=secret)
+
+
+def test_a_folder_stays_shared_if_a_sync_deletes_only_its_marker(box):
+    box.put("d/a")
+    link = box.share("d/")
+    for content in (b"first", b"second"):
+        box.put("d/a", content)
+        box.delete("d/")
+        assert box.opens(link, "a") == content
+
+
+def test_the_restore_of_an_earlier_file_does_not_take_over_the_link_of_a_later_one(versioned):
+    box = versioned
+    secret = box.put("a", b"secret")
+    box.delete("a")
+    first = box.put("a", b"first")
+    box.put("a", b"second")
+    link = box.share("a")
+    box.copy("a", "a", version=first)
+    assert box.opens(link) == b"first"
+    box.copy("a", "a", version=secret)
+    assert box.opens(link) == ENDED
+
+
+def test_a_folder_is_not_revived_with_files_that_came_and_went_while_it_was_deleted(versioned):
+    box = versioned
+    versions = {"d/a": box.put("d/a")}
+    link = box.share("d/")
+    versions = {"d/": box.run(box.objects.find("box", b"d/")).head.version} | versions
+    box.delete("d/a")
+    versions["d/other"] = box.put("d/other", b"secret")
+    box.delete("d/other")
+    assert box.opens(link) == ENDED
+    for key, version in versions.items():
+        box.copy(key, key, version=version)
+    assert box.opens(link, "other") == ENDED
 
 
 def test_a_folder_that_a_client_made_or_keeps_stays_shared_while_it_is_empty(box):
@@ -211,7 +285,7 @@ def test_who_may_only_read_cannot_create_a_folder_by_sharing_it(box):
     box.put("d/a")
     box.run(box.objects.rights.change("box", {"policy": json.dumps({"Statement": deny})}))
     refused = box.api("POST", "/v1/shares", {"bucket": "box", "prefix": "missing/"})
-    assert refused.status == 404 and box.keys() == ["d/a"]
+    assert refused.status == 404 and box.names() == ["d/a"]
     assert box.run(box.accounts.links.of(box.ann.id)) == []
     assert box.opens(box.share("d/"), "a") == b"old"
 
@@ -270,7 +344,7 @@ def test_the_sweep_ties_old_links_to_their_files_or_ends_them(box):
     assert (box.opens(links["a"]), box.opens(links["d/"], "a")) == (b"old", b"old")
     links = {name: box.old_link(name) for name in links}
     box.sweep()
-    box.delete(*box.keys())
+    box.delete(*box.names())
     for key in ("a", "d/a", "vacant", "empty/a"):
         box.put(key, b"secret")
     assert [box.opens(link, "a" * name.endswith("/")) for name, link in links.items()] == [ENDED] * 4
@@ -339,4 +413,4 @@ def test_a_move_merges_two_shared_folders(versioned):
     steps = [{"key": "e/", "to_key": "f/"}]
     assert box.api("POST", "/v1/moves", {"id": "1" * 16, "bucket": "box", "steps": steps}).status < 300
     box.run(asyncio.sleep(10))
-    assert box.keys() == ["f/", "f/a", "f/b"]
+    assert box.names() == ["f/", "f/a", "f/b"]

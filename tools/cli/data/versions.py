@@ -92,7 +92,7 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
 
     While versioning is suspended, the restored object replaces the version "null" for good. You are asked first.
 
-    Links and shares that ended with the deletion work again.
+    A file's links and shares work again, and a folder's if you restore all of it with -r.
 
     \b
       atoll restore photos/a.jpg                  # it was deleted
