@@ -13,6 +13,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 from peer.access.following import Follower, map_links
 from peer.access.gate import separate_permits
 from peer.access.public import is_public_object
+from peer.access.shared_folders import KEEPS_FOLDERS
 from peer.base import requestid
 from peer.errors import AtollError, Conflict, Denied, Full, NotFound, Unavailable
 from peer.jobs.loops import every
@@ -69,6 +70,7 @@ class Run:
         """Returns early while peers are missing. The move is then taken over like that of a dead peer."""
         # Events report the address and the request id.
         ADDRESS.set(self._move.order.facts.get("aws:sourceip", b"").decode())
+        KEEPS_FOLDERS.set(KEEPS_VERSIONS in self._move.order.facts)  # it comes from WebDAV
         requestid.CURRENT.set(self._move.order.request_id)
         beats = partial(every, self._env, BEAT_S, self._save, "the beat of a move", at_once=False)
         beating = self._env.spawn(beats(), "beats of a move")

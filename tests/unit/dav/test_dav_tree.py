@@ -108,7 +108,9 @@ def as_root(work):
 def test_a_refused_request_changes_nothing(drive):
     drive.fill(*TREE, "f", "g", "other/x")
     drive.run(drive.deny(["s3:DeleteObject", "s3:GetObject"], "a/deep/4"))
-    viewer, before = {"key": drive.share("other/", edit=False)}, drive.versions()
+    viewer = {"key": drive.share("other/", edit=False)}
+    assert drive.do("GET other/x", **viewer) == 200  # the first use ties the share to its folder
+    before = drive.versions()
     for status, lines, more in [
         (405, "MKCOL a, MKCOL f/, MKCOL /box", {}),
         (409, "MKCOL no/a, MOVE f no/f, COPY other no/a", {}),
