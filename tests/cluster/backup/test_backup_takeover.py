@@ -251,7 +251,7 @@ def test_a_restore_of_an_earlier_target_does_not_take_over_the_present_one(drill
     then = datetime.now(UTC).isoformat()
     drill.client.put("docs", "c", b"new")
     drill.back_up()
-    drill.restore("--target-at", then)
+    drill.restore("--target-at", then, "--yes")
     assert "has newer files" in drill.take_over(code=6)
     drill.restore()
     drill.take_over()

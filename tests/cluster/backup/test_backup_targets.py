@@ -116,7 +116,7 @@ def test_the_target_is_restored_as_it_was_before_its_key_was_stolen(
         early = new.atoll(*target.restore, "--target-at", "2020-01-02")
         assert early.returncode == 3 and "later --target-at" in early.stderr
 
-        said = succeed(new, *target.restore, *good)
+        said = succeed(new, *target.restore, *good, "--yes")
         assert "theirs" not in said and "--confirm" not in said and "new place" in said
         assert_equal(before, survey(new, known))
         assert_people_get_in(new, known)
