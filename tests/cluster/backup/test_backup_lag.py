@@ -35,9 +35,10 @@ PUBLIC = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resour
 
 
 def objects(world: ClusterWorld, bucket: str) -> dict[str, bytes]:
+    """Without the markers of folders."""
     s3 = s3_of(world)
     keys = [entry["Key"] for entry in s3.list_objects_v2(Bucket=bucket).get("Contents", ())]
-    return {key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys}
+    return {key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys if key[-1] != "/"}
 
 
 def timeless(files: dict[str, bytes]) -> dict[str, bytes]:
@@ -74,6 +75,8 @@ def lost(tmp_path_factory: pytest.TempPathFactory) -> Target:
                 client.set_versioning(bucket, enabled=True)
             for key, data in FILES.items():
                 client.put(bucket, key, data)
+        for bucket in ("plain", "versions"):
+            client.put(bucket, "old/", b"")  # so that the folder stays shared without its files
         client.share_with("versions", prefix="old/", user="ben")
         revoked = client.create_access_key(user="ben")
         succeed(world, *target.add)
