@@ -142,9 +142,20 @@ class ShareIds:
     async def _has_outlived_marker(self, link: Link) -> bool:
         """Whether the shared folder is still there without its marker, which some programs delete when they sync."""
         files = await self._folders.files(link.bucket, id_key_of(link), SAMPLE_SIZE)
-        return any(
-            head.share_id == link.share_id or head.arrived_us < link.created_us for head in files.values()
-        )
+        if any(head.arrived_us < link.created_us for head in files.values()):
+            return True
+        for key, head in files.items():
+            if head.share_id == link.share_id and not await self._was_restored(link, key, head):
+                return True
+        return False
+
+    async def _was_restored(self, link: Link, key: bytes, witness: Head) -> bool:
+        """A witness that has come back does not show that its folder was there all the time."""
+        if witness.arrived_us > witness.modified_us:  # from a backup
+            return True
+        page = await self._objects.versions(link.bucket, prefix=key, limit=SAMPLE_SIZE)
+        heads = [entry.head for entry in page.entries if entry.key == key]
+        return any(head.is_marker and head.modified_us > link.created_us for head in heads)
 
     async def _was_reused(self, link: Link, ending: Moving, marker: Head) -> bool:
         """Whether a restored folder also holds files that were stored under its name while it was deleted."""

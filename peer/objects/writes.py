@@ -157,7 +157,9 @@ class Writes:
                     self.abandon(head.attempt, back, named_in(head))
         if known.versioning != NEVER and accepted is not None:
             self._tidy(known, key, accepted)
-        if change.head is None:
+        if change.head is None or (
+            accepted is not None and not accepted.share_id
+        ):  # a restore may lose the id
             await self.note_deleted(bucket, key, done.found)
         return done
 

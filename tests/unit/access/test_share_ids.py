@@ -254,6 +254,28 @@ def test_the_restore_of_an_earlier_file_does_not_take_over_the_link_of_a_later_o
     assert box.opens(link) == ENDED
 
 
+def test_a_folder_ends_with_an_earlier_file_that_was_restored_over_its_witness(versioned):
+    box = versioned
+    earlier = box.put("d/a")
+    box.delete("d/a")
+    box.put("d/a")
+    link = box.share("d/")
+    box.copy("d/a", "d/a", version=earlier)
+    box.delete("d/a")
+    box.put("d/a", b"secret")
+    assert box.opens(link, "a") == ENDED
+
+
+def test_a_restored_witness_does_not_open_the_next_folder_of_that_name(versioned):
+    box = versioned
+    witness = box.put("d/a")
+    link = box.share("d/")
+    box.delete("d/a")
+    box.put("d/other", b"secret")
+    box.copy("d/a", "d/a", version=witness)
+    assert box.opens(link, "other") == ENDED
+
+
 def test_a_folder_is_not_revived_with_files_that_came_and_went_while_it_was_deleted(versioned):
     box = versioned
     versions = {"d/a": box.put("d/a")}
