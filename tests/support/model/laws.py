@@ -34,6 +34,8 @@ def after_step(run: Run, number: int) -> None:
         run.cluster.run_worker("upkeep")
         run.ref.apply_lifecycle()
     _check_buckets(run)
+    for bucket in run.ref.buckets.values():
+        _check_emptied_folders(run, bucket)
     _check_shares(run)
     for bucket in run.ref.buckets.values():
         run.keys_used.update(bucket.keys)
@@ -102,6 +104,22 @@ def _check_openness(run: Run, bucket: Bucket) -> None:
         assert run.as_clerk(bucket, "GET", "")["public"], f"openness: {bucket.name} is not shown as public"
 
 
+def _check_emptied_folders(run: Run, bucket: Bucket) -> None:
+    """A shared folder's implied marker goes with its last file, before any link is used."""
+    while bucket.thinned:
+        folder, for_good = bucket.thinned.popitem()
+        marker = bucket.current(folder)
+        if not marker or marker.implied is False or len(bucket.objects(folder)) > 1:
+            continue
+        stays = any(one.content and one.id == marker.id for one in run.listed(bucket).get(folder, [])[-1:])
+        if stays:
+            assert not (marker.implied and marker.file), f"sight: {folder} stays shared without its files"
+        elif for_good:
+            run.ref.remove(bucket, folder, marker)
+        else:
+            run.ref.delete(bucket, folder)
+
+
 def _check_shares(run: Run) -> None:
     """The list of links and shares counts as their use, so it comes before the versions are compared."""
     ref = run.ref
@@ -154,7 +172,7 @@ def _settle(run: Run, share: Share, row: dict | None) -> None:
             _tie(bucket, share)
     holder = bucket.current(name)
     if not (holder and share.file and holder.file == share.file):
-        share.ended = True
+        share.ended = share.ended or not _outlives_marker(run, share, row)
     elif not is_folder(name):
         share.ended = False
     elif share.ended:
@@ -172,6 +190,25 @@ def _settle(run: Run, share: Share, row: dict | None) -> None:
         share.ended = not bucket.current(name)
     if not share.ended:
         share.files |= {(key, one.content) for key, one in bucket.versions() if covers(name, key)}
+        share.present = {key for key, one in bucket.objects(name).items() if key != name}
+
+
+def _outlives_marker(run: Run, share: Share, row: dict | None) -> bool:
+    """A folder that has lost only its marker gets it back if a file is older than the share. It may if any file has
+    stayed, since that can be the witness. It must not if none has."""
+    bucket, name = run.ref.bucket_of(share), share.name
+    stayed = [one for key, one in bucket.objects(name).items() if key in share.present]
+    if not (is_folder(name) and stayed):
+        return False
+    if not run.ref.lasts(share):  # its next use decides
+        _adopt_marker(run, bucket, name)
+    elif "files_gone" in row and all(one.arrived > share.made for one in stayed):
+        return False
+    elif not bucket.current(name):
+        bucket.add(name, Version(MARKER, run.ref.day, implied=True))
+    if marker := bucket.current(name):
+        share.file = marker.file = marker.file or share.file
+    return True
 
 
 def _tie(bucket: Bucket, share: Share) -> None:

@@ -199,14 +199,14 @@ class Run:
         return added
 
     def _pass_on_files(self, bucket: Bucket, key: str) -> None:
-        """No listing shows `file` and `implied`. Versions keep them, and an overwrite inherits `file`."""
+        """No listing shows `file`, `implied` and `arrived`. Versions keep them, and an overwrite inherits `file`."""
         earlier = [one for state in self.states[-1:] for one in state.buckets.values() if one.id == bucket.id]
         before = earlier[0].keys.get(key, []) if earlier else []
         known = {(one.id, one.content): one for one in before}
         file = before[-1].file if before else 0
         for version in bucket.keys[key]:
             if same := known.get((version.id, version.content)):
-                version.file, version.implied = same.file, same.implied
+                version.file, version.implied, version.arrived = same.file, same.implied, same.arrived
             else:
                 version.file = file = file if version.content else 0
                 version.implied = None if version.content == MARKER else False

@@ -135,7 +135,7 @@ def lose_everything(run: Run, when: When):
     run.go_back_to(moment.state)
     for bucket in run.ref.buckets.values():
         for _, version in bucket.versions():
-            version.restored = run.ref.day
+            version.restored, version.arrived = run.ref.day, new_id()
     run.snapshot = run.ref.upload = None
     run.ref.senders.pop("temporary", None)
     judge(restore_at(run, moment, "-y"), None if run.is_backup_disturbed else True)

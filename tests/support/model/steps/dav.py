@@ -49,6 +49,7 @@ def _remove(run: Run, who: Sender, bucket: Bucket, name: str) -> None:
         run.dav_removed[who.credentials, bucket.id, name] = bucket.current(name).content
     for key in bucket.objects(name):
         run.ref.delete(bucket, key)
+    bucket.thinned.clear()
 
 
 def _keep_parent(run: Run, who: Sender, bucket: Bucket, name: str) -> None:
@@ -147,6 +148,7 @@ def dav_transfer(
         keeps = bucket is not target and bucket.versioning != "off" and target.versioning != "enabled"
         how, shares = "keeping" if keeps else "rename", shares_within(run, bucket, name)
         judge_move(run, answer, who, (bucket, name), (target, to_name), how, shares)
+        bucket.thinned.clear()
         is_hindered = ref.has_quota(target) or any(map(ref.is_locked, files.values()))
         is_done = judge(answer, None if is_hindered or not ref.owns(who, bucket) else True)
     else:

@@ -410,8 +410,7 @@ def rewind_to(run: Run, bucket: Bucket, folder: str, who: Sender, then: Moment) 
                 f"sight: a rewind exposed {version}"
             )
             if one is bucket and (old := past[0].current(key)) and old.content == version.content:
-                sources = [same.file for same in bucket.keys[key] if same.id == old.id]
-                version.file = version.file or max(sources, default=0)
+                _restore_file(bucket.keys[key], old.id, version)
     lost = to_keep - ref.current_contents()
     assert not lost or was_removed, f"halfway: a rewind removed {lost}, which it was to keep: {ran}"
     if succeeded(ran) and not was_removed:
@@ -423,6 +422,14 @@ def rewind_to(run: Run, bucket: Bucket, folder: str, who: Sender, then: Moment) 
             if key in now and bucket.current(key).marks_shared_folder:
                 del now[key]  # a rewind leaves it
         assert now == then, f"success: a rewind gave {now}, not {then}: {ran}"
+
+
+def _restore_file(versions: list[Version], source_id: str | None, copy: Version) -> None:
+    """The copy of a version from before a deletion is that file again, and not the one that it replaces."""
+    for at, source in enumerate(versions[: versions.index(copy)]):
+        if source.id == source_id:
+            was_deleted = not all(one.content for one in versions[at : versions.index(copy)])
+            copy.file = source.file if was_deleted else copy.file or source.file
 
 
 def _contents(bucket: Bucket, folder: str) -> set[Content]:
