@@ -40,7 +40,6 @@ class ShareIds:
         self._objects = objects
         self._replica = replica
         self._folders = SharedFolders(objects, replica)
-        objects.report_shared_deletions(self._folders.after_deletion)
 
     def applies_to(self, link: Link) -> bool:
         return self._replica.epoch.format_level >= SHARE_IDS_LEVEL and bool(id_key_of(link))

@@ -11,6 +11,7 @@ from functools import partial
 from peer import __version__
 from peer.access.notice import Widened
 from peer.access.share_ids import ShareIds
+from peer.access.shared_folders import SharedFolders
 from peer.accounts.quotas.usage import lacks_of
 from peer.accounts.service import AccountOptions, Accounts
 from peer.accounts.signin.passwords import Argon2
@@ -471,6 +472,7 @@ class Assembly:
             ):
                 kind.fresh.stamps = sources.board.stamps
         objects.obey(self.accounts.quotas)
+        objects.report_shared_deletions(SharedFolders(objects, self.replica).after_deletion)
         self.running.sums = lambda: self.accounts.counting.sums
         self.mover = Mover(self.replica, self.rows, objects, self.accounts, log_file)
         over = [

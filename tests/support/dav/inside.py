@@ -9,6 +9,7 @@ from io import BytesIO
 from types import SimpleNamespace
 from typing import Any
 
+from peer.access.shared_folders import SharedFolders
 from peer.accounts.records import User
 from peer.accounts.users import NewUser
 from peer.api.context import ApiContext
@@ -46,6 +47,7 @@ class InsideDav:
         objects = Objects(peer.replica, store.chunks, store.pool) if self.ports else self.s3.objects
         accounts = accounts_of(peer)
         objects.obey(accounts.quotas)
+        objects.report_shared_deletions(SharedFolders(objects, peer.replica).after_deletion)
         mover = Mover(peer.replica, peer.rows, objects, accounts)
         peer.env.spawn(mover.watch())
         others: Any = dict.fromkeys(_ABSENT.split()) | {
