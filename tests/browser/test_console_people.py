@@ -101,7 +101,12 @@ def test_a_folder_is_shared_viewed_edited_and_taken_back(
         act(his, "plan.txt", "Delete")
         press(his, "Delete")
         assert "Undo" not in until(his, "” deleted", ".toasts")
-        assert keys(ann) == ["Home/Trip/Day 1/sea.jpg", "Home/Trip/mine.txt", "Home/sea-tax.jpg"]
+        assert keys(ann) == [
+            "Home/Trip/",
+            "Home/Trip/Day 1/sea.jpg",
+            "Home/Trip/mine.txt",
+            "Home/sea-tax.jpg",
+        ]
         assert not refused
 
         press(hers, "Stop sharing with people-bob")
@@ -315,7 +320,7 @@ def test_the_list_of_uploads_says_what_became_of_the_share(
             his.get_by_role("link", name="My files").first.click()  # an ended share has no list
             held.pop().continue_()
             until(his, words, ".tray .wrong")
-        assert keys(ann) == ["Trip/a.txt", "Work/a.txt"]
+        assert keys(ann) == ["Trip/", "Trip/a.txt", "Work/", "Work/a.txt"]
 
 
 @pytest.mark.slow

@@ -98,8 +98,8 @@ def test_links_to_what_goes_end_and_the_others_stay(cluster: ClusterWorld, brows
         ending = [share(owner, prefix="New/"), share(owner, key="new.txt")]
         visit(page, owner, "", "new.txt")
 
-        told = preview(page, second, "Your link to “New” ends")
-        assert told.count(" ends.") == 2 and "the link to “Kept” will see it as it was" in told
+        told = preview(page, second, "Your link to “New” will open nothing")
+        assert told.count(" will open nothing.") == 2 and "the link to “Kept” will see it as it was" in told
         assert not violations(page)
         confirm(page)
         until(page, "is as it was", ".toasts")
