@@ -270,18 +270,24 @@ def test_links_that_cannot_follow_are_named_and_a_plan_changes_nothing(team: Tea
     assert (team.shows(sub), team.shows(lost), team.open(kept["url"]).status) == (ENDED, ENDED, 200)
 
 
+def delete_folder(team: Team) -> list[dict[str, str]]:
+    """Delete d/ and d/a, and return their delete markers."""
+    results = [
+        team.call("POST", "/delete", {"objects": [{"key": key}]}).json["results"] for key in ("d/", "d/a")
+    ]
+    return [{"key": one["key"], "version": one["version"]} for (one,) in results]
+
+
 def test_a_link_ends_with_its_deleted_folder_and_returns_with_it(team: Team) -> None:
     team.put("d/a")
     link = team.share("d/")
     assert team.announce("begin", "d/", None) == {"d/": "deleted"}
-    (marker,) = team.call("POST", "/delete", {"objects": [{"key": "d/a"}]}).json["results"]
+    markers = delete_folder(team)
     team.put("d/private")
     assert team.shows(link) == ENDED
     assert team.announce("begin", "d/", "e/") == {}
     assert team.api.call("PATCH", ONE, {"expires": None}, one=link["id"], by=team.ann).status == 409
-    team.call(
-        "POST", "/delete", {"objects": [{"key": "d/private"}, {"key": "d/a", "version": marker["version"]}]}
-    )
+    team.call("POST", "/delete", {"objects": [{"key": "d/private"}, *markers]})
     assert team.shows(link) == ["a"]
     (listed,) = team.api.call("GET", "/v1/shares", by=team.ann, query=f"?bucket={team.bucket}").json["shares"]
     assert listed["expires"] == link["expires"] and "files_gone" not in listed
@@ -291,10 +297,10 @@ def test_a_restored_folder_does_not_open_another_that_has_its_name(team: Team) -
     team.put("d/a")
     link = team.share("d/")
     team.announce("begin", "d/", None)
-    (marker,) = team.call("POST", "/delete", {"objects": [{"key": "d/a"}]}).json["results"]
+    markers = delete_folder(team)
     team.announce("end", "d/", None)
     team.put("d/private")
-    team.call("POST", "/delete", {"objects": [{"key": "d/a", "version": marker["version"]}]})
+    team.call("POST", "/delete", {"objects": markers})
     assert team.shows(link) == ENDED
 
 

@@ -29,7 +29,7 @@ from tests.support.waiting import wait_until
 
 READS = """access_keys audit backups bucket bucket_setting buckets cluster epochs events faults get health history lifecycle
 list list_page log lookup members node nodes notifications ready ring same_bytes shares stat tags targets
-check_access_key damaged groups moves policies preview_move providers sign_in_providers
+check_access_key damaged groups made_with_access_key moves policies preview_move providers sign_in_providers
 tenant tenants uploads usage user users versions views workers"""
 NO_REQUESTS = "close from_profile on_trouble send"
 UNKNOWN = object()
@@ -366,7 +366,11 @@ def test_a_bucket_is_not_made_or_deleted_again(s: ClientPair) -> None:
 @writes("create_user", "delete_user", "create_tenant", "delete_tenant", "create_target", "delete_target")
 def test_accounts_and_targets_are_not_made_or_deleted_again(s: ClientPair) -> None:
     with Hook() as hook:
-        for what, more in (("user", {}), ("tenant", {}), ("target", {"url": hook.url, "local": True})):
+        for what, more in (
+            ("user", {"reuse_name": True}),
+            ("tenant", {}),
+            ("target", {"url": hook.url, "local": True}),
+        ):
             _is_not_made_or_deleted_again(s, what, more)
 
 
