@@ -148,6 +148,7 @@ class Action(Enum):
         self.on_bucket = rule.scope is not Scope.CLUSTER
         self.has_rules = rule.scope in (Scope.POLICY, Scope.BUCKET)
         self.changes_bucket = rule.needs is Needs.NO_GRANTS
+        self.on_objects = rule.needs not in (Needs.ANY_GRANT, Needs.READ_ALL, Needs.NO_GRANTS)
         self._policy_name = f"s3:{rule.alias or self._name_}"
         self._versioned_policy_name = f"s3:{rule.versioned}" if rule.versioned else self._policy_name
 

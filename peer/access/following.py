@@ -203,7 +203,11 @@ class Follower:
                 else:
                     entry = await permit.objects.find(bucket, key, inline=False, version=version or None)
                     objects = [(key, entry.head)]
-                return objects if (await permit.objects.buckets.find(bucket)).id == bucket_id else []
+                return (
+                    objects
+                    if (await permit.objects.buckets.find(bucket, cached=True)).id == bucket_id
+                    else []
+                )
             except NotFound:
                 return []
             except Denied:

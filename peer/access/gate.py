@@ -174,9 +174,11 @@ class Gate:
         if not action.has_rules:
             any_tenant = principal.operator and action is not Action.CreateBucket
             return self._open(Permit(self, ask, None if any_tenant else principal.caller.tenant))
-        # The owners of an object notice an outdated record. A change of the bucket itself never reaches them.
-        permit = None if action.changes_bucket else self._fast_permit(ask) or await self._judged(ask)
-        if (permit := permit or await self._judged(ask, fresh=True)) is None:  # GATE-2
+        # The owners of an object notice an outdated record. A request about the bucket itself never reaches them.
+        permit = (
+            (self._fast_permit(ask) or await self._judged(ask, cached=True)) if action.on_objects else None
+        )
+        if (permit := permit or await self._judged(ask)) is None:  # GATE-2
             raise await self.refused(*ask)
         return permit
 
@@ -185,12 +187,12 @@ class Gate:
         params: Params = NO_PARAMS,
     ) -> Permit | None:  # fmt: skip
         """Like `permit`, for one of many keys, but return None if a policy or the bucket's rules refuse. Uses cached
-        rules, so call `look` with `fresh` first."""
+        rules, so call `look` first."""
         ask = Ask(principal, action, bucket, key, version, facts, params)
         self._check(ask)
         if principal.limits and self._refusal(ask) is not None:
             return None
-        return self._fast_permit(ask) or await self._judged(ask)
+        return self._fast_permit(ask) or await self._judged(ask, cached=True)
 
     async def offer_deletions(
         self, principal: Principal, bucket: str, items: Sequence[Deletion], facts: Facts
@@ -203,7 +205,7 @@ class Gate:
         ]
         for ask in asks:
             self._check(ask)
-        record, rights = await self.look(bucket, fresh=False)
+        record, rights = await self.look(bucket, cached=True)
         read = await self._judge_by(record, rights).read_ahead(asks)
         asks = [ask._replace(params=params) for ask, params in zip(asks, read, strict=True)]
         permits = []
@@ -256,7 +258,7 @@ class Gate:
         try:
             if ask.action.has_rules:
                 with suppress(NotFound):
-                    await self.look(bucket, fresh=True)
+                    await self.look(bucket)
             with separate_permits():  # and in a task of its own, which acts for the other sender
                 permit = await asyncio.ensure_future(self.permit(*ask))
         except Limited as error:
@@ -265,7 +267,7 @@ class Gate:
         except Forbidden:
             judge = await self._judge(bucket)
             await judge.verdict(ask)
-            if principal.caller.tenant != (await self.look(bucket, fresh=False))[0].tenant:
+            if principal.caller.tenant != (await self.look(bucket, cached=True))[0].tenant:
                 return Explanation(
                     False, f"the bucket is another tenant's, and its rules do not allow {what}"
                 )
@@ -293,28 +295,28 @@ class Gate:
             return Explanation(True, f"{what} is allowed: the key has no policy or grants, and {whose}")
         return Explanation(True, f"{what} is allowed by {' and by '.join(by)}", tuple(cited))
 
-    async def look(self, bucket: str, *, fresh: bool) -> tuple[Bucket, Mapping[str, str]]:
+    async def look(self, bucket: str, *, cached: bool = False) -> tuple[Bucket, Mapping[str, str]]:
         """Return a bucket of any tenant with its rights, for steps before authorization, such as CORS. Opens nothing."""
         with as_system():
-            return await self._objects.rights.judging(bucket, fresh=fresh)
+            return await self._objects.rights.judging(bucket, cached=cached)
 
-    async def find(self, principal: Principal, bucket: str, *, fresh: bool = False) -> None:
-        """Raise NotFound unless the sender's tenant has this bucket. For a handler that knows no key yet. Opens nothing."""
+    async def find(self, principal: Principal, bucket: str) -> Bucket:
+        """Return a bucket of the sender's tenant. For a handler that knows no key yet. Opens nothing."""
         with acting_for(principal.caller.tenant):
-            await self._objects.buckets.find(bucket, fresh=fresh)
+            return await self._objects.buckets.find(bucket)
 
     async def reach(
-        self, principal: Principal, bucket: str, facts: Facts, *, fresh: bool = False
+        self, principal: Principal, bucket: str, facts: Facts, *, cached: bool = False
     ) -> tuple[Bucket, Mapping[str, str]]:
         """Like `find`, but a share in the bucket also suffices (PEOPLE-5). Returns the bucket and its rights."""
         known = self.cached(bucket)
-        if fresh or known is None or not await self._shares(principal, known, facts):
+        if not cached or known is None or not await self._shares(principal, known, facts):
             try:
                 with acting_for(principal.caller.tenant):
-                    return await self._objects.rights.judging(bucket, fresh=fresh)
+                    return await self._objects.rights.judging(bucket, cached=cached)
             except NotFound:
-                fresh = True
-        found = await self.look(bucket, fresh=fresh)
+                cached = False
+        found = await self.look(bucket, cached=cached)
         if found[0].tenant != principal.caller.tenant and not await self._shares(principal, found[0], facts):
             raise no_such_bucket(bucket)
         return found
@@ -391,7 +393,7 @@ class Gate:
     # --- the bucket's rules
 
     async def _judge(self, bucket: str) -> Judge:
-        return self._judge_by(*await self.look(bucket, fresh=False))
+        return self._judge_by(*await self.look(bucket, cached=True))
 
     def _judge_by(self, bucket: Bucket, rights: Mapping[str, str]) -> Judge:
         return Judge(self._objects, self._replica, self._matching_shares, bucket, rights)
@@ -416,15 +418,15 @@ class Gate:
         permit = Permit(self, ask, known[0].tenant, known[0], known[1])
         return self._open(permit) if not JUDGED.get() or permit.chain() else None
 
-    async def _judged(self, ask: Ask, *, fresh: bool = False) -> Permit | None:
+    async def _judged(self, ask: Ask, *, cached: bool = False) -> Permit | None:
         if ask.facts.is_s3 or is_root_policy_change(ask):
-            bucket, rights = await self.look(ask.bucket, fresh=fresh)
+            bucket, rights = await self.look(ask.bucket, cached=cached)
         else:
-            bucket, rights = await self.reach(ask.principal, ask.bucket, ask.facts, fresh=fresh)
+            bucket, rights = await self.reach(ask.principal, ask.bucket, ask.facts, cached=cached)
         if bucket.is_closed:  # BUCKET-6; before its rights, which allow nothing yet
-            if fresh:
+            if not cached:
                 raise BucketClosed
-            return await self._judged(ask, fresh=True)
+            return await self._judged(ask)
         permit = Permit(self, ask, bucket.tenant, bucket, rights)
         if not await permit.judged_by(bucket, rights, alone=permit.chain()):
             return None
@@ -473,7 +475,7 @@ class Visibility:
     async def _judge(self, name: str) -> Judge | None:
         """None if no policy hides anything, or if the sender's tenant no longer has the bucket."""
         try:
-            bucket, rights = await self._gate.look(name, fresh=True)
+            bucket, rights = await self._gate.look(name)
         except NotFound:
             return None
         hides = (
@@ -566,7 +568,7 @@ class Permit(Judged):
         list: the outcome would reveal what the object holds."""
         if _compares(conditions):
             if not await self._may_compare(self._judge()):
-                present = await self._gate.look(self.ask.bucket, fresh=True)  # GATE-2
+                present = await self._gate.look(self.ask.bucket)  # GATE-2
                 if not await self._may_compare(self._gate._judge_by(*present)):
                     raise _not_comparable(self.ask)
             self._compares = True
@@ -693,7 +695,7 @@ class Permit(Judged):
         """Check all that the request has asked against the bucket's new rights, unless it `restarts`."""
         if self.restarts:
             return
-        bucket, rights = await self._gate.look(self.ask.bucket, fresh=False)
+        bucket, rights = await self._gate.look(self.ask.bucket, cached=True)
         if self.rights_id != rights_id(bucket) and not await self.judged_by(bucket, rights, alone=False):
             raise Forbidden(
                 f"the policy of bucket {bucket.name!r} denies this; see `atoll bucket policy {bucket.name}`"

@@ -61,7 +61,7 @@ class Widened:
         names = []
         for name in [bucket.name for bucket in buckets if rights_id(bucket)]:
             with as_system(), suppress(NotFound):
-                bucket, rights = await self._objects.rights.judging(name, fresh=True)
+                bucket, rights = await self._objects.rights.judging(name)
                 policy = policy_in(rights, name)
                 if policy and _denies(policy, owner_of(self._replica.epoch.cluster_id, bucket.tenant)):
                     names.append(name)

@@ -54,7 +54,7 @@ class ShareIds:
             return link
         with as_system():
             head = await self._head_of(link)  # first, because this refreshes the bucket's record
-            if not await self._can_check(link):
+            if not await self._can_check(link, cached=True):
                 return link
             if head is None or head.share_id != link.share_id:
                 if link.is_prefix and not link.lost_files and await self._has_outlived_marker(link):
@@ -73,7 +73,7 @@ class ShareIds:
         """Return the link with the id of the object that has its name now, or ended if there is none. An object without
         an id gets `new_id`, by default a random one."""
         with as_system():
-            if not await self._can_check(link, fresh=True):
+            if not await self._can_check(link):
                 return link
             head, key = await self._head_of(link), id_key_of(link)
             if link.is_prefix and (head is None or head.is_marker) and await self.has_files(link):
@@ -119,14 +119,14 @@ class ShareIds:
 
         return Rule(table=accounts.tables.links, over=is_due, update=check)
 
-    async def _can_check(self, link: Link, *, fresh: bool = False) -> bool:
+    async def _can_check(self, link: Link, *, cached: bool = False) -> bool:
         """False also if the link's bucket is gone or still being restored. The link opens nothing then."""
         try:
-            bucket = await self._objects.buckets.find(link.bucket, fresh=fresh)
+            bucket = await self._objects.buckets.find(link.bucket, cached=cached)
         except NotFound:
             return False
         is_open = bucket.id == link.bucket_id and not bucket.is_closed
-        return is_open or (not fresh and await self._can_check(link, fresh=True))
+        return is_open or (cached and await self._can_check(link))
 
     async def _head_of(self, link: Link) -> Head | None:
         """The object or delete marker at `id_key_of`."""

@@ -252,7 +252,7 @@ class BackupConfigurator:
     async def _require_buckets_exist(self, buckets: set[str]) -> None:
         with as_system():
             for name in sorted(buckets):
-                await self._objects.buckets.find(name, fresh=True)
+                await self._objects.buckets.find(name)
 
     async def _require_fully_restored(self, draft: Backup, exempt: tuple[str, ...] = ()) -> None:
         """Refuse to back up a half-restored bucket to a target that may hold the rest of it."""

@@ -34,7 +34,7 @@ class InRights(NamedTuple):
     name: str
 
     async def read(self, objects: Objects, bucket: Bucket) -> str | None:
-        _, rights = await objects.rights.judging(bucket.name)
+        _, rights = await objects.rights.judging(bucket.name, cached=True)
         return rights.get(self.name)
 
     async def write(self, change: Change, stored: str | None) -> None:

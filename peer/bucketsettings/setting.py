@@ -83,7 +83,7 @@ class Setting(Generic[T]):
 
     async def read(self, objects: Objects, bucket: str) -> T | None:
         """Return the present value; None if it is not set."""
-        stored = await self.place.read(objects, await objects.buckets.find(bucket, fresh=True))
+        stored = await self.place.read(objects, await objects.buckets.find(bucket))
         return None if stored is None and self.missing else self.load(stored)
 
     async def change(self, objects: Objects, parts: Parts, bucket: str, value: T | None) -> None:

@@ -95,7 +95,7 @@ async def check(wanted: Website, change: Change) -> str:
     for number, rule in enumerate(wanted.rules, 1):
         if mistake := _mistake_in(rule):
             # Earlier versions stored such rules. A file of `--apply` may repeat them, or its machine would not start.
-            _, rights = await change.objects.rights.judging(change.bucket.name, fresh=True)
+            _, rights = await change.objects.rights.judging(change.bucket.name)
             if rule not in load(rights.get(NAME, "{}")).rules:
                 raise Invalid(f"rule {number}: {mistake}")
     return stored.decode()

@@ -62,12 +62,12 @@ class FileMove(NamedTuple):
         if stays and changes.metadata is None:
             changes = changes._replace(metadata=metadata_with_time(found.head))
         renames = rename and not stays and await _may_rename(source, target)
-        if renames and (await source.objects.buckets.find(bucket)).versioning != NEVER:
+        if renames and (await source.objects.buckets.find(bucket, cached=True)).versioning != NEVER:
             await asker.need(Action.DeleteObject, bucket, key, found.head.version, Params(renames=True))
         params = Params(source=(bucket, key), tags=changes.tags or found.head.tags or {}, copied=found.head)
         target = await asker.need(Action.PutObject, to_bucket, to_key, params=params)
         if found.head.needs_key and to_bucket != bucket:
-            refuse_if_blocked(await target.objects.buckets.find(to_bucket, fresh=True))
+            refuse_if_blocked(await target.objects.buckets.find(to_bucket))
         deletes = stays or not source.own or fields.ASIDE.of(changes.more) is not None
         plain = partial(target.objects.copies.move, changes=changes, deletes=deletes)
         renaming = partial(
@@ -83,7 +83,7 @@ class FileMove(NamedTuple):
 async def _leaves_versions(source: Permit, target: Permit) -> bool:
     if source.ask.bucket == target.ask.bucket:
         return False
-    old, new = [await end.objects.buckets.find(end.ask.bucket, fresh=True) for end in (source, target)]
+    old, new = [await end.objects.buckets.find(end.ask.bucket) for end in (source, target)]
     return old.versioning != NEVER and new.versioning != ENABLED
 
 

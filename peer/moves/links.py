@@ -35,7 +35,7 @@ async def reached(ctx: LinkContext, sender: Principal, name: str) -> Bucket:
     """Look up a bucket of the sender's own tenant, or one in which the sender has a share."""
     with separate_permits():
         await ctx.gate.permit(sender, Action.DescribeBucket, name, b"", None, ctx.facts)
-    return (await ctx.gate.reach(sender, name, ctx.facts, fresh=True))[0]
+    return (await ctx.gate.reach(sender, name, ctx.facts))[0]
 
 
 async def check(ctx: LinkContext, sender: Principal, source: Bucket, target: Bucket, steps: Steps) -> None:

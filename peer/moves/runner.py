@@ -236,7 +236,7 @@ class Run:
             with suppress(AtollError):  # upkeep finds it
                 await self._host.renames.resume(file.attempt)
         with suppress(NotFound, Conflict):  # a link also settles when it is used
-            source, _ = await ctx.gate.look(order.bucket, fresh=False)
+            source, _ = await ctx.gate.look(order.bucket, cached=True)
             if source.id == order.bucket_id:
                 staying = await links.concerned(
                     ctx, self._move.user, source, {step.key for step in order.steps}

@@ -24,7 +24,7 @@ async def outcome(
     event's version does not exist, or no history reaches back to the announcement.
     """
     try:
-        known = await objects.buckets.find(event.bucket, fresh=True)
+        known = await objects.buckets.find(event.bucket)
     except NotFound:
         return None
     if known.id != event.bucket_id:

@@ -3,7 +3,7 @@
 To create a bucket, a peer opens the gates, then commits the record of the name. To delete one, it marks the record, closes
 the gates, checks that no object is left, and has the name's register decide. Only after that decision do gates reopen, at a
 higher generation. Each request carries the generation that its coordinator knows, and an owner whose gate has a newer one
-refuses it. So an outdated record in a cache does no harm.
+refuses it. So a request may go to owners with a cached record. Every other decision uses the present one (`Buckets.find`).
 
 BUCKET-1  A gate's generation only rises. So a peer that finishes a deletion late changes nothing.
 BUCKET-2  No write to a bucket completes between the closing of its gates and the decision about its name.
@@ -111,11 +111,11 @@ class Buckets:
         """Return the cached record, which may be outdated. The tenant is not checked."""
         return self._cache.get(name)
 
-    async def find(self, name: str, *, fresh: bool = False) -> Bucket:
-        """Return the active bucket of this name, if the caller may see it. Without `fresh`, the record may be outdated.
+    async def find(self, name: str, *, cached: bool = False) -> Bucket:
+        """Return the present record of an active bucket that the caller may see. Reading it also finishes an interrupted
+        deletion or change of settings. Raises BucketChanged if the rights that allowed the request have changed (RIGHTS-2).
 
-        An uncached read also finishes an interrupted deletion or change of settings. Raises BucketChanged if the rights
-        that allowed the request have changed (RIGHTS-2).
+        `cached` saves the read, for a caller that is about to ask an object's owners, or has just done so.
         """
         permits, judged = JUDGED.get(), None
         if permits is None:
@@ -123,8 +123,8 @@ class Buckets:
         else:
             judged = permits.get(name)
             tenant = callers.NOBODY.tenant if judged is None else judged.tenant
-        bucket = None if fresh else self._cache.get(name)
-        if bucket is None or (tenant != bucket.tenant and tenant is not None):
+        bucket = self._cache.get(name) if cached else None
+        if bucket is None or tenant not in (None, bucket.tenant) or (judged and judged.refuses(bucket)):
             bucket = await self._read_active(name, tenant)
         if judged is not None and bucket.more and bucket.is_closed and judged.rights_id is not None:
             raise BucketClosed  # the request was allowed in a former bucket of this name
@@ -136,12 +136,18 @@ class Buckets:
             before = judged.rights_id
             await judged.judge_again()
             if judged.rights_id not in (before, id):  # the rights changed once more
-                return await self.find(name)
+                return await self.find(name, cached=True)
             if judged.rights_id != id:
                 raise BucketChanged(f"the rights in bucket {name!r} changed meanwhile; try again")
         if judged is not None and judged.confirm is not None:
             judged.confirm(bucket)
         return bucket
+
+    async def require(self, name: str, check: Callable[[Bucket], None]) -> None:
+        """Let `check` refuse the request, now and whenever owners make it read a newer record. A cached record that
+        passes costs no read, and one that fails is never the reason for a refusal."""
+        callers.depend_on(name, check)
+        await self.find(name, cached=True)
 
     async def _read_active(self, name: str, tenant: bytes | None) -> Bucket:
         """Read an active bucket from its register. A `tenant` of None matches any."""
@@ -249,9 +255,9 @@ class Buckets:
             raise _not_empty(name)
 
     async def update(self, name: str, change: Callable[[Bucket], Awaitable[T]]) -> T:
-        """Call `change` with a fresh record, and again whenever another change of the settings came first."""
+        """Call `change` with the present record, and again whenever another change of the settings came first."""
         for _ in range(MAX_CHANGES):
-            bucket = await self.find(name, fresh=True)
+            bucket = await self.find(name)
             with contextlib.suppress(_Overtaken):
                 return await change(bucket)
         raise Unavailable(f"the settings of bucket {name!r} keep changing; try again")
@@ -316,7 +322,7 @@ class Buckets:
         before = bucket.gates or bucket.generation  # so that an interrupted change shows (`is_changing`)
         wanted = replace(changed(bucket), generation=bucket.generation + 1, gates=before)
         await self._replace(bucket, wanted)
-        return await self._open(wanted) or await self.find(bucket.name, fresh=True)
+        return await self._open(wanted) or await self.find(bucket.name)
 
     async def _replace(self, bucket: Bucket, wanted: Bucket) -> None:
         result = await self._registers.change(

@@ -12,6 +12,8 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
+from peer.errors import AtollError
+
 if TYPE_CHECKING:
     from peer.objects.heads import Bucket
 
@@ -60,6 +62,14 @@ class Judged:
     def lists_below(self) -> bool:
         """Whether permission to list a folder is certain to cover its subfolders."""
         return True
+
+    def refuses(self, bucket: Bucket) -> bool:
+        try:
+            if self.confirm is not None:
+                self.confirm(bucket)
+        except AtollError:
+            return True
+        return False
 
     async def judge_again(self) -> None:
         """Authorize the request again after the bucket's rights changed. It continues only if this updates `rights_id`."""

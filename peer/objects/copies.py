@@ -113,7 +113,7 @@ class Copies:
         overwritten or deleted, so no quota is needed within an unversioned bucket."""
         check_key(key)
         writes = self._writes
-        known, cipher = await writes.buckets.find(bucket), None
+        known, cipher = await writes.buckets.find(bucket, cached=True), None
         shares_chunks = source.head.kind != INLINE and KeyId(
             source.bucket_id, source.head.key_number
         ).matches(KeyId.of(known))

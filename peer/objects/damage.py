@@ -245,7 +245,7 @@ class Damage:
     async def chunks_of(self, entry: Entry) -> AsyncGenerator[bytes, None]:
         """Yield the chunk names of a listed version, up to the first error."""
         with suppress(AtollError):
-            known = await self._writes.buckets.find(entry.bucket)
+            known = await self._writes.buckets.find(entry.bucket, cached=True)
             if head := await self._version(known, entry.key, entry.version, entry.holder):
                 async for name in self._names(known, head):
                     yield name

@@ -52,7 +52,7 @@ class Deletions:
         """Delete these objects, and return their results in order. After CALL_SLOTS consecutive Unavailable errors
         the rest fail untried, so the call ends within seconds if no key has a quorum."""
         began_s = self.now()
-        await self.objects.buckets.find(bucket, fresh=True)
+        await self.objects.buckets.find(bucket)
         self._round_trips_s.append(self.now() - began_s)
         # Use the minimum, because the other samples include queueing that wide calls have caused.
         latency_s = min(MAX_LATENCY_S, LATENCY_S + LATENCY_ROUND_TRIPS * min(self._round_trips_s))

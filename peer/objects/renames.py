@@ -141,7 +141,7 @@ class Renames:
         moved = None if seen is None else await self._resume(seen)
         if seen and moved and (seen.to_bucket, seen.to_key) == (bucket, key):
             return moved
-        known = await self._writes.buckets.find(source.bucket)
+        known = await self._writes.buckets.find(source.bucket, cached=True)
         gains: QuotaScope = (
             "all" if Default.of(known) is not None else "none" if bucket == source.bucket else "bucket"
         )

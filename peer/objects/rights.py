@@ -52,10 +52,10 @@ class Rights:
         rights = self._cache.get(id) if id else NONE
         return None if rights is None else (bucket, rights)
 
-    async def judging(self, name: str, *, fresh: bool = False) -> tuple[Bucket, Mapping[str, str]]:
+    async def judging(self, name: str, *, cached: bool = False) -> tuple[Bucket, Mapping[str, str]]:
         """Look up a bucket as `Buckets.find` does, and return it with its rights."""
         for tries in range(MAX_CHANGES):
-            bucket = await self._buckets.find(name, fresh=fresh or tries > 0)
+            bucket = await self._buckets.find(name, cached=cached and not tries)
             if (rights := await self.of(bucket)) is not None:
                 return bucket, rights
         raise Unavailable(f"the rights in bucket {name!r} keep changing; try again")
@@ -76,7 +76,7 @@ class Rights:
         if (judged := (JUDGED.get() or {}).get(name)) is not None:
             judged.rights_id = None  # so that this request does not fail because of its own change
         for _ in range(MAX_CHANGES):
-            bucket, rights = await self.judging(name, fresh=True)
+            bucket, rights = await self.judging(name)
             merged = {part: text for part, text in ({**rights, **changes}).items() if text is not None}
             if merged == rights:
                 return
@@ -91,7 +91,7 @@ class Rights:
                 await self._buckets.reconfigure(bucket, lambda _, changed=changed: changed)  # type: ignore[misc]
             except BucketChanged:
                 # Another request changed a setting at the same time.
-                if id and rights_id(await self._buckets.find(name, fresh=True)) != id:
+                if id and rights_id(await self._buckets.find(name)) != id:
                     await self._settings.set(name, _setting_name(id), None)
                 continue
             if former := rights_id(bucket):

@@ -34,7 +34,7 @@ class Settings:
         self._buckets = buckets
 
     async def get(self, bucket: str, name: str) -> bytes | None:
-        return await self.of(await self._buckets.find(bucket, fresh=True), name)
+        return await self.of(await self._buckets.find(bucket), name)
 
     async def of(self, bucket: Bucket, name: str) -> bytes | None:
         current = await self._replica.registers.read(self._row(bucket, name), want_side=True)
@@ -54,7 +54,7 @@ class Settings:
                 code="EntityTooLarge",
             )
         need(self._replica.epoch, SETTINGS_LEVEL)
-        known = await self._buckets.find(bucket, fresh=True)
+        known = await self._buckets.find(bucket)
         wanted = Assign(None) if content is None else Assign(_PAYLOAD, content)
 
         def judge(_: Current) -> Assign:

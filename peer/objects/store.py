@@ -59,7 +59,7 @@ from peer.objects.upload import (
 from peer.objects.versions.from_backup import Restoring
 from peer.objects.versions.history import GarbageSink, Version, is_current
 from peer.objects.versions.listing import VersionLister, VersionsPage
-from peer.objects.versions.locks import UNLOCKED, Default, Lock, no_locks
+from peer.objects.versions.locks import UNLOCKED, Lock, need_locks
 from peer.objects.versions.rewind import Rewinding
 from peer.objects.writes import Writes
 from peer.replication.chunks.coordinator import Chunks
@@ -277,7 +277,7 @@ class Objects:
         async def remove(known: Bucket) -> Deleted:
             # A cached record may be outdated, and no owner is asked below that would refuse it.
             if known.versioning == NEVER:
-                known = await self.buckets.find(bucket, fresh=True)
+                known = await self.buckets.find(bucket)
             if known.versioning == NEVER:
                 if version != NULL:
                     return Deleted(False, version, False)
@@ -362,8 +362,7 @@ class Objects:
             refusal = old.change_refusal(new, self._env.clocks.cautious_us(), bypass=bypass)
             return head if refusal else head._replace(more=new.into(head.more))
 
-        if Default.of(await self.buckets.find(bucket, fresh=True)) is None:
-            raise no_locks()
+        need_locks(await self.buckets.find(bucket))
         head = await self._update(bucket, key, version, changed)
         if refusal is not None:
             raise refusal

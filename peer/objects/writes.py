@@ -67,7 +67,7 @@ class Writes:
         """Call `act` with the cached bucket record. If a gate refuses that, retry with a fresh one."""
         tries = 0
         while True:
-            bucket = await self.buckets.find(name, fresh=tries > 0)
+            bucket = await self.buckets.find(name, cached=not tries)
             try:
                 return await act(bucket)
             except GateRefused as refused:
@@ -80,12 +80,12 @@ class Writes:
 
     async def find_with_cipher(self, name: str) -> tuple[Bucket, BucketCipher | None]:
         """Return a bucket's record and the cipher of its new objects. The record may be outdated, as with `in_bucket`."""
-        keys, known = self.rekeying.keys, await self.buckets.find(name)
+        keys, known = self.rekeying.keys, await self.buckets.find(name, cached=True)
         try:
             return known, await keys.cipher(KeyId.of(known)) if known.key_number else None
         except (NotFound, Corrupt, MissingMaster):
             # The record may be that of a deleted bucket, and no gate has had the chance to say so.
-            known = await self.buckets.find(name, fresh=True)
+            known = await self.buckets.find(name)
             return known, await keys.cipher(KeyId.of(known))
 
     async def allowance(self, known: Bucket, user: bytes, gains: QuotaScope = "all") -> Allowance:

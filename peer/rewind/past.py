@@ -72,7 +72,7 @@ class Past:
     async def open(self, bucket: str, params: Params) -> tuple[Permit, Bucket]:
         """Authorize listing the versions of a range, and collect warnings about why they may be incomplete."""
         permit = await self.call.need(Action.ListBucketVersions, bucket, params=params)
-        known = await permit.objects.buckets.find(bucket, fresh=True)
+        known = await permit.objects.buckets.find(bucket)
         if known.versioning == NEVER:
             raise Conflict(
                 f"bucket {bucket!r} keeps no versions, so its past is not known;"

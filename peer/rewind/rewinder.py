@@ -164,7 +164,7 @@ class Rewinder:
             permit = await self._call.need(
                 Action.ListBucketVersions, name.bucket, params=Params(prefix=name.key)
             )
-            known = await permit.objects.buckets.find(name.bucket)
+            known = await permit.objects.buckets.find(name.bucket, cached=True)
         except (Denied, NotFound):
             return None
         if line.was_written or line.is_cut or not line.later:

@@ -13,10 +13,9 @@ from peer.access.actions import Action
 from peer.access.facts import NO_PARAMS, Params
 from peer.access.gate import Forbidden
 from peer.errors import Invalid
-from peer.objects.versions.locks import Default
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
-from peer.s3.subresources import acls, encryption, locks, tagging
+from peer.s3.subresources import acls, locks, tagging
 
 EXTRA_ACTIONS = {
     acls.HEADER: Action.PutObjectAcl,
@@ -25,7 +24,7 @@ EXTRA_ACTIONS = {
     locks.HOLD: Action.PutObjectLegalHold,
 }
 """Header of an object write -> the additional action that it requires."""
-_RELEVANT_HEADERS = tuple(map(istr, (*EXTRA_ACTIONS, encryption.HEADER, "x-amz-copy-source")))
+_RELEVANT_HEADERS = tuple(map(istr, (*EXTRA_ACTIONS, "x-amz-copy-source")))
 """The headers that affect authorization. Without these and a query, the action alone describes a request."""
 
 
@@ -34,8 +33,14 @@ async def authorize(call: S3Call, action: Action) -> None:
     gate, params, version = call.context.gate, NO_PARAMS, None
     writes = call.method not in ("GET", "HEAD")
     if call.query or (writes and any(map(call.headers.__contains__, _RELEVANT_HEADERS))):
-        if writes and call.key and _needs_fresh_record(call):
-            await gate.look(call.bucket, fresh=True)  # renews the cache
+        if (
+            writes
+            and call.key
+            and ("acl" in call.query or call.headers.get(acls.HEADER, "private") != "private")
+        ):
+            await gate.look(
+                call.bucket
+            )  # the handler may refuse an ACL by the permit's rights, before it asks owners
         params, version = _params_of(call, action), call.query.get("versionId")
     try:
         call.permit = await gate.permit(call.principal, action, call.bucket, call.key, version, call, params)
@@ -63,20 +68,4 @@ def _params_of(call: S3Call, action: Action) -> Params:
         prefix=query["prefix"].encode("utf-8", "surrogateescape") if "prefix" in query else None,
         delimiter=b"/" if query.get("delimiter") == "/" else b"",  # policies read others from the query
         also=(Action.GetObject,) if action is Action.GetObjectAttributes else (),
-    )
-
-
-def _needs_fresh_record(call: S3Call) -> bool:
-    """Whether to refresh the cached bucket record before authorizing an object write.
-
-    Usually the object's owners detect a stale record (RIGHTS-2). But a write with an ACL, a lock or encryption may never
-    reach them, because the stale record could refuse it first.
-    """
-    headers = call.headers
-    if "acl" in call.query or headers.get(acls.HEADER, "private") != "private":
-        return True
-    locked, encrypted = locks.MODE in headers or locks.HOLD in headers, encryption.HEADER in headers
-    cached = call.context.gate.cached(call.bucket) if locked or encrypted else None
-    return cached is not None and (
-        (locked and Default.of(cached) is None) or (encrypted and not cached.key_number)
     )

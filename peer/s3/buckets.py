@@ -130,13 +130,11 @@ async def create(call: S3Call) -> web.StreamResponse:
 
 async def head(call: S3Call) -> web.StreamResponse:
     """HeadBucket."""
-    await call.objects.buckets.find(call.bucket, fresh=True)
     return web.Response(headers={REGION_HEADER: REGION, "x-amz-access-point-alias": "false"})
 
 
 async def location(call: S3Call) -> web.StreamResponse:
-    """GetBucketLocation: an empty element, which means us-east-1. Raises NotFound if the bucket does not exist."""
-    await call.objects.buckets.find(call.bucket, fresh=True)
+    """GetBucketLocation: an empty element, which means us-east-1."""
     return xml_answer("LocationConstraint")
 
 

@@ -57,7 +57,7 @@ async def key_for_write(call: S3Call) -> CustomerKey | None:
     key = key_of(call)
     await encryption.check_requested(call)
     if key is not None:
-        refuse_if_blocked(await call.objects.buckets.find(call.bucket, fresh=True))
+        refuse_if_blocked(await call.objects.buckets.find(call.bucket))
     return key
 
 

@@ -66,7 +66,7 @@ async def _is_public_object(call: S3Call) -> bool:
 async def _is_api_request(call: S3Call) -> bool:
     """Recognises `mc admin` by its User-Agent. Otherwise a bucket named `minio` would store its requests as objects."""
     try:
-        await call.context.gate.look(BUCKET, fresh=False)
+        await call.context.gate.look(BUCKET, cached=True)
     except NotFound:
         return True
     return "madmin-go" in call.request.headers.get(hdrs.USER_AGENT, "")

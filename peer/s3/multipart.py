@@ -27,7 +27,7 @@ from peer.objects.multipart.completion import RequestedPart, UploadSeal
 from peer.objects.multipart.parts import MAX_PARTS, Part, UploadRecord
 from peer.objects.multipart.uploads import UnfinishedUpload
 from peer.objects.upload import Sealed
-from peer.objects.versions.locks import UNLOCKED, Lock
+from peer.objects.versions.locks import UNLOCKED, Lock, need_locks
 from peer.s3 import classes, customer
 from peer.s3.answers import NO_CONTENT, NameEncoder, object_url, owner, time_of, xml_answer
 from peer.s3.checksums import (
@@ -53,7 +53,7 @@ from peer.s3.headers import (
     write_conditions,
 )
 from peer.s3.listing import MAX_INT32, limit_of, prefix_elements
-from peer.s3.objects import body_of, need_locks, requested_fields
+from peer.s3.objects import body_of, requested_fields
 from peer.s3.subresources import acls, encryption, locks, tagging
 from peer.s3.subresources.lifecycle import abort_headers, expiration
 from peer.s3.subresources.versions import new_version
@@ -105,7 +105,7 @@ async def begin(call: S3Call) -> web.StreamResponse:
     more = fields.ending_with(fields.merged(more, requested_fields(call), call.permit.begun_by()), fields.ACL)
     key = await customer.key_for_write(call)
     if (lock := locks.requested_lock(call)) != UNLOCKED:
-        await need_locks(call)
+        await call.objects.buckets.require(call.bucket, need_locks)
     attributes = Attributes(content_type, metadata, tagging.tags_of(call.headers), lock.into(more))
     await _check_conditions(call)
     upload = await call.objects.multipart.create(call.bucket, call.key, attributes, key)
@@ -138,7 +138,7 @@ async def _check_conditions(call: S3Call) -> None:
 async def _encryption_headers(call: S3Call) -> dict[str, str]:
     """Return the answer's encryption headers. Call this before storing a part: if the bucket is encrypted in between,
     the part stays plain until completion, and the answer must not call it encrypted."""
-    bucket, _ = await call.context.gate.look(call.bucket, fresh=False)
+    bucket, _ = await call.context.gate.look(call.bucket, cached=True)
     return customer.response_headers(call, bucket)
 
 

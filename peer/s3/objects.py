@@ -20,7 +20,7 @@ from peer.objects.heads import NEVER, Attributes, Head
 from peer.objects.multipart.parts import MAX_PARTS
 from peer.objects.notifications import POST, PUT
 from peer.objects.store import DeleteMarker, ObjectPut
-from peer.objects.versions.locks import UNLOCKED, Default, no_locks
+from peer.objects.versions.locks import UNLOCKED, need_locks
 from peer.s3 import classes, customer
 from peer.s3.answers import NO_CONTENT
 from peer.s3.checksums import HEADER_PREFIX, Algorithm
@@ -80,7 +80,7 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
         key = await customer.key_for_write(call)
         content_type, metadata = type_and_metadata(headers)
         if (lock := requested_lock(call)) != UNLOCKED:
-            await need_locks(call)
+            await call.objects.buckets.require(call.bucket, need_locks)
         put = ObjectPut(
             conditions=await call.permit.guarded(write_conditions(headers)),
             operation=operation_id(call, key),
@@ -106,15 +106,6 @@ def requested_fields(call: S3Call) -> More | None:
     """The optional fields, besides the lock, that the headers of a put, form, copy or upload in parts ask for."""
     acl = canned_acl(call)
     return fields.ACL.into(labelled(classes.class_in(call)), acl)
-
-
-async def need_locks(call: S3Call) -> None:
-    """Raise Invalid unless the bucket has object lock. This spares the client from sending the body in vain."""
-    buckets = call.objects.buckets
-    for fresh in (False, True):  # the cached record may predate object lock
-        if Default.of(await buckets.find(call.bucket, fresh=fresh)) is not None:
-            return
-    raise no_locks()
 
 
 def body_of(call: S3Call, required: Algorithm | None = None) -> S3Body:

@@ -16,6 +16,7 @@ from peer.http.context import Call
 from peer.http.server import Server
 from peer.http.urls import decode_name, decode_segment
 from peer.objects.buckets import BucketChanged
+from peer.objects.heads import Bucket
 from peer.s3 import minio, site
 from peer.s3.access import authorize
 from peer.s3.auth import sts
@@ -128,7 +129,7 @@ async def _authorize_and_run(call: S3Call, operation: Operation) -> web.StreamRe
     """Authorize the request and call its handler. A 404 becomes 403 if the sender may not list the key (ACCESS-1)."""
     bucket, refusal = None, sift_headers(call.signed, operation.traits, TAKEN)
     if operation.action is None:
-        bucket, _ = await call.context.gate.look(call.bucket, fresh=True)
+        bucket, _ = await call.context.gate.look(call.bucket)
     else:
         await authorize(call, operation.action)
     if call.query and call.signed.access_key is None and not call.query.keys().isdisjoint(OVERRIDES):
@@ -137,14 +138,14 @@ async def _authorize_and_run(call: S3Call, operation: Operation) -> web.StreamRe
         )
     if refusal is not None:
         raise refusal
-    headers = call.headers
-    if EXPECTED_OWNER in headers and headers[EXPECTED_OWNER] != (
-        call.id_of(bucket.tenant) if bucket else call.owner
-    ):
-        raise _denied(f"the bucket has another owner than {EXPECTED_OWNER} says")
     try:
+        if EXPECTED_OWNER in call.headers:
+            await _check_owner(call, bucket)
         response = await operation.handler(call)
-    except NotFound:
+    except NotFound as error:
+        if error.code == "NoSuchBucket" and hasattr(call, "permit") and call.permit.restarts:
+            call.objects.buckets.forget(call.bucket)  # another tenant may have it now, and allow the request
+            raise BucketChanged(f"bucket {call.bucket!r} changed meanwhile; try again") from error
         await _hide_missing(call)
         raise
     except Conflict as error:
@@ -155,6 +156,13 @@ async def _authorize_and_run(call: S3Call, operation: Operation) -> web.StreamRe
     if response.status == 404:
         await _hide_missing(call)
     return response
+
+
+async def _check_owner(call: S3Call, bucket: Bucket | None) -> None:
+    if call.headers[EXPECTED_OWNER] != (call.id_of(bucket.tenant) if bucket else call.owner):
+        if bucket is None and call.permit.bucket is not None:
+            await call.objects.buckets.find(call.bucket)  # NoSuchBucket, if the permit's tenant has lost it
+        raise _denied(f"the bucket has another owner than {EXPECTED_OWNER} says")
 
 
 async def _hide_missing(call: S3Call) -> None:

@@ -86,9 +86,9 @@ async def answer(call: S3Call) -> web.StreamResponse:
 
 
 async def _serve(call: S3Call) -> web.StreamResponse:
-    key, site = call.key, await _load_site(call, fresh=False)
+    key, site = call.key, await _load_site(call, cached=True)
     if site is None or site.rule_for(key, None):  # no object read will detect a stale cache here
-        site = await _load_site(call, fresh=True)
+        site = await _load_site(call)
     if site is None:
         raise S3Error("NoSuchWebsiteConfiguration")
     if (rule := site.rule_for(key, None)) is not None:
@@ -120,9 +120,9 @@ def _headers(found: Found) -> dict[str, str]:
     return headers
 
 
-async def _load_site(call: S3Call, *, fresh: bool) -> Website | None:
-    bucket, rights = await call.context.gate.look(call.bucket, fresh=fresh)
-    if fresh and bucket.is_closed:
+async def _load_site(call: S3Call, *, cached: bool = False) -> Website | None:
+    bucket, rights = await call.context.gate.look(call.bucket, cached=cached)
+    if not cached and bucket.is_closed:
         raise BucketClosed
     # A restore can bring a website into an older ring, whose web UI is not yet protected from websites.
     is_served = NAME in rights and call.context.replica.epoch.format_level >= CONTENT_LEVEL
@@ -146,7 +146,7 @@ async def _find(call: S3Call, site: Website, key: bytes) -> Found:
     except Invalid:  # no object can have this key
         raise _Absent(404) from None
     finally:
-        if await _load_site(call, fresh=False) != site:
+        if await _load_site(call, cached=True) != site:
             raise BucketChanged(f"the website of bucket {call.bucket!r} has just changed; try again")
 
 

@@ -107,7 +107,7 @@ def test_a_late_event_is_announced_again(monkeypatch):
         return place
 
     async def notify(store: Store) -> None:
-        known = await store.objects.buckets.find(BUCKET, fresh=True)
+        known = await store.objects.buckets.find(BUCKET)
         await store.objects.buckets.set_more(known, RULES, stored([RULE]), obeyed=True)
 
     async def scenario(cluster: Repairing) -> None:

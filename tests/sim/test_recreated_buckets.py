@@ -6,11 +6,15 @@ import json
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
+from typing import Any
 
 import pytest
 
+from peer.access.rules import owner_of
+from peer.objects.buckets import Buckets
 from peer.objects.encryption.masters import Masters
 from peer.objects.heads import LIMITS, Bucket
+from peer.objects.versions.locks import LOCK, Default
 from peer.objects.writes import Writes, _has_new_limits
 from tests.support.dav.drives import api
 from tests.support.dav.inside import InsideDav
@@ -169,3 +173,51 @@ def test_a_cors_rule_of_the_former_bucket_allows_no_page_to_read_the_new_one():
         dav.run(other.delete("own"))
         dav.run(other.create("own", shards=1))
         assert not is_allowed()
+
+
+def recreate(dav: InsideDav, **more: Any) -> None:
+    """Replace the bucket `own` through the second peer."""
+    other = dav.contexts[1].objects
+    dav.run(other.buckets.delete("own"))
+    dav.run(other.buckets.create("own", shards=1, more=more or None))
+
+
+@pytest.mark.parametrize("has_lock", [False, True])
+@pytest.mark.parametrize(("method", "path"), [("POST", "/own/a?uploads"), ("PUT", "/own/a")])
+def test_a_locked_write_goes_by_the_object_lock_of_the_new_bucket(method, path, has_lock):
+    with closing(InsideDav(peers=3)) as dav:
+        dav.s3.ask("PUT", "/own", {"x-amz-bucket-object-lock-enabled": str(not has_lock).lower()})
+        recreate(dav, **({LOCK: list(Default())} if has_lock else {}))
+        answer = dav.s3.ask(method, path, {"x-amz-object-lock-legal-hold": "ON"})
+        assert answer.status == (200 if has_lock else 400)
+
+
+@pytest.mark.parametrize("names_owner", [False, True])
+def test_a_public_bucket_is_read_although_the_cached_record_names_its_former_tenant(names_owner):
+    with closing(InsideDav(peers=3)) as dav:
+        dav.s3.ask("PUT", "/own", {"x-amz-acl": "public-read"})
+        dav.run(dav.contexts[1].objects.buckets.set_tenant("own", dav.ann.tenant))
+        owner = owner_of(dav.contexts[0].replica.epoch.cluster_id, dav.ann.tenant)
+        headers = {"x-amz-expected-bucket-owner": owner} if names_owner else {}
+        assert dav.s3.ask("GET", "/own", headers).status == 200
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {},
+        {"x-amz-object-lock-legal-hold": "OFF"},
+        {"x-amz-object-lock-legal-hold": "ON"},
+        {"x-amz-acl": "private"},
+    ],
+)
+def test_small_puts_and_gets_do_not_read_the_record(headers, monkeypatch):
+    with closing(InsideDav(peers=3)) as dav:
+        dav.s3.ask("PUT", "/own", {"x-amz-bucket-object-lock-enabled": "true"})
+        assert dav.ask("PUT", "/v1/buckets/box/objects/a", b"text").status < 300
+        monkeypatch.delattr(Buckets, "_read")
+        assert dav.s3.ask("PUT", "/own/a", headers, body=b"text").status == 200
+        assert [dav.s3.ask("GET", path).status for path in ("/own/a", "/own/b")] == [200, 404]
+        for method in ("PUT", "GET"):
+            assert dav.ask(method, "/v1/buckets/box/objects/a").status < 300
+        assert dav.ask("GET", "box/a").status == 200

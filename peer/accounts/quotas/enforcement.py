@@ -210,7 +210,7 @@ class Quotas:
         needs: dict[bytes, tuple[LimitedAccount, Amount]] = {}
         for name, amount in added.items():
             with as_system():
-                bucket = await self._buckets.find(name, fresh=True)
+                bucket = await self._buckets.find(name)
             allowance = await self.of(bucket, payer(), rewinds=True)
             for quota in allowance.limited if allowance else ():
                 _, wanted = needs.get(quota.account, (quota, NOTHING))
@@ -254,7 +254,7 @@ class Quotas:
 
     async def _of_bucket(self, bucket: Bucket) -> Limits:
         with as_system():
-            return limits_of(await self._buckets.find(bucket.name, fresh=True))
+            return limits_of(await self._buckets.find(bucket.name))
 
     async def _limits_in(self, fresh: RecordCache[R], id: bytes) -> Limits:
         """A tenant's or user's limits. If its record is missing or unreadable: the last known ones, or UNLIMITED."""

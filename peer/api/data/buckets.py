@@ -133,12 +133,12 @@ async def get_bucket(call: Call, bucket: str) -> Bucket:
     and rules.
     """
     if not call.principal.operator:
-        record, _ = await call.context.gate.reach(call.principal, bucket, call, fresh=True)
+        record, _ = await call.context.gate.reach(call.principal, bucket, call)
         if record.tenant == call.principal.caller.tenant:
             return await entry_of(call, record)
         return _basic_entry(replace(record, more=None))  # recipients see only their share (PEOPLE-5)
     with call.permit.everywhere():
-        return await _with_tenant(call, await call.objects.buckets.find(bucket, fresh=True))
+        return await _with_tenant(call, await call.objects.buckets.find(bucket))
 
 
 @route(
@@ -181,7 +181,7 @@ async def change_bucket(call: Call, bucket: str, body: BucketChange) -> Bucket:
         raise UnknownArgument("the bucket: a title is the only field of its request", argument="title")
     buckets, tenants = permit.objects.buckets, call.context.accounts.tenants
     with permit.everywhere():
-        record = await buckets.find(bucket, fresh=True)
+        record = await buckets.find(bucket)
         target = record.tenant if body.tenant is None else (await tenants.find(body.tenant)).id
         details = [f"given to tenant {body.tenant}, with all its files"] if target != record.tenant else []
         details += [] if body.limits is None else [quota_words(body.limits.over(limits_of(record)))]

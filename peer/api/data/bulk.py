@@ -88,7 +88,7 @@ async def delete_objects(call: Call, bucket: str, body: UnwantedObjects) -> Dele
     gate, sender, action = call.context.gate, call.principal, Action.DeleteObject
     for item in deletions:
         gate.check(sender, action, bucket, item.key)
-    await gate.reach(sender, bucket, call, fresh=True)
+    await gate.reach(sender, bucket, call)
     outcomes = await delete_allowed(gate, sender, bucket, deletions, call, operation)
     names, results = member_names(call.context.replica), []
     call.deleted = outcomes

@@ -106,7 +106,7 @@ async def copy_object(call: Call, bucket: str, body: Copy) -> Reply[Copied]:
     params = params._replace(tags=stored_tags, copied=found.head)
     target = await call.need(Action.PutObject, to_bucket, to_key, params=params)
     if found.head.needs_key and (to_bucket, to_key) != (bucket, key):
-        refuse_if_blocked(await target.objects.buckets.find(to_bucket, fresh=True))
+        refuse_if_blocked(await target.objects.buckets.find(to_bucket))
     headers = call.request.headers
     conditions = await target.guarded(write_conditions(headers))
     with copying_version(body.version):

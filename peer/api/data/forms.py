@@ -73,7 +73,7 @@ async def upload_form(
     if conditions not in (None, ONLY_NEW):
         raise invalid_argument("the only condition for a form is If-None-Match: *")
     operation = operation_of(request.headers)
-    await call.context.gate.reach(call.principal, bucket, call)
+    await call.context.gate.reach(call.principal, bucket, call, cached=True)
     body = Body(request, call.context.transfers)
     body.send_continue()
     form_files = FormFiles(bucket, conditions, operation)

@@ -123,8 +123,8 @@ async def preview_move(call: Call, body: MoveToStart) -> MovePreview:
     """Count the files that a move would take along. Nothing changes."""
     order = await _order(call, body)
     survey = await call.context.mover.survey(order)
-    target, _ = await call.context.gate.look(order.to_bucket, fresh=False)
-    source, _ = await call.context.gate.look(order.bucket, fresh=False)
+    target, _ = await call.context.gate.look(order.to_bucket, cached=True)
+    source, _ = await call.context.gate.look(order.bucket, cached=True)
     is_rename = source.id == target.id or source.tenant == target.tenant == call.principal.caller.tenant
     backup_bytes = survey.size if call.context.backups.covers(target, source if is_rename else None) else 0
     locked = None if survey.locked is None else text_of(survey.locked)

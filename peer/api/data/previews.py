@@ -43,7 +43,7 @@ async def answer_preview(
     kind = kind_for(found.key.decode("utf-8", "replace"), head.content_type, size)
     if kind is None:
         raise no_preview("there is none for its type")
-    bucket = await permit.objects.buckets.find(found.bucket)
+    bucket = await permit.objects.buckets.find(found.bucket, cached=True)
     etag = hashlib.sha256(f"{head.etag} {size}".encode()).hexdigest()[:32]
     validators = {"ETag": f'"{etag}"', "Last-Modified": http_time(head.modified_us)}
     headers = SECRET | STORED | validators | {"Accept-Ranges": "none"}

@@ -40,7 +40,7 @@ def _declare(setting: Setting[Any]) -> None:
             call.audit_detail = f"{setting.name} set"
             await setting.change(call.objects, call.context, bucket, value)
         if setting in RETURNS_BUCKET:
-            return await buckets.entry_of(call, await call.objects.buckets.find(bucket, fresh=True))
+            return await buckets.entry_of(call, await call.objects.buckets.find(bucket))
         return codec.show(value) if codec else value
 
     async def put_with_codec(call: Call, bucket: str) -> Any:

@@ -83,7 +83,7 @@ async def permit_copy(call: Call, source: Permit, head: Head, bucket: str, key: 
     params = Params(source=(source.ask.bucket, source.ask.key), tags=head.tags or {}, copied=head)
     target = await call.need(Action.PutObject, bucket, check_key(key), params=params)
     if head.needs_key:
-        refuse_if_blocked(await target.objects.buckets.find(bucket, fresh=True))
+        refuse_if_blocked(await target.objects.buckets.find(bucket))
     return target
 
 

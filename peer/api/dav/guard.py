@@ -23,8 +23,8 @@ from peer.objects.conditions import Conditions
 from peer.objects.heads import Head
 
 
-async def bucket_id(call: Call, bucket: str, *, fresh: bool = False) -> bytes:
-    record, _ = await call.context.gate.reach(call.principal, bucket, call, fresh=fresh)
+async def bucket_id(call: Call, bucket: str, *, cached: bool = False) -> bytes:
+    record, _ = await call.context.gate.reach(call.principal, bucket, call, cached=cached)
     return record.id
 
 
@@ -32,14 +32,14 @@ async def locks_in(call: Call, bucket: str) -> list[Lock]:
     if not bucket:
         return []
     table = LockTable(call.context.replica)
-    cached_id = await bucket_id(call, bucket)
+    cached_id = await bucket_id(call, bucket, cached=True)
     locks = await table.live(cached_id)
     submitted = call.request.headers.get("If", "") + call.request.headers.get("Lock-Token", "")
     has_token = "<" in submitted
     if not has_token or any(lock.token in submitted for lock in locks):
         return locks
     # The token may belong to a new bucket of this name. Reading locks does not detect an outdated bucket record.
-    present_id = await bucket_id(call, bucket, fresh=True)
+    present_id = await bucket_id(call, bucket)
     return locks if present_id == cached_id else await table.live(present_id)
 
 
@@ -108,7 +108,7 @@ class Guard:
         call = self._call
         if call.principal.limits and not await visible.may_list(call, place.bucket, place.name):
             # Only reading an object detects the cached record of a deleted bucket, and this sender may have read none.
-            await bucket_id(call, place.bucket, fresh=True)
+            await bucket_id(call, place.bucket)
         change = _Change(place, removes, tokenless)
         self._changes.append(change)
         await self._check(change)

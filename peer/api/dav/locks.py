@@ -57,7 +57,7 @@ async def lock(call: Call, place: Place) -> web.Response:
         await need_parent(call, place)
         await guard.check_locks(place)
     table = LockTable(call.context.replica)
-    bucket, _ = await call.context.gate.reach(call.principal, place.bucket, call, fresh=place.is_top)
+    bucket, _ = await call.context.gate.reach(call.principal, place.bucket, call)
     await table.add(bucket.id, wanted)
     try:
         created = entry is None and await placeholders.create(call, permit, await Kept.at(call, place, None))

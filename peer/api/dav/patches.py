@@ -106,7 +106,7 @@ async def _may_change(call: Call, permit: Permit, head: Head) -> bool:
     is_new = is_recent(call, head, JUST_STORED_S)
     if Lock.of(head.more).refusal(call.context.replica.env.clocks.cautious_us()):
         return is_new and not head.metadata
-    if is_new or (await permit.objects.buckets.find(permit.ask.bucket)).versioning == NEVER:
+    if is_new or (await permit.objects.buckets.find(permit.ask.bucket, cached=True)).versioning == NEVER:
         return True
     with suppress(Denied), separate_permits():
         await call.need(Action.DeleteObject, permit.ask.bucket, permit.ask.key, head.version)

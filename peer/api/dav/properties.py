@@ -137,7 +137,7 @@ async def _drives(call: Call, root: Entry, wanted: Wanted, lists: bool) -> Async
 async def _in_drive(
     call: Call, first: Entry, wanted: Wanted, lists: bool, below: Iterable[Entry] = ()
 ) -> AsyncIterator[str]:
-    bucket = await visible.drive(call, first.place.bucket)
+    bucket = await visible.drive(call, first.place.bucket, cached=True)
     locks = await Discovery.of(call, first.place) if wanted.all or _LOCKS in wanted.named else None
 
     def render(entry: Entry, more: Properties) -> str:

@@ -80,7 +80,7 @@ async def leaving(call: Call, place: Place, head: Head, to: Place | None = None)
     """Remove a file in this block. Its links and shares follow it `to` another name, or end."""
     ctx, sender, reach = link_context(call), call.principal, call.context.gate.reach
     with separate_permits():
-        source, _ = await reach(sender, place.bucket, call, fresh=True)
+        source, _ = await reach(sender, place.bucket, call)
         target = (await reach(sender, to.bucket, call))[0] if to else source
         steps = {place.key: to.key if to else None}
         followers = [one for one, _ in await links.announce(ctx, sender, source, target, steps, "begin")]

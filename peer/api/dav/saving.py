@@ -60,7 +60,7 @@ async def move(
     """`conditions` and `mark` apply to the target. A temporary file takes what is `kept` of the file that it replaces."""
     to, head = allowed.target.ask, found.head
     aside = to.bucket == found.bucket and sets_aside(found.key, to.key)
-    aside = aside and (await allowed.source.objects.buckets.find(to.bucket, fresh=True)).versioning == ENABLED
+    aside = aside and (await allowed.source.objects.buckets.find(to.bucket)).versioning == ENABLED
     inherits = (kept.tags or kept.metadata) and sets_aside(to.key, found.key) and not any(Kept.of(head))
     metadata = metadata_with_time(head)
     changes = Changes(

@@ -45,16 +45,16 @@ async def drives(call: Call) -> AsyncIterator[Bucket]:
     shares = await received(link_context(call), caller) if caller.user else []
     for name in sorted({share.link.bucket for share in shares}):
         with suppress(Denied, NotFound):
-            bucket = await drive(call, name)
+            bucket = await drive(call, name, cached=True)
             if bucket.tenant != caller.tenant and await has_entrance(call, name, b""):
                 yield bucket
 
 
-async def drive(call: Call, name: str, *, fresh: bool = False) -> Bucket:
-    """A bucket that the sender may know of; from the cache, unless `fresh`. Raises Denied or NotFound."""
+async def drive(call: Call, name: str, *, cached: bool = False) -> Bucket:
+    """A bucket that the sender may know of. Raises Denied or NotFound."""
     with separate_permits():
         await _permit(call, Action.DescribeBucket, name)
-        return (await call.context.gate.reach(call.principal, name, call, fresh=fresh))[0]
+        return (await call.context.gate.reach(call.principal, name, call, cached=cached))[0]
 
 
 async def file_at(call: Call, bucket: str, key: bytes) -> Head | None:
@@ -88,7 +88,7 @@ async def has_folder(call: Call, bucket: str, prefix: bytes) -> bool:
         with suppress(Denied):
             if prefix and await anext(listed(call, bucket, prefix, limit=1), None) is not None:
                 return True
-        await drive(call, bucket, fresh=not prefix)  # at the top, no listing has checked the cached record
+        await drive(call, bucket)
         return not prefix or await has_entrance(call, bucket, prefix)
     return False
 
@@ -141,7 +141,7 @@ async def has_entrance(call: Call, bucket: str, prefix: bytes) -> bool:
 
 
 async def _entrances(call: Call, name: str, prefix: bytes) -> AsyncIterator[bytes]:
-    sender, bucket = call.principal, await drive(call, name)
+    sender, bucket = call.principal, await drive(call, name, cached=True)
     own = bucket.tenant == sender.caller.tenant
     starts = {grant.prefix.encode() for grant in sender.grants or () if grant.bucket in ("", name)}
     starts.update(named_folders(sender))

@@ -139,7 +139,7 @@ async def encrypt_bucket(
 ) -> None:
     """Switch a bucket's encryption on. Raises the errors of `need_masters`, and Conflict if only plain backups copy it."""
     # Find the bucket first, so that a sender without access learns nothing about master keys.
-    bucket = await objects.buckets.find(name, fresh=True)
+    bucket = await objects.buckets.find(name)
     await _shared_master(context, objects)
     if not bucket.key_number and not may_end_backup:
         await _check_backup_coverage(context, name)

@@ -341,7 +341,7 @@ async def _upload_page(call: Call, link: Link, name: bytes) -> web.Response:
         raise Denied("this link only receives files; with curl: -T FILE LINK/", code="LinkReceives")
     current = await call.context.accounts.tables.links.get(link.user + link.id)
     try:
-        bucket, _ = await call.context.gate.look(link.bucket, fresh=True)
+        bucket, _ = await call.context.gate.look(link.bucket)
     except NotFound:
         raise no_link() from None
     if current is None or (bucket.id, bucket.tenant) != (link.bucket_id, call.principal.caller.tenant):
@@ -472,7 +472,7 @@ async def _check_still_shared(call: Call, permit: Permit, link: Link, head: Head
 
     The read has refreshed the bucket's record. An old object predates any rename that the cached link lacks.
     """
-    if (await permit.objects.buckets.find(link.bucket)).id != link.bucket_id:
+    if (await permit.objects.buckets.find(link.bucket, cached=True)).id != link.bucket_id:
         raise no_link()
     is_old = head is not None and head.modified_us < call.context.replica.env.wall_us() - SKEW_S * SECOND_US
     has_moved = not is_old and await call.context.accounts.links.has_moved(link)

@@ -141,7 +141,7 @@ class GuestUpload:
         keys = [check_key(link.key + name.encode()) for name in self._names]
         for key in keys:
             permit = await call.need(Action.PutObject, link.bucket, key)
-        bucket = await permit.objects.buckets.find(link.bucket, fresh=True)
+        bucket = await permit.objects.buckets.find(link.bucket)
         if (bucket.id, bucket.tenant) != (link.bucket_id, principal.caller.tenant):
             raise no_link()
         if keys[-1] not in self._keys:

@@ -95,9 +95,8 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
                 "the file is encrypted with a key of its client (SSE-C), which Atoll does not keep, so nobody could open"
                 " it; share a copy that is stored without such a key"
             )
-    is_folder = spec.key is None  # then nothing was read that would have shown an outdated record
-    bucket = await permit.objects.buckets.find(spec.bucket, fresh=is_folder)
-    target = LinkTarget(bucket, name, is_folder, spec.version or "")
+    bucket = await permit.objects.buckets.find(spec.bucket)
+    target = LinkTarget(bucket, name, spec.key is None, spec.version or "")
     if target.bucket.tenant != call.principal.caller.tenant:
         raise Denied("what is shared with you cannot be passed on; ask its owner to share it")
     if spec.is_for_people:
@@ -178,7 +177,7 @@ def _audit_share(call: Call, kind: str, name: str, recipient: str, *, edit: bool
 
 async def _need_versions(call: Call, bucket: str) -> None:
     """Recipients may edit only where versions are kept, so that they cannot destroy anything permanently."""
-    if (await call.context.gate.look(bucket, fresh=True))[0].versioning != ENABLED:
+    if (await call.context.gate.look(bucket))[0].versioning != ENABLED:
         raise Conflict(
             f"others may edit only where what they replace or delete can be restored, and bucket {bucket!r} keeps no"
             f" versions; run `atoll bucket versioning {bucket} --enable`, or share to view",
@@ -242,7 +241,7 @@ async def _buckets_named(call: Call, names: set[str]) -> dict[str, Bucket]:
 
     async def look(name: str) -> None:
         with suppress(NotFound):
-            buckets[name] = (await call.context.gate.look(name, fresh=True))[0]
+            buckets[name] = (await call.context.gate.look(name))[0]
 
     await in_batches(look, list(names))
     return buckets
@@ -367,9 +366,8 @@ async def _audit_existing(call: Call, kind: str, share: Link, *, edit: bool) -> 
 
 async def _own_bucket(call: Call, name: str) -> Bucket:
     """Find a bucket in the sender's own tenant, even if the sender is an operator."""
-    permit = await call.need(Action.DescribeBucket, name)
-    await call.context.gate.find(call.principal, name, fresh=True)
-    return await permit.objects.buckets.find(name)
+    await call.need(Action.DescribeBucket, name)
+    return await call.context.gate.find(call.principal, name)
 
 
 def _sender_user_id(call: Call) -> bytes:

@@ -69,5 +69,5 @@ class AccessViews:
 
     async def _current_view(self, place: Place) -> AccessView:
         """Read the bucket's record and rights, bypassing the cache. Raise NotFound if it does not exist."""
-        bucket, rights = await self._objects.rights.judging(place.bucket, fresh=True)
+        bucket, rights = await self._objects.rights.judging(place.bucket)
         return AccessView(place, bucket.tenant, rights, bucket)

@@ -130,7 +130,7 @@ class BucketsRestore:
         if dry:
             bucket = await find_bucket(self._objects, desired.record.name)
             return Outcome("missing" if bucket is None or desired.is_being_restored_in(bucket) else "there")
-        bucket = await self._buckets.find(desired.record.name, fresh=True)
+        bucket = await self._buckets.find(desired.record.name)
         if destination_token not in ("", destination_of(bucket)):
             raise destination_changed(bucket.name)
         is_closed = bucket.is_closed or UNSET
@@ -153,7 +153,7 @@ class BucketsRestore:
 
     async def open(self, name: str, *, dry: bool) -> Outcome:
         """Let clients into a closed bucket. It stays unfinished, so a restore can still complete it."""
-        bucket = await self._buckets.find(name, fresh=True)
+        bucket = await self._buckets.find(name)
         if not bucket.is_closed:
             return Outcome("there")
         if dry:
@@ -207,7 +207,7 @@ class BucketsRestore:
                 current, more=more or None, versioning=SUSPENDED if suspends else current.versioning
             )
 
-        await self._buckets.reconfigure(await self._buckets.find(bucket.name, fresh=True), finished)
+        await self._buckets.reconfigure(await self._buckets.find(bucket.name), finished)
 
     def _require_format_level(self, desired: DesiredBucket, close: bool) -> None:
         need(self._replica.epoch, CLOSED_LEVEL if close else RESTORE_LEVEL)

@@ -164,8 +164,8 @@ class CatalogRestore:
             raise invalid_argument("the step names no bucket")
         name, namesake = step.entries[0].key, None
         with suppress(NotFound):
-            namesake = await self._find_bucket(name, fresh=True)  # the bucket that has this name now
-        destination = await self._find_bucket(step.note.into or name, fresh=True)
+            namesake = await self._find_bucket(name)  # the bucket that has this name now
+        destination = await self._find_bucket(step.note.into or name)
         return await find_ended_shares(
             self._accounts, name, created_us, namesake, destination, self._replica.env.wall_us()
         )

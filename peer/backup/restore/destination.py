@@ -20,7 +20,7 @@ from peer.objects.store import Objects
 async def find_bucket(objects: Objects, name: str) -> Bucket | None:
     """Read the bucket's record, bypassing the cache."""
     try:
-        return await objects.buckets.find(name, fresh=True)
+        return await objects.buckets.find(name)
     except NotFound:
         return None
 

@@ -363,7 +363,7 @@ class Upkeep(PassWorker):
         settings is skipped, and `find` finishes that. Undecodable rules also skip the whole bucket."""
         if bucket.state == DELETING or is_changing(bucket):
             if self._own.is_mine(bucket_names(self._power).row_key(bucket.name.encode())):
-                await self._objects.buckets.find(bucket.name, fresh=True)
+                await self._objects.buckets.find(bucket.name)
             return
         if bucket.key_number:
             self._encrypted.add(bucket.id)

@@ -184,7 +184,7 @@ class Restoring:
 
             async def act(known: Bucket) -> Result:
                 if destination not in ("", destination_of(known)):  # the cached record may be the older one
-                    known = await self.writes.buckets.find(bucket, fresh=True)
+                    known = await self.writes.buckets.find(bucket)
                     if destination != destination_of(known):
                         raise destination_changed(bucket)
                 await restore.finish_swap(known)

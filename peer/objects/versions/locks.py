@@ -103,15 +103,14 @@ class Default(NamedTuple):
 def with_default_retention(bucket: Bucket, head: Head) -> Head:
     """Add the bucket's default retention, unless the writer gave one (LOCK-3)."""
     default, lock = Default.of(bucket), Lock.of(head.more)
-    if default is None:
-        if lock != UNLOCKED:
-            raise no_locks()
-        return head
-    if lock.mode or not default.mode:
+    if lock != UNLOCKED:
+        need_locks(bucket)
+    if default is None or lock.mode or not default.mode:
         return head
     until_us = default.end_us(head.modified_us)
     return head._replace(more=lock._replace(mode=default.mode, until_us=until_us).into(head.more))
 
 
-def no_locks() -> Invalid:
-    return Invalid("the bucket has no object lock; enable it first", code="NoObjectLock")
+def need_locks(bucket: Bucket) -> None:
+    if Default.of(bucket) is None:
+        raise Invalid("the bucket has no object lock; enable it first", code="NoObjectLock")

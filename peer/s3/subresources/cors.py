@@ -37,7 +37,7 @@ async def headers_for(context: S3Context, bucket: str, headers: Headers, method:
         return {}
     names = [name for part in requested.split(",") if (name := part.strip())]
     method = headers.get(REQUEST_METHOD, method)
-    _, rights = await context.gate.look(bucket, fresh=True)  # a cached rule may have been removed
+    _, rights = await context.gate.look(bucket)
     rule = next((one for one in load(rights.get(NAME, "[]")).rules if one.fits(origin, method, names)), None)
     if rule is None:
         return {}

@@ -12,7 +12,6 @@ from aiohttp import web
 
 from peer.bucketsettings.table import SSE_C, CustomerKeys
 from peer.errors import Conflict
-from peer.objects.callers import depend_on
 from peer.objects.encryption.bucketkeys import BucketKeys
 from peer.objects.encryption.masters import FIRST_KEY_STEPS, MissingMaster
 from peer.objects.heads import Bucket, Head
@@ -31,7 +30,7 @@ AWS_PREFIX = "aws:"
 
 async def get(call: S3Call) -> web.StreamResponse:
     """GetBucketEncryption. It names blocked types only if they were set, because Terraform compares them."""
-    bucket = await _fresh_bucket(call)
+    bucket = await call.objects.buckets.find(call.bucket)
     blocked = await SSE_C.place.read(call.objects, bucket)
     if not bucket.key_number and blocked is None:
         raise S3Error(MISSING, BucketName=call.bucket)
@@ -57,7 +56,7 @@ async def put(call: S3Call) -> web.StreamResponse:
     default, blocked = rule.one("ApplyServerSideEncryptionByDefault"), _blocked_in(rule)
     if default is None and blocked is None:
         raise malformed("its Rule has ApplyServerSideEncryptionByDefault or BlockedEncryptionTypes")
-    bucket = await _fresh_bucket(call)
+    bucket = await call.objects.buckets.find(call.bucket)
     if blocked:
         need(call.context.replica.epoch, SSE_C.level)  # before anything changes
     if default is not None:
@@ -111,17 +110,12 @@ async def check_requested(call: S3Call) -> None:
     likewise if an unencrypted bucket takes over the name meanwhile. Call this again after getting another permit."""
     if (algorithm := call.headers.get(HEADER)) is not None:
         _check_algorithm(algorithm, HEADER)
-        depend_on(call.bucket, partial(_need_encrypted, call.objects.keys))
-        await call.objects.buckets.find(call.bucket)
+        await call.objects.buckets.require(call.bucket, partial(_need_encrypted, call.objects.keys))
 
 
 def header_for(source: Head | Bucket) -> dict[str, str]:
     """The header that says that an object or a bucket is encrypted; {} if it is not."""
     return {HEADER: ALGORITHM} if source.key_number else {}
-
-
-async def _fresh_bucket(call: S3Call) -> Bucket:
-    return await call.objects.buckets.find(call.bucket, fresh=True)
 
 
 def _check_algorithm(algorithm: str, field: str) -> None:

@@ -16,7 +16,7 @@ from peer.bucketsettings.table import Retention
 from peer.errors import Denied, Invalid
 from peer.objects import fields
 from peer.objects.heads import Head
-from peer.objects.versions.locks import COMPLIANCE, GOVERNANCE, MAX_DAYS, UNLOCKED, Default, Lock, no_locks
+from peer.objects.versions.locks import COMPLIANCE, GOVERNANCE, MAX_DAYS, UNLOCKED, Default, Lock, need_locks
 from peer.s3.answers import time_of, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, bad_argument
@@ -194,8 +194,7 @@ def headers_of(head: Head) -> dict[str, str]:
 async def _current_lock(call: S3Call) -> Lock:
     """Return the lock of the requested version. Raises NotFound, or Invalid if the bucket has no object lock."""
     objects = call.objects
-    if Default.of(await objects.buckets.find(call.bucket, fresh=True)) is None:
-        raise no_locks()
+    need_locks(await objects.buckets.find(call.bucket))
     found = await objects.find(call.bucket, call.key, inline=False, version=version_of(call))
     return Lock.of(found.head.more)
 

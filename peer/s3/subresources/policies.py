@@ -41,7 +41,7 @@ async def read(call: S3Call) -> BucketPolicy:
 async def status(call: S3Call) -> web.StreamResponse:
     """GetBucketPolicyStatus: whether the bucket is public by its policy or its ACL. A policy or ACL does not count if
     the public access block or the object ownership disables it."""
-    bucket, rights = await call.objects.rights.judging(call.bucket, fresh=True)
+    bucket, rights = await call.objects.rights.judging(call.bucket)
     by_policy = POLICY in rights and read_policy(rights[POLICY], bucket.name, rights[PRINCIPALS]).is_public
     by_acl = bool(CANNED[rights.get(ACL, "private")]) and obeys_acls(rights)
     public = by_acl or (by_policy and RESTRICT not in blocks(rights))

@@ -33,7 +33,6 @@ class Unset:
     """Whether a bucket may have several of these, each with an id. The document is then an empty list."""
 
     async def get(self, call: S3Call) -> web.StreamResponse:
-        await call.objects.buckets.find(call.bucket, fresh=True)
         if self.error or (self.several and "id" in call.query):
             raise S3Error(self.error or "NoSuchConfiguration", BucketName=call.bucket)
         content = element("IsTruncated", False) if self.several else self.content and element(*self.content)
@@ -43,7 +42,6 @@ class Unset:
         root = await call.read_xml(self.root)
         name, text = self.content or ("LoggingEnabled", None)
         root.only(name)
-        await call.objects.buckets.find(call.bucket, fresh=True)
         if root.one(name) is not None and (text is None or root.get(name) != text):
             allowed = f"with {name} {text}" if text else f"without {name}"
             raise S3Error("NotImplemented", f"Atoll implements {self.root} only {allowed}.")
@@ -52,7 +50,6 @@ class Unset:
 
 async def remove(call: S3Call) -> web.StreamResponse:
     """Answer the DELETE of a REMOVABLE setting with 204, if the bucket exists. Changes nothing."""
-    await call.objects.buckets.find(call.bucket, fresh=True)
     return web.Response(status=NO_CONTENT)
 
 

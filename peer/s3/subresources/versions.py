@@ -56,7 +56,7 @@ async def version_header(
 ) -> dict[str, str]:
     """Return `header` with this version; {} if the bucket (`name`, by default the request's) was never versioned."""
     # Bypass the permit: the work is done, so a change of rights must neither refuse nor restart the request.
-    bucket, _ = await call.context.gate.look(name or call.bucket, fresh=False)
+    bucket, _ = await call.context.gate.look(name or call.bucket, cached=True)
     return {header: version} if bucket.versioning != NEVER else {}
 
 

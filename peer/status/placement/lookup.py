@@ -61,7 +61,7 @@ class Lookup:
         """
         if not bucket:
             raise invalid_argument("name a bucket: /v1/cluster/ring/lookup?bucket=B&key=K")
-        bucket_config = await self._objects.buckets.find(bucket, fresh=True)
+        bucket_config = await self._objects.buckets.find(bucket)
         snapshot = self._snapshot()
         epoch = snapshot.epoch
         key_space = bucket_config.objects(epoch.partition_power)

@@ -80,7 +80,7 @@ class SimGate:
                 name, dict.fromkeys((POLICY, PRINCIPALS, ACL, BLOCK, OWNERSHIP)) | policy | more
             )
         if heard:
-            await self.gate.look(name, fresh=True)
+            await self.gate.look(name)
 
     async def put(self, key: bytes, **more: Any) -> None:
         with as_system():

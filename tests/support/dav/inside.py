@@ -71,7 +71,7 @@ class InsideDav:
         async def create() -> Any:
             with acting_for((owner or self.ann).tenant):
                 await self.objects.buckets.create(name, shards=1)
-            return await self.objects.buckets.find(name, fresh=True)
+            return await self.objects.buckets.find(name)
 
         return self.run(create())
 

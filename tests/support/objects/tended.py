@@ -52,7 +52,7 @@ class UpkeepPeers:
 
     async def keys(self, table: int = OBJECT, bucket: str = "bucket") -> list[bytes]:
         """The columns of a bucket's live rows in one table."""
-        known = await self.a.buckets.find(bucket, fresh=True)
+        known = await self.a.buckets.find(bucket)
         space = Space(table, known.id, known.shards, POWER)
         page = await self.a._replica.scans.page(space, b"", b"", 1000, known.generation)
         return [key for key, _ in page.entries]

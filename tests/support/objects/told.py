@@ -50,4 +50,4 @@ class Told:
         return [(event.state, event.kind) for _, event in await self.rows()]
 
     async def known(self) -> Bucket:
-        return await self.a.buckets.find("bucket")
+        return await self.a.buckets.find("bucket", cached=True)

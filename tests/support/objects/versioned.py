@@ -49,7 +49,7 @@ class Versioned:
 
     async def rows(self) -> list[Head]:
         """The heads in the key's history, newest first."""
-        known = await self.a.buckets.find("bucket")
+        known = await self.a.buckets.find("bucket", cached=True)
         replica = self.a._replica
         space = known.history(replica.epoch.partition_power)
         page = await replica.scans.page(space, b"", b"", 100, known.generation)
@@ -57,7 +57,7 @@ class Versioned:
         return [Head.decode(payload) for _, payload in page.entries]
 
     async def history(self, objects: Objects) -> History:
-        return History(objects._replica, await objects.buckets.find("bucket"), KEY)
+        return History(objects._replica, await objects.buckets.find("bucket", cached=True), KEY)
 
     async def retired(self) -> None:
         await until(lambda: not any(objects._writes.tidying for objects in self.all))

@@ -126,7 +126,7 @@ async def test_a_grant_covers_only_its_prefix(scene: SimGate) -> None:
 async def test_a_request_finds_only_the_buckets_that_it_has_permits_for(scene: SimGate) -> None:
     """GATE-1."""
     find = scene.objects.buckets.find
-    await scene.gate.look("box", fresh=False)
+    await scene.gate.look("box", cached=True)
     await scene.gate.find(ANN, "box")
     assert await outcome(scene.gate.find(EVE, "box")) == await outcome(find("box")) == MISSING
     await scene.permit(ANN, Action.Authenticated)
@@ -140,7 +140,7 @@ async def test_a_request_finds_only_the_buckets_that_it_has_permits_for(scene: S
 
 @in_scene
 async def test_an_owners_plain_request_is_not_judged(scene: SimGate) -> None:
-    await scene.gate.look("box", fresh=False)
+    await scene.gate.look("box", cached=True)
     with patch("peer.access.gate.Judge", None):
         first = await scene.permit(ANN, Action.GetObject, b"red")
         permit = await scene.gate.offer(ANN, Action.DeleteObject, "box", b"red", None, Api())
@@ -516,12 +516,12 @@ async def test_all_permits_of_a_request_hold_under_the_same_rights(scene: SimGat
 
 @in_scene
 async def test_a_request_loses_a_bucket_that_is_given_away(scene: SimGate) -> None:
-    await scene.gate.look("box", fresh=False)
+    await scene.gate.look("box", cached=True)
     permit = await scene.permit(ANN, Action.GetObject, b"red")
     with as_system():
         await scene.elsewhere.buckets.set_tenant("box", RIVALS)
-    assert await outcome(scene.gate.find(ANN, "box")) == OK  # by the cache
-    assert await outcome(scene.gate.find(ANN, "box", fresh=True)) == MISSING
+    assert await outcome(scene.gate.reach(ANN, "box", permit.ask.facts, cached=True)) == OK
+    assert await outcome(scene.gate.find(ANN, "box")) == MISSING
     assert await outcome(permit.objects.find("box", b"red")) == MISSING
 
 

@@ -33,7 +33,7 @@ def test_no_bucket_is_restored_until_all_peers_obey_its_policy(monkeypatch: pyte
             with pytest.raises(AtollError, match="ring upgrade"):
                 await it.restore(states)
         with pytest.raises(NotFound):
-            await it.objects.buckets.find("box", fresh=True)
+            await it.objects.buckets.find("box")
         await it.restore(states)
         assert await POLICY.read(it.objects, "box") == policy
 

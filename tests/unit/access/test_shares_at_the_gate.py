@@ -47,7 +47,7 @@ async def share(scene: SimGate, *shares: Share) -> None:
         return shares if (sender.caller, bucket.id) == (EVE.caller, box.id) else ()
 
     scene.gate = Gate(scene.objects, scene.peer.replica, shares_of)
-    await scene.gate.look("box", fresh=True)
+    await scene.gate.look("box")
 
 
 def limited(who: Principal, *allowed: str, **more: Any) -> Principal:

@@ -42,7 +42,7 @@ class Limited(Gateway):
     async def limit(self, limits: Limits) -> None:
         """Set the limits of the bucket."""
         buckets = self.objects.buckets
-        bucket = await buckets.find("bucket", fresh=True)
+        bucket = await buckets.find("bucket")
         await buckets.reconfigure(bucket, lambda one: replace(one, more={LIMITS: list(limits)}))
 
 
@@ -239,7 +239,7 @@ def test_a_rename_needs_room_only_in_a_bucket_that_it_enters_or_out_of_one_with_
         buckets = a.objects.buckets
 
         async def more(bucket: str, name: str, value: list[object]) -> None:
-            await buckets.set_more(await buckets.find(bucket, fresh=True), name, value, obeyed=True)
+            await buckets.set_more(await buckets.find(bucket), name, value, obeyed=True)
 
         async def rename(bucket: str, key: bytes, *to: Any) -> None:
             moved = await b.objects.renames.rename(await b.objects.find(bucket, key), *to)

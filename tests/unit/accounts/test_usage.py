@@ -129,7 +129,7 @@ def test_sums_equal_a_recount_after_any_sequence_of_changes(
         for gateway in gateways:
             await gateway.count()
             assert gateway.wrong() == []
-        bucket = await gateways[0].objects.buckets.find("bucket", fresh=True)
+        bucket = await gateways[0].objects.buckets.find("bucket")
         if bucket.versioning == NEVER:  # else a version may lie in a head and in history until upkeep comes
             assert await gateways[1].holds(bucket_label(bucket.id)) == await recounted(gateways[2])
 

@@ -94,7 +94,7 @@ def test_a_share_with_people_comes_back_and_its_recipient_finds_it(kind: str) ->
 
     async def scenario(it: CatalogPeer) -> None:
         await it.restore(getattr(old, kind))
-        photos, _ = await it.objects.rights.judging("photos", fresh=True)
+        photos, _ = await it.objects.rights.judging("photos")
         found = await it.accounts.shares.into(Caller(old.ben.tenant, old.ben.id), photos)
         assert found == [old.share._replace(bucket_id=photos.id)]
 
@@ -194,7 +194,7 @@ def test_settings_and_fields_of_a_later_version_are_carried() -> None:
 
     async def new(it: CatalogPeer) -> None:
         await it.restore(states)
-        bucket, rights = await it.objects.rights.judging("box", fresh=True)
+        bucket, rights = await it.objects.rights.judging("box")
         assert (bucket.more or {})["later"] == {b"a": b"\xff"} and rights == {"later": "text"}
         assert await it.objects.settings.get("box", "later") == b"\0\xff"
         assert (await it.accounts.users.find("ann")).more == {"later": [b"\1"]}

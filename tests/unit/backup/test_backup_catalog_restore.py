@@ -44,7 +44,7 @@ async def sign_in(it: CatalogPeer, code: str) -> None:
 
 
 async def principals_are_this_clusters(it: CatalogPeer) -> bool:
-    ben, (_, rights) = lost().ben, await it.objects.rights.judging("photos", fresh=True)
+    ben, (_, rights) = lost().ben, await it.objects.rights.judging("photos")
     id = f"{owner_of(it.replica.epoch.cluster_id, ben.tenant)}/{ben.id.hex()}"
     return bool(json.loads(rights[PRINCIPALS])["arn:aws:iam::ben:user/ben"] == id)
 
@@ -270,7 +270,7 @@ def test_a_restore_of_another_time_does_not_open_a_bucket_that_a_restore_of_ever
         await it.step("bucket", bucket, everything=True, close=True, **NOTE)
         for note, expected in ((NOTE | {"at_us": 1}, ("left", True)), (NOTE, ("restored", False))):
             (done,) = await it.step("bucket-done", bucket, **note)
-            assert (done.outcome, (await it.buckets.find("paused", fresh=True)).is_closed) == expected
+            assert (done.outcome, (await it.buckets.find("paused")).is_closed) == expected
 
     in_cluster(NEW, scenario)
 

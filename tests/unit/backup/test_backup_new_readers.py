@@ -191,6 +191,6 @@ def test_a_state_that_was_saved_during_a_restore_opens_no_bucket() -> None:
         half = {"half": (await it.states())[BUCKETS]["half"]}
         await it.step("bucket", half, into="copy", close=True)
         (done,) = await it.step("bucket-done", half, into="copy")
-        assert done.outcome == "left" and (await it.buckets.find("copy", fresh=True)).is_closed
+        assert done.outcome == "left" and (await it.buckets.find("copy")).is_closed
 
     with_photos(scenario)

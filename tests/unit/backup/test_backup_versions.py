@@ -340,7 +340,7 @@ def test_beneath_newer_versions_it_is_current_again_once_and_nothing_is_lost(ver
         before = await it.backup()
         await it.purge()
         await it.store(large("newer"))
-        known = await it.a.buckets.find("bucket", fresh=True)
+        known = await it.a.buckets.find("bucket")
         await it.a.buckets.set_more(known, RULES, stored([Rule("all", "hooks", ALL)]), obeyed=True)
         assert (await it.restore(before, dry=True))[-1].replaces
         await asyncio.gather(*(it.restore(before, by=one) for one in it.all))
@@ -595,7 +595,7 @@ def test_a_head_that_was_written_and_purged_meanwhile_does_not_count_as_unchange
     async def scenario(it: GcPeers) -> None:
         await it.store(b"saved")
         (saved,) = await it.backup()
-        row = (await it.a.buckets.find("bucket")).objects(POWER).row_key(KEY)
+        row = (await it.a.buckets.find("bucket", cached=True)).objects(POWER).row_key(KEY)
         purging(it.world, *it.world.peers)
 
         async def purged() -> None:
@@ -943,7 +943,7 @@ def test_restores_race_with_clients_on_a_bad_network(seed: int) -> None:
         assert await it.current() == (present[-1].content if present else None)
         for one in before:
             await it.restore_one(one)
-        known = await it.a.buckets.find("bucket")
+        known = await it.a.buckets.find("bucket", cached=True)
         if (head := await it.a.current(known, KEY)) is not None:
             await it.a.history(known, KEY).note_copy(head)  # as upkeep does
         await it.is_tidy()
@@ -1014,7 +1014,7 @@ def test_pages_have_each_version_once_also_if_it_becomes_current(null_at: int) -
 def test_a_noted_value_of_a_minority_cannot_appear_after_the_reading(old: bool) -> None:
     async def scenario(it: GcPeers) -> None:
         first, second = await it.store(b"one"), await it.store(b"two")
-        history = it.a.history(await it.a.buckets.find("bucket"), KEY)
+        history = it.a.history(await it.a.buckets.find("bucket", cached=True), KEY)
         head, row = (first, history.row_of(Row.of(first))) if old else (second, history.row)
         assert key_of_row(row) == (history._known.id, KEY)
         await asyncio.sleep(1)

@@ -33,7 +33,7 @@ def test_settings_are_stored_as_released() -> None:
         for parameter, body in SENT.items():
             assert port.ask("PUT", f"/box?{parameter}", body=body.encode()).status in (200, 204), parameter
         assert port.ask("PUT", "/box?acl", {"x-amz-acl": "public-read"}).status == 200
-        bucket, rights = port.run(port.objects.rights.judging("box", fresh=True))
+        bucket, rights = port.run(port.objects.rights.judging("box"))
         tags, lifecycle = (
             port.run(port.objects.settings.get("box", name)) for name in ("tagging", "lifecycle")
         )

@@ -196,7 +196,7 @@ def test_an_empty_file_that_is_no_placeholder_stays(drive, editor, monkeypatch, 
 
 
 def retain(dav):
-    box = dav.run(dav.objects.buckets.find("box", fresh=True))
+    box = dav.run(dav.objects.buckets.find("box"))
     dav.run(dav.objects.buckets.set_more(box, "lock", ["compliance", 1, 0], obeyed=True))
 
 

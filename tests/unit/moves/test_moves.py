@@ -79,7 +79,7 @@ class Home:
     async def create(self, name: str, tenant: bytes = b"") -> Any:
         with acting_for(tenant or self.user.tenant):
             await self.objects.buckets.create(name, shards=1)
-        return await self.objects.buckets.find(name, fresh=True)
+        return await self.objects.buckets.find(name)
 
     async def key_of(self, user: bytes, **options: Any) -> Principal:
         key, secret = await self.accounts.keys.create(user, **options)

@@ -106,7 +106,7 @@ def test_changes_of_settings_at_the_same_time_all_take_effect():
         changes = [objects.rights.change("bucket", {str(at): ""}) for at, objects in enumerate(gateways * 4)]
         async with overwritten(a):
             await asyncio.gather(*changes, *(g.buckets.set_versioning("bucket", SUSPENDED) for g in gateways))
-        bucket, rights = await a.rights.judging("bucket", fresh=True)
+        bucket, rights = await a.rights.judging("bucket")
         assert len(rights) == 12 and bucket.versioning == SUSPENDED
         await asyncio.sleep(1)
         owner = world.peers[0]

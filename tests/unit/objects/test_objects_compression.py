@@ -147,7 +147,7 @@ async def in_parts(
 async def summed(it: Encrypted, bucket: str = "bucket") -> tuple[int, int]:
     """The bytes and the saved bytes that the rows of one peer add to a bucket."""
     await asyncio.sleep(5)  # the last owner, and the removal of parts
-    id, totals = (await it.a.buckets.find(bucket)).id, dict[bytes, int]()
+    id, totals = (await it.a.buckets.find(bucket, cached=True)).id, dict[bytes, int]()
     for key, row in it.stores[0].peer.disk.tables["rows"].items():
         weight = weigh(key, decode_row(key, row).value)
         while weight is not None:

@@ -33,8 +33,7 @@ class Objects:
         self.uploads = SimpleNamespace(env=SimpleNamespace(now=self.loop.time))
         self.deletions = Deletions(cast(Any, self))
 
-    async def find(self, name: str, *, fresh: bool) -> None:
-        assert fresh, "a bucket that is gone is told as such"
+    async def find(self, name: str) -> None:
         await asyncio.sleep(self.round_trip_s)
 
     async def delete(self, bucket: str, key: bytes, *_: Any, **__: Any) -> Deleted:

@@ -311,7 +311,7 @@ def test_background_encryption_does_not_undo_concurrent_client_changes() -> None
             await it.put(b"%d" % number, LONG + b"%d" % number)
         await it.b.buckets.encrypt("bucket")
         worker = Upkeep(it.stores[0].peer.replica, it.stores[0].peer.rows, it.a)
-        known = await it.a.buckets.find("bucket", fresh=True)
+        known = await it.a.buckets.find("bucket")
 
         async def client(number: int) -> None:
             await asyncio.sleep(number * 0.003)

@@ -144,7 +144,7 @@ def test_a_part_keeps_its_bytes_if_the_bucket_changes_right_after_its_row_is_wri
 
         monkeypatch.setattr(UploadRows, "put_part", write_and_change_bucket)
         await it.put(1, b"first")
-        known = await it.c.buckets.find(BUCKET, fresh=True)
+        known = await it.c.buckets.find(BUCKET)
         [(_, part)], _ = await it.c.multipart._rows(known, KEY, upload_in(it.upload)).parts(0, 9)
         assert part.attempt not in garbage and len(garbage) == is_overtaken
         assert part.size == len(b"second" if is_overtaken else b"first")

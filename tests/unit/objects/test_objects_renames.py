@@ -414,9 +414,7 @@ def test_a_null_version_from_before_versioning_leaves_its_name() -> None:
 
 def test_a_locked_version_is_refused_with_the_reason_and_one_that_is_locked_too_late_stays() -> None:
     async def scenario(it: Renaming) -> None:
-        await it.a.buckets.set_more(
-            await it.a.buckets.find("bucket", fresh=True), LOCK, list(Default()), obeyed=True
-        )
+        await it.a.buckets.set_more(await it.a.buckets.find("bucket"), LOCK, list(Default()), obeyed=True)
         await it.store(b"held", "1", lock=Lock(held=True))
         await it.store(b"kept", "2", lock=Lock(COMPLIANCE, 4102444800 * 10**6))
         for name, reason in ((b"held", "legal hold"), (b"kept", "until 2100-01-01")):
@@ -448,7 +446,7 @@ def test_a_leap_of_the_clock_lets_no_locked_version_leave(during: bool) -> None:
     """Goal: CLOCK-2."""
 
     async def scenario(it: Renaming) -> None:
-        known = await it.a.buckets.find("bucket", fresh=True)
+        known = await it.a.buckets.find("bucket")
         await it.a.buckets.set_more(known, LOCK, list(Default()), obeyed=True)
         head = await it.store(b"a", "file")
 
@@ -507,7 +505,7 @@ def test_a_rename_that_upkeep_finishes_has_each_event_once() -> None:
         await it.store(b"a", "file")
         await it.stopped(2, die)
         rules = stored([Rule("all", "hooks", ALL)])
-        await it.a.buckets.set_more(await it.a.buckets.find("bucket", fresh=True), RULES, rules, obeyed=True)
+        await it.a.buckets.set_more(await it.a.buckets.find("bucket"), RULES, rules, obeyed=True)
         await it.later()
         await it.rename(b"b", b"c")
         await it.rename(b"b", b"c")

@@ -46,11 +46,11 @@ def test_concurrent_changes_of_different_fields_are_all_kept() -> None:
         ]
         for change in changes:
             await change
-        bucket, rights = await gateways[1].rights.judging("photos", fresh=True)
+        bucket, rights = await gateways[1].rights.judging("photos")
         assert sorted(rights) == names
         first = rights_id(bucket)
         await gateways[2].rights.change("photos", dict.fromkeys(names))
-        assert await gateways[0].rights.judging("photos", fresh=True) != (bucket, rights)
+        assert await gateways[0].rights.judging("photos") != (bucket, rights)
         assert await gateways[0].settings.get("photos", f"rights-{first}") is None
 
     simulate_stores(scenario)
@@ -69,7 +69,7 @@ def test_requests_go_on_while_rights_keep_changing() -> None:
             found = 0
             while not ended:
                 try:
-                    await gateway.buckets.find("photos", fresh=True)
+                    await gateway.buckets.find("photos")
                     found += 1
                 except Unavailable:
                     pass
@@ -83,6 +83,6 @@ def test_requests_go_on_while_rights_keep_changing() -> None:
             await gateways[number % 2].rights.change("photos", {"acl": str(number)})
         ended = True
         assert min([await one for one in looks]) > 10
-        assert (await gateways[2].rights.judging("photos", fresh=True))[1] == {"acl": str(changes - 1)}
+        assert (await gateways[2].rights.judging("photos"))[1] == {"acl": str(changes - 1)}
 
     simulate_stores(scenario)

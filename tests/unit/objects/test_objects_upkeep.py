@@ -98,7 +98,7 @@ def test_rules_rest_while_a_bucket_is_closed() -> None:
         await cluster.put(b"key")
         await asyncio.sleep(3 * DAY_S)
         for closed, expired in ((True, 0), (None, 1)):
-            bucket = await cluster.a.buckets.find("bucket", fresh=True)
+            bucket = await cluster.a.buckets.find("bucket")
             await cluster.a.buckets.set_more(bucket, CLOSED_FOR_RESTORE, closed, obeyed=True)
             await cluster.run()
             assert cluster.count("expired") == expired
@@ -394,7 +394,7 @@ def test_leftover_delete_markers_move_to_history_and_removals_are_finished() -> 
         await cluster.put(b"removed")
         await cluster.put(b"deleted")
         await cluster.c.delete("bucket", b"deleted")
-        known = await cluster.a.buckets.find("bucket")
+        known = await cluster.a.buckets.find("bucket", cached=True)
         registers = cluster.a._replica.registers
         row = known.objects(POWER).row_key(b"removed")
         head = (await cluster.a.find("bucket", b"removed")).head

@@ -208,7 +208,7 @@ def test_garbage_goes_that_a_walk_took_for_live_because_a_head_was_unsettled() -
         await cluster.rests()
         peer = cluster.peers[0].store.peer
         row = next(key for key in peer.disk.tables["rows"] if key[0] == OBJECT)
-        gate = (await cluster.objects.buckets.find("plain")).generation
+        gate = (await cluster.objects.buckets.find("plain", cached=True)).generation
         unsettled = Unsettled(b"t" * 20, b"t" * 20, False).encode()
         await peer.replica.registers.change(row, lambda _: Assign(unsettled), gate=gate)
         await cluster.rests()

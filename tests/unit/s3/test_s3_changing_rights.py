@@ -46,11 +46,11 @@ def changing(port: SimS3, changes: dict[int, Rights]) -> Iterator[None]:
     """Make each change, and remove it from `changes`, before an allowed request looks its bucket up for the nth time."""
     find, count = port.objects.buckets.find, itertools.count()
 
-    async def find_after_change(name: str, *, fresh: bool = False) -> Any:
+    async def find_after_change(name: str, *, cached: bool = False) -> Any:
         if JUDGED.get() and (change := changes.pop(next(count), None)):
             with as_system():
                 await port.objects.rights.change("box", change)
-        return await find(name, fresh=fresh)
+        return await find(name, cached=cached)
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(port.objects.buckets, "find", find_after_change)

@@ -230,10 +230,10 @@ def test_a_bucket_is_created_once_and_can_be_deleted_only_when_empty() -> None:
         await write(c, bucket)
         error = await error_of(buckets_of(b).delete("photos"))
         assert (type(error), error.code) == (Conflict, "BucketNotEmpty")
-        assert await buckets_of(b).find("photos", fresh=True) == bucket
+        assert await buckets_of(b).find("photos") == bucket
         await write(a, bucket, None)
         await buckets_of(c).delete("photos")
-        assert isinstance(await error_of(buckets_of(a).find("photos", fresh=True)), NotFound)
+        assert isinstance(await error_of(buckets_of(a).find("photos")), NotFound)
         assert await buckets_of(a).list() == ([], None)
 
     simulate(scenario)
@@ -278,7 +278,7 @@ def test_the_generation_of_a_gate_only_rises() -> None:
         decides._has_versions = no_look  # type: ignore[method-assign]
         # Closes the gates in generation 2, keeps the bucket, and opens them in 3.
         await error_of(decides.delete("photos"))
-        stays = await buckets_of(b).find("photos", fresh=True)
+        stays = await buckets_of(b).find("photos")
         late = buckets_of(c)
         for state, generation in ((CLOSED, 2), (OPEN, 1), (CLOSED, 3)):
             await late._set_gates(bucket, state, generation)
@@ -334,12 +334,12 @@ def test_a_put_that_races_with_a_deletion_is_kept_or_refused(late_ms: int) -> No
         deleted = outcomes[1] is None
         assert written != deleted, outcomes
         if written:
-            stays = await buckets_of(b).find("photos", fresh=True)
+            stays = await buckets_of(b).find("photos")
             read = await b.replica.registers.read(row_in(stays), gate=stays.generation)
             assert read.payload == b"v"
         else:
             assert isinstance(outcomes[0], AtollError)
-            assert isinstance(await error_of(buckets_of(b).find("photos", fresh=True)), NotFound)
+            assert isinstance(await error_of(buckets_of(b).find("photos")), NotFound)
 
     simulate(scenario)
 
@@ -378,9 +378,9 @@ def test_a_deletion_whose_peer_died_is_finished_by_another() -> None:
         dying._is_empty = die  # type: ignore[method-assign]
         gone = asyncio.ensure_future(dying.delete("photos"))
         await until(lambda: a.env.dead)
-        assert (await error_of(buckets_of(b).find("photos", fresh=True))).status == 503
+        assert (await error_of(buckets_of(b).find("photos"))).status == 503
         await asyncio.sleep(20)
-        assert isinstance(await error_of(buckets_of(b).find("photos", fresh=True)), NotFound)
+        assert isinstance(await error_of(buckets_of(b).find("photos")), NotFound)
         _, created = await buckets_of(c).create("photos", 2)
         assert created
         gone.cancel()
@@ -405,9 +405,7 @@ def test_a_bucket_deletion_skips_thousands_of_tombstones_in_one_page() -> None:
         await b.replica.registers.change(last, lambda _: Assign(b"v"), gate=bucket.generation)
         scans = b.replica.scans.counts
         assert isinstance(await error_of(buckets_of(b).delete("photos")), Conflict)
-        assert scans["pages"] == 1 and await buckets_of(a).find("photos", fresh=True) == bucket, (
-            "no gate was touched"
-        )
+        assert scans["pages"] == 1 and await buckets_of(a).find("photos") == bucket, "no gate was touched"
         await b.replica.registers.change(last, lambda _: Assign(None), gate=bucket.generation)
         scans["pages"] = 0
         await buckets_of(b).delete("photos")

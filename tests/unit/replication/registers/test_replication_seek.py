@@ -486,7 +486,7 @@ def test_a_third_disk_is_not_asked_while_an_owner_that_is_alive_walks() -> None:
 def test_a_page_names_a_folder_by_one_witness() -> None:
     async def scenario(world: SimPeers, *stores: Store) -> None:
         objects = await bucket(stores, [b"a/%d" % number for number in range(20)])
-        known = await objects.buckets.find("bucket")
+        known = await objects.buckets.find("bucket", cached=True)
         page = await objects._replica.scans.page(
             known.objects(POWER), b"", b"", 10, known.generation, view=View(delimiter=b"/")
         )

@@ -125,7 +125,7 @@ class Ending:
         """The versions and delete markers of each key of a bucket, oldest first. Reads the members' disks, so the
         result is valid only once the owners agree. Raises Corrupt for a damaged row or an unsettled head."""
         store = self._stores[self._cluster.members()[0].name]
-        known = await store.objects.buckets.find(bucket)
+        known = await store.objects.buckets.find(bucket, cached=True)
         found: dict[str, dict[bytes, Head]] = {}
         for row, head in sorted(self._heads().items(), reverse=True):  # the head hides its own row of history
             if row[0] != PART and bucket_in(row) == known.id:

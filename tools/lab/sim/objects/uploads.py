@@ -149,5 +149,5 @@ class SimUploads:
             await objects.multipart.abort(self._bucket, key, upload)
         except NotFound:
             pass
-        known = await objects.buckets.find(self._bucket)
+        known = await objects.buckets.find(self._bucket, cached=True)
         await objects.multipart.tidy(known, key, place_in(upload) or b"")

@@ -383,7 +383,7 @@ class ObjectWorld(ObjectRun):
         objects = self.stores[peer.name].objects
 
         async def notify() -> None:
-            known = await objects.buckets.find(bucket, fresh=True)
+            known = await objects.buckets.find(bucket)
             await objects.buckets.set_more(known, RULES, stored([RULE]), obeyed=True)
 
         if self.options.day_s:
