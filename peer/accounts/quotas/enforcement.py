@@ -6,8 +6,8 @@ memory only, so those of a coordinator that dies are gone.
 
 QUOTA-1  A coordinator reserves first and asks afterwards. So if two coordinators reserve at once, at least one of them
     sees the other's reservation.
-QUOTA-2  What was stored stays reserved for SETTLE_S, and an answer that took longer than half of that is not used. So
-    what a peer has just stored is in the sums, or still reserved, and never missing in both.
+QUOTA-2  What was stored stays reserved for SETTLE_S. If the answers took longer than half of that, the sums are read
+    again, after all reservations. So what a peer has just stored is in the sums, or still reserved, and never missing in both.
 QUOTA-3  A coordinator that does not answer, and is not known to be dead, counts as if it had reserved the largest block.
 QUOTA-4  A rewind may fill an account to twice its limits. Its blocks have their own ledger, so no other write uses them.
 QUOTA-5  Rewinds and restores can take the room of blocks that were granted before. So they have those released.
@@ -366,14 +366,14 @@ class Quotas:
             ledger.asked = NOTHING
 
     async def _totals(self, quota: LimitedAccount, tight: bool, exact: bool) -> Totals:
-        """Ask all peers what the account has stored and reserved, retrying if they answer too slowly."""
-        labels = await quota.labels(exact)
-        for _ in range(TRIES):
-            began_s = self._env.now()
-            totals = await self._usage.total(labels, quota.account, tight=tight)
-            if self._env.now() - began_s <= SETTLE_S / 2:  # QUOTA-2
-                return totals
-        raise Unavailable("the peers take too long to say how much is stored; try again", code="SlowDown")
+        """Ask all peers what the account has stored and reserved."""
+        labels, began_s = await quota.labels(exact), self._env.now()
+        totals = await self._usage.total(labels, quota.account, tight=tight)
+        if self._env.now() - began_s <= SETTLE_S / 2:
+            return totals
+        # A late answer may lack a reservation for bytes that the early answers did not count yet (QUOTA-2).
+        later = await self._usage.total(labels, quota.account, tight=False)
+        return totals._replace(held=later.held)
 
 
 class Allowance:

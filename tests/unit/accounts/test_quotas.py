@@ -132,6 +132,44 @@ def test_concurrent_puts_fill_a_bucket_exactly_to_its_limit(limits: Limits) -> N
     simulate(scenario, limits)
 
 
+@pytest.mark.parametrize("delay_s", [0.2, 0.4])
+def test_a_slow_peer_fails_no_put_and_the_limit_still_holds(delay_s: float) -> None:
+    async def scenario(world: SimPeers, a: Limited, b: Limited, c: Limited) -> None:
+        with world.late(delay_s, to=c.peer), world.late(delay_s, sender=c.peer):
+            for number, one in enumerate((a, b, c, a)):
+                await one.put(b"%d" % number, b"x" * 250)
+            for one in (a, b, c):
+                assert (await error_of(one.put(b"more", b"x"))).code == "QuotaExceeded"
+
+    simulate(scenario, Limits(bytes=1000))
+
+
+def test_a_write_that_settles_during_a_slow_poll_is_not_missed() -> None:
+    """Goal (QUOTA-2): the other peers answer before the write is stored, its coordinator after the reservation has ended."""
+
+    async def scenario(world: SimPeers, a: Limited, b: Limited, c: Limited) -> None:
+        for number in range(3):  # whichever peer counts the key
+            asked = asyncio.Event()
+
+            class Waiting(Body):
+                async def read(self, *, few: bool = False, asked: asyncio.Event = asked) -> bytes:
+                    await asked.wait()
+                    return await super().read(few=few)
+
+            slow, other = (a, b, c)[number], (b, c, a)[number]
+            first = slow.objects.put("bucket", b"k", Waiting(b"x" * 600), size=600, content_type="")
+            putting = slow.peer.env.spawn(first, "put")
+            await asyncio.sleep(1)
+            with world.late(0.9, USAGE, to=slow.peer):
+                slow.peer.env.call_later(0.1, asked.set)
+                assert (await error_of(other.put(b"more", b"x" * 600))).code == "QuotaExceeded"
+            await putting
+            await a.objects.delete("bucket", b"k")
+            await asyncio.sleep(1)
+
+    simulate(scenario, Limits(bytes=1000))
+
+
 def test_reservations_expire_while_writes_go_on() -> None:
     """Goal (QUOTA-2): while writes go on without a pause, each stays reserved for SETTLE_S and little longer."""
     ledger = Ledger()
