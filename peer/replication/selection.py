@@ -22,6 +22,9 @@ from ring.members import Member
 
 AVOIDED = Backoff(1.0, 8.0)
 """How long a member is avoided after it was late."""
+DISK_ANSWER_S = 0.5
+"""How long to wait for an owner to report whether its disk is full. Longer than a hedge, because the write is refused
+if too few owners answer."""
 TRIAL_S = 1.0
 MEMBERS_MOST = 4096
 SILENT_S = 4.5

@@ -40,7 +40,7 @@ from peer.replication.env import Cancellable
 from peer.replication.messages import Ack, Answer, Missing
 from peer.replication.quorum import call
 from peer.replication.record import Array
-from peer.replication.selection import Watchdog
+from peer.replication.selection import DISK_ANSWER_S, Watchdog
 
 MAX_FAR_MESSAGE_BYTES = 64 << 10
 """Limits the chunk bytes in unanswered messages to one far member. On a slow link, more would delay consensus votes."""
@@ -82,7 +82,7 @@ class Put:
 
     async def run(self, lease: Lease | None = None) -> None:
         """Take over `lease`, and return once there is a quorum; other transfers continue for a moment.
-        Without a quorum, raises Full if any owner or fallback had no room, else Unavailable."""
+        Without a quorum, raises Full if the members that may have room are too few for one, else Unavailable."""
         with lease or nullcontext():
             if lease is not None:
                 self._lease, self._length = lease, lease.length
@@ -120,11 +120,13 @@ class Put:
                     Lingering(shared.load, STRAGGLE_S, self._pending.keys, self._cancel_stragglers)
                 if self._lease is not None and self._lease.held:
                     self._lease = self._lease.hand_on()  # kept for the stragglers until they are cancelled
+        if self._pending and self._full and shared.has_quorum_without(self._full, self._reference[0]):
+            await shared.env.sleep(DISK_ANSWER_S)  # those that have not answered yet may be full, too
         raise self._error()
 
     def _error(self) -> AtollError:
         """Why this put has found no quorum."""
-        if any(isinstance(error, Full) for _, error in self._failures):
+        if not self._shared.has_quorum_without(self._full, self._reference[0]):
             return Full(
                 "too many owners of this chunk have a full disk; `atoll status` says how to make room"
             )
@@ -134,6 +136,10 @@ class Put:
         if self._quorum.zones > 1 and len(slots) >= self._quorum.slots:
             return Unavailable(f"too few machines stored the bytes ({reasons}); try again")
         return Unavailable(f"no majority of the owners stored the bytes ({reasons}); try again")
+
+    @property
+    def _full(self) -> set[str]:
+        return {member for member, error in self._failures if isinstance(error, Full)}
 
     def _missing_slots(self) -> int:
         return max(1, self._quorum.slots - len(set(self._stored_on.values())))

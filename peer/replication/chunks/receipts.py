@@ -60,7 +60,7 @@ class Confirmation:
         self._attempt, self._back = attempt, back
         self.silent: set[str] = set()
         """The members that did not answer within SILENT_S."""
-        self.saw_full_disk = False
+        self.full: set[str] = set()
         self._changed = Signal(shared.env)
         self._active_s = shared.env.awake.now()
         self._is_gathering = any(receipt.pending for receipt in receipts)
@@ -109,7 +109,7 @@ class Confirmation:
             failures = await confirm_page(shared, writes)
             confirmed = writes - failures.keys()
             shared.counts["confirmed"] += len(confirmed)
-            self.saw_full_disk |= any(isinstance(error, Full) for error in failures.values())
+            self.full.update(member for error in failures.values() if isinstance(error, Full))
             if not isinstance(failures.get(writes[0]), Unavailable):
                 self._active_s = shared.env.awake.now()
             elif shared.env.now() - began_s >= SILENT_S - 0.01:

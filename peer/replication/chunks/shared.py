@@ -185,11 +185,14 @@ class Shared:
         epoch = self.ring.epoch
         return Quorum.of(epoch, partition_of(name, epoch.partition_power), self.ring.zones)
 
+    def has_quorum_without(self, members: Collection[str], name: bytes) -> bool:
+        """Whether the other owners and fallbacks are enough for the `quorum` of a chunk's copies."""
+        others = {*self.owners_of(name), *self.fallbacks_of(name)}.difference(members)
+        return not members or self.quorum(name).is_possible(others)
+
     def need_majority_without(self, silent: Collection[str], name: bytes) -> None:
-        """Raise Unavailable if the other owners and fallbacks are too few for the `quorum` of a chunk's copies."""
-        if silent and not self.quorum(name).is_possible(
-            {*self.owners_of(name), *self.fallbacks_of(name)}.difference(silent)
-        ):
+        """Raise Unavailable if the other owners and fallbacks are too few."""
+        if not self.has_quorum_without(silent, name):
             raise Unavailable(
                 f"too few peers stored the bytes ({summary_of(timeouts_of(silent))}); try again"
             )

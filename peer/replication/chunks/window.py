@@ -71,6 +71,6 @@ class Window:
         try:
             await self._chunks.refer_all(names, self._attempt, self._back)
         except Corrupt:
-            if confirmation.saw_full_disk:
+            if not all(self._shared.has_quorum_without(confirmation.full, name) for name in names):
                 raise Full("too many peers have a full disk; `atoll status` says how to make room") from None
             raise Unavailable("too many peers failed before they had synced the bytes; try again") from None

@@ -56,10 +56,10 @@ from peer.replication.record import Array
 from peer.replication.registers.acceptor import FULL_FOR_S, needs_room
 from peer.replication.registers.gates import GateRefused
 from peer.replication.registers.refusals import Ring as Ring
-from peer.replication.registers.refusals import disks_full, error_of, wait_to_retry
+from peer.replication.registers.refusals import SomeFull, disks_full, error_of, wait_to_retry
 from peer.replication.registers.tickets import Ticket
 from peer.replication.registers.turns import Turn, busy_key
-from peer.replication.selection import SILENT_S
+from peer.replication.selection import DISK_ANSWER_S, SILENT_S
 from peer.replication.tally import Tally
 from peer.replication.value import (
     NEVER_WRITTEN,
@@ -80,9 +80,6 @@ IN_FLIGHT_US = 1_000_000
 """If owners differ on a ballot younger than this, a read asks again before it repairs: a repair would outbid the writer."""
 MAX_READS = 5
 CHECK_S = 0.5  # deadline of a read that looks for the outcome of an accept
-DISK_ANSWER_S = 0.5
-"""How long to wait for an owner to report whether its disk is full. Longer than a hedge, because the write is refused
-if too few owners answer."""
 
 
 class Forgotten(UnknownOutcome):
@@ -257,7 +254,7 @@ class Registers:
         left_s = max(0.2, until_s - self._env.awake.now())
         try:
             return await self.change(key, _read_repair, gate=gate, want_side=want_side, budget_s=left_s)
-        except (Full, ReadOnly):
+        except (Full, SomeFull, ReadOnly):
             agreed = await self._shared.agreed(key, gate, want_side)
             if agreed is None:
                 raise
@@ -585,7 +582,8 @@ class _Change:
 
     async def _handle_failure(self, round_: Round[Any]) -> None:
         """Handle a round without a majority. Return when another attempt may succeed. Otherwise raise UnknownOutcome if
-        an accept is in doubt, SlowDown if conflicts used up the time, or `error_of` the round."""
+        an accept is in doubt, SlowDown if conflicts used up the time, Full if too few owners may have room, or
+        `error_of` the round."""
         if self.shared.env.awake.now() < self.until_s and await self._recover_from(round_):
             return
         if self.in_doubt:
@@ -594,7 +592,16 @@ class _Change:
                 f"the write may or may not have happened ({round_.summary()}); read before you repeat it"
             )
         has_majority = self.owners.majority({member for member, _ in (*round_.oks, *round_.refusals)})
-        raise busy_key() if has_majority and round_.conflict() else error_of([round_])
+        error = busy_key() if has_majority and round_.conflict() else error_of([round_])
+        if not isinstance(error, SomeFull):
+            raise error
+        if round_.sent and self._may_have_room(round_):
+            await self.shared.env.sleep(DISK_ANSWER_S)  # those that have not answered yet may be full, too
+        raise error if self._may_have_room(round_) else disks_full(round_.summary())
+
+    def _may_have_room(self, answers: Answers) -> bool:
+        full = {member for member, reply in answers.refusals if reply.status == IS_FULL}
+        return self.owners.majority(set(self.owners.everyone) - full)
 
     async def _recover_from(self, answers: Answers) -> bool:
         """Remove or wait out the cause of a failed round. Return False if a retry would not help."""

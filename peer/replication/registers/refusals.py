@@ -18,6 +18,10 @@ RESUMED_S = 1.5
 """A round that fails so soon after a pause of this process has probably lost its time to the pause."""
 
 
+class SomeFull(Unavailable):
+    """Some owners have a full disk, and too few of the others have answered."""
+
+
 class Ring(Cluster, Protocol):
     """What a coordinator needs to know of the ring, besides `Cluster` (`Replica`)."""
 
@@ -64,7 +68,7 @@ def _may_answer_soon(env: Env, ring: Ring, rounds: Sequence[Answers]) -> bool:
 
 
 def error_of(rounds: Sequence[Answers], owners: str = "the owners of this key") -> AtollError:
-    """The error for rounds that changed nothing: GateRefused, Full, ReadOnly, Abstained or Unavailable."""
+    """The error for rounds that changed nothing: GateRefused, SomeFull, ReadOnly, Abstained or Unavailable."""
     refusals = [reply for answers in rounds for _, reply in answers.refusals if reply not in NOT_READY]
     if gates := [reply for reply in refusals if isinstance(reply, messages.GateRefusal)]:
         newest = max(gates, key=lambda gate: gate.generation)
@@ -72,7 +76,9 @@ def error_of(rounds: Sequence[Answers], owners: str = "the owners of this key") 
     statuses = {reply.status for reply in refusals}
     summary = "; ".join(dict.fromkeys(answers.summary() for answers in rounds))
     if IS_FULL in statuses:
-        return disks_full(summary)
+        return SomeFull(
+            f"some of {owners} have a full disk, and too few others answered ({summary}); try again"
+        )
     error = ReadOnly if READ_ONLY in statuses else Abstained if ABSTAIN in statuses else Unavailable
     return error(f"no majority of {owners} answered ({summary}); try again")
 

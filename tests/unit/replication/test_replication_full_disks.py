@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
-from peer.errors import Unavailable
+from peer.errors import Full, Unavailable
 from peer.replication.ballot import NONE
 from peer.replication.keys import OBJECT, Space, gate_key_of
 from peer.replication.messages import ACCEPT, PREPARE
@@ -84,6 +84,23 @@ def test_with_one_owner_full_and_one_down_writes_fail_and_the_value_stays_readab
             assert "the disk of its database is full" in str(error) and c.id in str(error)
         for peer in (a, b):
             assert await read_head(peer) == b"old"
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize(("full", "expected"), [(1, Unavailable), (2, Full)])
+def test_with_an_owner_away_refused_promises_mean_full_only_if_both_others_are_full(
+    full: int, expected: type[Exception]
+) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        await with_head(world, b"old")
+        c.crash()
+        world.leap()  # a promise now needs a commit
+        for peer in (a, b)[:full]:
+            peer.disk.full = True
+        with world.late(0.2, PREPARE, to=b):
+            error = await error_of(put_head(a, b"new"))
+        assert isinstance(error, expected) and "its disk is full" in str(error), error
 
     simulate(scenario)
 

@@ -657,3 +657,27 @@ def test_a_read_follows_an_extent_that_moved(is_punched: bool) -> None:
         assert await read == SMALL
 
     simulate_stores(scenario)
+
+
+@pytest.mark.parametrize("data", [SMALL, LARGE], ids=["small", "large"])
+def test_with_an_owner_away_a_put_raises_full_only_if_both_others_are_full(data: bytes) -> None:
+    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
+        c.peer.crash()
+        world.network.given_up.add((a.peer.id, c.peer.id))
+        a.files.full, b.files.append_s = True, 0.2  # the put is lost before b answers
+        assert type(await error_of(a.put(data))) is Unavailable
+        b.files.full = True
+        assert type(await error_of(a.put(data + b"1"))) is Full
+
+    simulate_stores(scenario)
+
+
+def test_a_full_fallback_is_no_reason_to_raise_full() -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
+        a, b, c, fallback = owners_first(stores, SMALL)
+        fallback.files.full = True
+        b.peer.crash()
+        c.peer.crash()
+        assert type(await error_of(a.put(SMALL))) is Unavailable
+
+    simulate_stores(scenario, 4)

@@ -255,6 +255,15 @@ async def test_disks_that_fill_up_before_the_commit_are_reported(request: Reques
 
 
 @in_each_form
+async def test_one_full_disk_among_peers_that_lost_the_bytes_asks_for_a_retry(request: Request) -> None:
+    await request.write()
+    await forget(*request.stores)
+    request.stores[1].peer.disk.low = True
+    with pytest.raises(Unavailable, match="try again"):
+        await request.window.confirm()
+
+
+@in_each_form
 async def test_writes_of_an_earlier_epoch_are_flushed_and_counted_anew(request: Request) -> None:
     await request.write()
     await next_epoch(request.stores[1:])
