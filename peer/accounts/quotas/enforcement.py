@@ -7,7 +7,7 @@ memory only, so those of a coordinator that dies are gone.
 QUOTA-1  A coordinator reserves first and asks afterwards. So if two coordinators reserve at once, at least one of them
     sees the other's reservation.
 QUOTA-2  What was stored stays reserved for SETTLE_S. If the answers took longer than half of that, the sums are read
-    again, after all reservations. So what a peer has just stored is in the sums, or still reserved, and never missing in both.
+    again. So what a peer has just stored is in the sums, or still reserved, and never missing in both.
 QUOTA-3  A coordinator that does not answer, and is not known to be dead, counts as if it had reserved the largest block.
 QUOTA-4  A rewind may fill an account to twice its limits. Its blocks have their own ledger, so no other write uses them.
 QUOTA-5  Rewinds and restores can take the room of blocks that were granted before. So they have those released.
