@@ -20,7 +20,7 @@ from peer.replication.fragments.names import COPY
 from peer.replication.garbage.attempt_state import AttemptStates
 from peer.replication.garbage.attempts import ATTEMPT_BYTES
 from peer.status.tolerance.seatmap import SeatMap
-from ring.code import tolerated_losses
+from ring.code import Code, tolerated_losses
 from ring.epoch import Epoch
 from tools.lab.sim.cluster.first_ring import PARTITION_POWER, REPLICAS
 from tools.lab.sim.cluster.holdings import Form, split_key, survives
@@ -42,6 +42,7 @@ class Margins:
         self._found_dead: set[bytes] = set()  # attempts that a peer has found dead
         self._is_delivering = False
         self._promised: dict[tuple[int, int], int] = {}  # by the order of an epoch
+        self._codes: dict[tuple[int, int], Code | None] = {}  # of the same epochs
         self.acknowledged: dict[Reference, tuple[SimPeer, int, float]] = {}
         """By whom, in which of its starts, and when."""
 
@@ -105,10 +106,16 @@ class Margins:
         """How many machines may fail according to status, in the peer's epoch and while no member lacks anything."""
         epoch = peer.live_replica.epoch
         if epoch.order not in self._promised:
+            self._codes[epoch.order] = epoch.code
             seatmap = SeatMap(epoch, peer.live_replica.owners_of)
             spreads = [seatmap.heads, seatmap.spread] if epoch.seats else [seatmap.heads]
             self._promised[epoch.order] = max(0, min(spread.margin().machines for spread in spreads))
         return self._promised[epoch.order]
+
+    def _promised_since(self, epoch: Epoch) -> list[int]:
+        """What the later epochs with another code promise, under which peers may have recoded chunks."""
+        later = (order for order, code in self._codes.items() if order > epoch.order and code != epoch.code)
+        return [self._promised[order] for order in later]
 
     def is_dead(self, attempt: bytes) -> bool:
         return attempt in self._dead
@@ -143,18 +150,20 @@ class Margins:
         return window
 
     def _note(self, peer: SimPeer, names: Iterable[bytes], attempt: bytes, epoch: Epoch) -> None:
-        """`epoch` was in force when the peer began to store these chunks. A paused peer may have missed its end."""
+        """`epoch` was in force when the peer began to store these chunks. While it was paused, others may have
+        recoded them to a code that promises less."""
         is_same = peer.replica is not None and peer.replica.epoch is epoch
-        is_same = is_same and self._cluster.epoch.order == epoch.order
+        recoded = self._promised_since(epoch)
         for name in names:
             self.acknowledged[name, attempt] = peer, peer.starts, self._cluster.loop.time()
             if attempt not in self._dead:
-                self._judge_acknowledged((name, attempt), epoch if is_same else None)
-                if is_same and not self.survives_machines((name, attempt), losses := self._promised_by(peer)):
+                self._judge_acknowledged((name, attempt), epoch if is_same and all(recoded) else None)
+                losses = min([self._promised_by(peer), *recoded]) if is_same else 0
+                if is_same and not self.survives_machines((name, attempt), losses):
                     self.broken(f"{losses} machines may fail, but not for a new chunk", (name, attempt))
 
     def _judge_acknowledged(self, reference: Reference, epoch: Epoch | None) -> None:
-        """`epoch` is None if it has changed meanwhile."""
+        """`epoch` is None if its promise about zones does not hold any more."""
         held = self.beside(reference)
         if not survives([(peer.name, form) for peer, form in held], tolerated_losses(REPLICAS)):
             return self.broken(
@@ -196,7 +205,7 @@ class Margins:
     ) -> Callable[..., None]:
         """Wrap the `done` of a deletion of these references. It must not cost a chunk a machine that may fail."""
         living = self._living((split_key(key[:-ATTEMPT_BYTES])[0], key[-ATTEMPT_BYTES:]) for key in keys)
-        losses = self._promised_by(peer) if living else 0
+        losses = self._promised_by(peer) if keys else 0
         safe = [one for one in living if self.survives_machines(one, losses)]
 
         def judge(result: object) -> None:

@@ -15,9 +15,10 @@ from functools import partial
 
 from peer.errors import AtollError, Conflict, NotFound
 from peer.replication.keys import OBJECT, Space, gate_key_of
-from peer.replication.registers.coordinator import Assign, Current, Judge, Keep
+from peer.replication.registers.coordinator import BUDGET_S, Assign, Current, Judge, Keep
 from peer.replication.registers.gates import OPEN, gate_passed, gate_payload
 from peer.replication.registers.seek import View
+from peer.replication.registers.turns import MAX_WAIT_S
 from tools.lab.sim.cluster.first_ring import PARTITION_POWER
 from tools.lab.sim.cluster.peers import Cluster, NotServing, SimPeer, outcome_of
 from tools.lab.sim.judges import linear
@@ -98,8 +99,7 @@ class Workload:
         self._raising = False
         self._last_seen: dict[str, str] = {}
         self._values = 0
-        self.patience_s = 8.0
-        """How long a client waits for the answer to an operation, unless the caller says otherwise."""
+        self._busy: Counter[str] = Counter()  # requests of `use_busy_key` that are under way, by key
 
     async def open_gates(self) -> None:
         """Raise every gate to the next generation, as the object layer does when it creates a bucket or changes its
@@ -157,7 +157,10 @@ class Workload:
 
     async def use_busy_key(self, client: str, number: int) -> None:
         kind = self.rng.choice((linear.PUT, linear.PUT_IF_MATCH, linear.GET))
-        await self.operate(client, self._pick_peer(), kind, self.keys[number % len(self.keys)])
+        key = self.keys[number % len(self.keys)]
+        self._busy[key] += 1
+        await self.operate(client, self._pick_peer(), kind, key)
+        self._busy[key] -= 1
 
     def _pick_peer(self) -> SimPeer:
         """A random peer. In most cases it is one that serves, as real clients learn to prefer these."""
@@ -177,11 +180,12 @@ class Workload:
         key: str,
         *,
         expect: str | None = None,
-        patience_s: float | None = None,
+        patience_s: float = 8.0,
         generation: int | None = None,
     ) -> Op:
         """Run one operation on one key through one peer, record it in the history, and return it. An AtollError becomes
-        its outcome. Without an answer within `patience_s`, the outcome is UNKNOWN.
+        its outcome. Without an answer within `patience_s`, the outcome is UNKNOWN. On a busy key, a client waits
+        as long as a peer may (WAITING-1).
 
         `expect` is the value that an if-match requires, by default the last one that any client read or wrote.
         `generation` is that of the gates, by default the present one.
@@ -205,7 +209,7 @@ class Workload:
             else:
                 judge = judge_of(kind, value or "", expect, self.rng.random() < SIDE_SHARE)
                 work = lambda: registers.change(row_key, judge, gate=gate)  # noqa: E731
-            current = await peer.request(work, patience_s or self.patience_s)
+            current = await peer.request(work, MAX_WAIT_S + BUDGET_S if self._busy[key] else patience_s)
             if kind == linear.GET:
                 output = self._found(key, current, with_side)
                 outcome = linear.OK if output is not None else linear.ABSENT

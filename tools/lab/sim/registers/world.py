@@ -10,8 +10,6 @@ import random
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
 
-from peer.replication.registers.coordinator import BUDGET_S
-from peer.replication.registers.turns import MAX_WAIT_S
 from ring.levels import SEEKS_LEVEL
 from tools.lab.sim import limits
 from tools.lab.sim.cluster.damage import damaged_partitions
@@ -84,9 +82,6 @@ class World(Run):
         self.nemesis = Nemesis(self.cluster, self.stream("nemesis"), options.climate)
         if options.minority:
             self.nemesis = MinorityNemesis(self.cluster, self.stream("nemesis"), self.workload.use_busy_key)
-            self.workload.patience_s = (
-                MAX_WAIT_S + BUDGET_S
-            )  # as long as a request may wait for a busy key (WAITING-1)
             self.nemesis.judge.allowed_codes.add(
                 "BucketChanged"
             )  # no object layer fetches the new generation
