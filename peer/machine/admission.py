@@ -63,7 +63,8 @@ async def wait_for_admission(
             )
         problems: dict[HostPort, str] = {}
         try:
-            if (epoch := await _ask_seeds(peers, seeds, arrivals, problems)) is not None:
+            asking = _ask_seeds(peers, seeds, arrivals, problems)
+            if (epoch := await join.or_from_voters(asking, peers, seeds, arrivals[0].member.id)) is not None:
                 return epoch
         except join.NotAdmitted as error:
             # Both of these refusals concern a member that a disk was meant to replace.

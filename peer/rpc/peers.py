@@ -152,12 +152,10 @@ class Peers:
             opened = await self._open_to((host, port), "", min(DIAL_TIMEOUT_S, deadline_s))
             link = self._for_new_calls(opened) or opened  # DIAL-1 may have retired it at once
         answer: asyncio.Future[list[Any] | AtollError] = self._loop.create_future()
-        link.call(message, deadline, lambda result: None if answer.done() else answer.set_result(result))
-        try:
-            result = await answer
-        finally:
-            if self._is_anonymous(link) and not link.pending:
-                link.close(None)
+        if self._is_anonymous(link):  # closed after its last call, also if the caller was cancelled
+            answer.add_done_callback(lambda _: None if link.pending else link.close(None))
+        link.call(message, deadline, answer.set_result)
+        result = await asyncio.shield(answer)
         if isinstance(result, AtollError):
             raise result
         return result

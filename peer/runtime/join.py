@@ -3,7 +3,8 @@
 A founder makes the first epoch, with itself as the only member (for machines see `peer.machine.enrollment`). A
 joining peer asks any seed. The seed proposes an epoch
 with the new member, and answers with the decided one. That is a joint epoch if partitions have to move: the new peer is
-a member already, and copies its share from the others.
+a member already, and copies its share from the others. Writes may need it from then on, so it also asks the voters
+for that epoch, in case the seed fails before it has answered.
 """
 
 from __future__ import annotations
@@ -14,9 +15,9 @@ import logging
 import random
 import secrets
 import socket
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 from gossip.record import Record
 from peer import __version__
@@ -62,6 +63,7 @@ JOIN_FOR_S = 30.0
 JOIN_PAUSE_S = 0.3
 JOIN_CALL_S = 15.0
 SEED_CALL_S = 2.0
+ASK_VOTERS_EVERY_S = 0.5
 ASKED_MOST = 64
 CHANCE = random.Random()
 UNDER_WAY = "ChangeUnderWay"
@@ -74,6 +76,7 @@ FOUNDER_KEY = b"founder"
 NAMED_MOST = 20
 _OTHER_RING = ("WrongRing", "WrongPartitionPower")
 _WRONG_KEY = "WrongKey"
+T = TypeVar("T")
 
 
 class Caller(Protocol):
@@ -160,6 +163,13 @@ async def join(
     it, and Unavailable if no seed admits it in time.
     """
     seeds = seeds_of(config)
+    return await or_from_voters(_ask_in_turn(config, member, peers, former, chance), peers, seeds, member.id)
+
+
+async def _ask_in_turn(
+    config: PeerConfig, member: Member, peers: Peers, former: str, chance: random.Random
+) -> Epoch:
+    seeds = seeds_of(config)
     loop = asyncio.get_running_loop()
     until_s = loop.time() + JOIN_FOR_S
     reasons: dict[str, str] = {}
@@ -190,6 +200,38 @@ async def join(
                 f"no seed admitted this peer within {JOIN_FOR_S:g} s ({summary}); check that a peer runs there"
             )
         await asyncio.sleep(JOIN_PAUSE_S)
+
+
+async def or_from_voters(
+    asking: Awaitable[T], peers: Caller, seeds: Sequence[tuple[str, int]], me: str
+) -> T | Epoch:
+    """Return the result of `asking` for admission, unless a seed or a voter shows a ring with the member `me` sooner."""
+    admission = asyncio.ensure_future(asking)
+    calls = {seed: asyncio.create_task(_ring_at(peers, *seed)) for seed in seeds}
+    try:
+        while True:
+            await asyncio.wait([admission], timeout=ASK_VOTERS_EVERY_S)
+            if admission.done():
+                return admission.result()
+            ended = [address for address, call in calls.items() if call.done()]
+            for ring in filter(None, [calls.pop(address).result() for address in ended]):
+                if ring.member(me):
+                    return ring
+                ended += [(one.host, one.peer_port) for one in map(ring.member, ring.voters()) if one]
+            for address in ended:
+                calls[address] = calls.get(address) or asyncio.create_task(_ring_at(peers, *address))
+    finally:
+        for task in (admission, *calls.values()):
+            task.cancel()
+
+
+async def _ring_at(peers: Caller, host: str, port: int) -> Epoch | None:
+    with contextlib.suppress(AtollError, OSError, ValueError):
+        question = messages.Founding(tag=0, ticket=0, epoch=None)  # only members may send EPOCH_GET
+        reply = question.reply_in(await peers.call_address(host, port, question, SEED_CALL_S))
+        if isinstance(reply, messages.FoundingOk) and reply.epoch:
+            return Epoch.decode(reply.epoch)
+    return None
 
 
 def seeds_of(config: PeerConfig) -> list[tuple[str, int]]:

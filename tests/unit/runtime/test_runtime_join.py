@@ -14,7 +14,7 @@ import pytest
 from peer.base import logs
 from peer.errors import ProtocolError, Refused, StartupError, Unavailable
 from peer.replication.fragments.memory import parity_buffer_bytes
-from peer.replication.messages import FAILED, OK
+from peer.replication.messages import FAILED, FOUNDING, JOIN, OK
 from peer.runtime import join
 from peer.runtime.join import JOIN_FOR_S, SEED_CALL_S, LeftOut, check_membership
 from peer.runtime.peer import Peer
@@ -39,7 +39,8 @@ class Others:
 
     async def call_address(self, host: str, port: int, message: Any, deadline_s: float) -> Any:
         """Return or raise what `answers` has for this port. Without an answer the call fails at its deadline."""
-        self.asked.append(port)
+        if message[:1] != (FOUNDING,):
+            self.asked.append(port)
         self.under_way += 1
         try:
             answer = self.answers.get(port)
@@ -97,6 +98,28 @@ def test_a_seed_at_a_port_for_clients_gets_its_likely_peer_port(host: str, given
     async def scenario(world: SimPeers) -> None:
         seed = Others({given: ProtocolError("it speaks another protocol")})
         assert str(await join.ask(seed, host, given, (), SEED_CALL_S)).endswith(advice)
+
+    simulate(scenario, 0, founded=False)
+
+
+@pytest.mark.parametrize("failure", [None, Unavailable("the connection was refused")], ids=["frozen", "dead"])
+def test_a_peer_whose_seed_fails_after_admitting_it_learns_the_epoch_from_a_voter(
+    tmp_path: Path, failure: Exception | None
+) -> None:
+    before = ring_of(member(1), member(2), member(3))
+    after = grown(before, member(4))
+
+    class Admitting(Others):
+        async def call_address(self, host: str, port: int, message: Any, deadline_s: float) -> Any:
+            if message[0] == JOIN:
+                await asyncio.sleep(0.1)
+                self.answers = {member(1).peer_port: failure, member(3).peer_port: told(after)}
+            return await super().call_address(host, port, message, deadline_s)
+
+    async def scenario(world: SimPeers) -> None:
+        others: Any = Admitting({port(1): told(before)})
+        config = PeerConfig(data=tmp_path, join=((member(1).host, port(1)),))
+        assert (await asyncio.wait_for(join.join(config, member(4), others), 2)).order == after.order
 
     simulate(scenario, 0, founded=False)
 

@@ -27,7 +27,7 @@ from peer.replication.healing.indexing import Indexing
 from peer.replication.healing.transition import Transition
 from peer.replication.quorum import Round
 from peer.replication.replica import Replica
-from peer.runtime import dispatch
+from peer.runtime import dispatch, join
 from ring.changes import joined
 from ring.epoch import Epoch
 from ring.levels import READS
@@ -79,7 +79,6 @@ class SimPeer(ReplicaMachine):
         self.member = replace(member(index), zone=zone)
         self.refused = ""
         self.eviction: Eviction | None = None
-        self.awaits_admission = False
         self.removed = False  # removed from the ring for good
         self.evicted = False  # removed automatically, while it was dead
         # It once ran on an old copy of its disk, so others may refuse it on the right one, too.
@@ -133,9 +132,7 @@ class SimPeer(ReplicaMachine):
             self.removed, self.evicted = True, not asked
             return self.stop("removed from the ring while it was away")
         while replica.epochs.current is None:
-            self.awaits_admission = True
             await self._join(env, replica)
-        self.awaits_admission = False
         try:
             await replica.confirm()
         except Amnesia as error:
@@ -187,7 +184,11 @@ class SimPeer(ReplicaMachine):
         try:
             if not seeds:
                 raise NotServing("no seed is up")
-            epoch = await self.rng.choice(seeds).change_ring(lambda base: joined(base, self.member))
+            seed = self.rng.choice(seeds)
+            asking = seed.change_ring(lambda base: joined(base, self.member))
+            epoch = await join.or_from_voters(
+                asking, self, [(seed.member.host, seed.member.peer_port)], self.id
+            )
             await replica.epochs.install(epoch)
         except Conflict as error:
             self.cluster.story.safeguards["change refused"] += 1
@@ -195,6 +196,13 @@ class SimPeer(ReplicaMachine):
             await env.sleep(0.2 + 0.3 * self.rng.random())
         except AtollError:
             await env.sleep(0.2 + 0.2 * self.rng.random())
+
+    async def call_address(self, host: str, port: int, message: tuple[Any, ...], deadline_s: float) -> Any:
+        """Implements `join.Caller`."""
+        there = next((peer.id for peer in self.cluster.peers if peer.member.peer_port == port), None)
+        if there is None or self.env is None:
+            raise Unavailable("the connection was refused")
+        return await self.env.answer(partial(self.live_replica.send, there, message, deadline_s))
 
     def _removed(self, why: Removed) -> None:
         """Mark the peer as removed from the ring, and `stop` it."""

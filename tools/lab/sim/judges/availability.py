@@ -35,10 +35,8 @@ class Availability:
         self._paused = peer
 
     def has_majorities(self, without: Sequence[SimPeer]) -> bool:
-        """Whether the other running peers are a majority of each partition's owners, old and new. A new peer does not
-        count until its seed has answered."""
-        others = (peer for peer in self._cluster.peers if peer not in without)
-        up = {peer.id for peer in others if peer.running and not peer.awaits_admission}
+        """Whether the other running peers are a majority of each partition's owners, old and new."""
+        up = {peer.id for peer in self._cluster.peers if peer.running and peer not in without}
         epoch = self._cluster.epoch
         owner_sets = {*epoch.table.all_owners, *(epoch.previous or epoch.table).all_owners}
         return all(2 * len(up.intersection(owners)) > len(owners) for owners in owner_sets)
