@@ -132,7 +132,7 @@ def test_concurrent_puts_fill_a_bucket_exactly_to_its_limit(limits: Limits) -> N
     simulate(scenario, limits)
 
 
-@pytest.mark.parametrize("delay_s", [0.2, 0.4])
+@pytest.mark.parametrize("delay_s", [0.4, 0.8])
 def test_a_slow_peer_fails_no_put_and_the_limit_still_holds(delay_s: float) -> None:
     async def scenario(world: SimPeers, a: Limited, b: Limited, c: Limited) -> None:
         with world.late(delay_s, to=c.peer), world.late(delay_s, sender=c.peer):
