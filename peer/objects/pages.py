@@ -74,7 +74,8 @@ class PageBuilder(Generic[E]):
 
     def lists(self, key: bytes) -> bool:
         """Whether a key has the listing's prefix and falls under no common prefix. Always False with the limit 0."""
-        return self._limit > 0 and key.startswith(self._prefix) and self.common(key) is None
+        is_key = len(key) <= MAX_KEY_BYTES
+        return self._limit > 0 and is_key and key.startswith(self._prefix) and self.common(key) is None
 
     def resume(self, passed: bytes) -> bytes | None:
         """Return where to continue after all keys up to `passed` were read; None if the page ends here."""

@@ -62,6 +62,8 @@ from peer.replication.value import (
 from ring.levels import SEEKS_LEVEL, WALK_LEVEL
 
 ROWS, DIGEST = 0, 1  # what a SCAN message asks for
+MAX_BOUND_BYTES = 3072
+"""Longer than any key, so cutting a bound here selects the same keys, and it still fits into a message."""
 MAX_ROWS = 1_000  # the longest page, in rows
 MAX_SHARDS = 4_096  # answered in one message
 SHARDS_PER_MESSAGE = 64  # asked for in one message
@@ -328,6 +330,7 @@ class Scans:
         differ is read with `Registers.read`, which may repair it, or raise Full or ReadOnly.
         """
         self.counts["pages"] += 1
+        start, end = start[:MAX_BOUND_BYTES], end[:MAX_BOUND_BYTES]
         page = partial(self._page_in_any_epoch, space, start, end, limit, gate, shard, view)
         return await (self._ring.spin_ups.read(page) if self._ring.spin_ups.idle else page())
 
