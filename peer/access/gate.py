@@ -33,6 +33,7 @@ from peer.access.rules import POLICY, policy_in
 from peer.access.share_ids import ShareIds
 from peer.access.shares import LISTING, WRITING, Share, SharesOf
 from peer.accounts.principal import ANONYMOUS, READ, WRITE, Principal
+from peer.base.tasks import Pacer, paced
 from peer.errors import AtollError, Conflict, Denied, NotFound
 from peer.objects import fields
 from peer.objects.buckets import BucketChanged, BucketClosed, no_such_bucket, rights_id
@@ -123,12 +124,12 @@ def restated(error: Forbidden, ask: Ask) -> Forbidden:
     return forbidden(ask.action, ask.bucket, ask.key, ask.version, ask.params)
 
 
-def need_grantable(bucket: str, opened: Iterable[tuple[str, str]]) -> None:
+async def need_grantable(bucket: str, opened: Iterable[tuple[str, str]]) -> None:
     """Raise Denied unless the current sender may itself take each (action, key pattern) that it grants (LAYERS-2)."""
     permit = (JUDGED.get() or {}).get(bucket)
     if isinstance(permit, Permit) and permit.ask.principal.limits:
         layers = layers_of(permit.ask.principal)
-        for action, keys in opened:
+        async for action, keys in paced(opened):
             if (refusal := layers.withheld(action, bucket, keys)) is not None:
                 why = refusal.sentence(" there" if refusal.denied_by else " on all of it, without conditions")
                 raise Limited(f"you cannot allow others more in bucket {bucket!r} than you may do: {why}")
@@ -155,6 +156,7 @@ class Gate:
         self._objects = objects
         self._shares = shares
         self._replica = replica
+        self._pacer = Pacer()
         self._deletions = Deletions(objects)
         self.share_ids = ShareIds(objects, replica)
 
@@ -169,8 +171,10 @@ class Gate:
         )  # twice as fast as Ask()
         if principal.grants is not None or not action.has_rules:
             self._check(ask)
-        if principal.limits and (refusal := self._refusal(ask)) is not None:
-            raise limited(ask, refusal)
+        if principal.limits:
+            await self._pacer.step()
+            if (refusal := self._refusal(ask)) is not None:
+                raise limited(ask, refusal)
         if not action.has_rules:
             any_tenant = principal.operator and action is not Action.CreateBucket
             return self._open(Permit(self, ask, None if any_tenant else principal.caller.tenant))
@@ -190,8 +194,10 @@ class Gate:
         rules, so call `look` first."""
         ask = Ask(principal, action, bucket, key, version, facts, params)
         self._check(ask)
-        if principal.limits and self._refusal(ask) is not None:
-            return None
+        if principal.limits:
+            await self._pacer.step()
+            if self._refusal(ask) is not None:
+                return None
         return self._fast_permit(ask) or await self._judged(ask, cached=True)
 
     async def offer_deletions(
@@ -419,6 +425,7 @@ class Gate:
         return self._open(permit) if not JUDGED.get() or permit.chain() else None
 
     async def _judged(self, ask: Ask, *, cached: bool = False) -> Permit | None:
+        await self._pacer.step()
         if ask.facts.is_s3 or is_root_policy_change(ask):
             bucket, rights = await self.look(ask.bucket, cached=cached)
         else:
@@ -464,6 +471,7 @@ class Visibility:
     async def has(self, bucket: str, key: bytes) -> bool:
         if not self._principal.may(READ, bucket, key):
             return False
+        await self._gate._pacer.step()
         if bucket not in self._judges:
             self._judges[bucket] = await self._judge(bucket)
         params = Params(prefix=key[: key.rfind(b"/") + 1], delimiter=b"/")

@@ -194,7 +194,7 @@ class Layers:
         on_objects = action.lower() in ON_OBJECTS
         for layer, denying, allowing in self._rules_for(action):
             for rule in denying:
-                spanning = any(_may_match(pattern, bucket) for pattern in rule.statement.resources)
+                spanning = any(pattern.may_match_in(bucket) for pattern in rule.statement.resources)
                 if _touches(rule.statement, bucket) or (spanning and not rule.statement.other_resources):
                     return Refusal(action, layer, rule)
             sure = [rule.statement for rule in allowing if not rule.statement.conditions]
@@ -287,20 +287,14 @@ def _touches(statement: Statement, bucket: str) -> bool:
         return statement.is_on(bucket) or not any(
             _includes(pattern, f"{bucket}/*") for pattern in statement.resources
         )
-    return any(Pattern(pattern.text.partition("/")[0]).matches(bucket) for pattern in statement.resources)
+    return any(pattern.bucket.matches(bucket) for pattern in statement.resources)
 
 
 def _spans(statement: Statement, bucket: str, keys: str) -> bool:
     """Whether the statement's resources surely include all keys of the bucket that match a pattern."""
     if statement.other_resources:
-        return not any(_may_match(pattern, bucket) for pattern in statement.resources)
+        return not any(pattern.may_match_in(bucket) for pattern in statement.resources)
     return any(_includes(pattern, f"{bucket}/{keys}") for pattern in statement.resources)
-
-
-def _may_match(pattern: Pattern, bucket: str) -> bool:
-    """Whether a pattern may match a key of the bucket. A `*` also spans the slash after the bucket's name."""
-    name, star, _ = pattern.text.partition("/")[0].partition("*")
-    return Pattern(name + star).matches(bucket)
 
 
 def _includes(pattern: Pattern, other: str) -> bool:

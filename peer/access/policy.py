@@ -11,13 +11,14 @@ the unknown part.
 from __future__ import annotations
 
 import base64
-import ipaddress
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from functools import lru_cache
+from functools import cached_property, partial
+from ipaddress import IPv6Network, ip_address, ip_network
+from operator import eq, ge, gt, le, lt
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
@@ -100,6 +101,21 @@ class Pattern:
         self._last = len(parts[-1])
         self._is_prefix = len(parts) == 2 and not parts[1]
 
+    @cached_property
+    def bucket(self) -> Pattern:
+        """The part of a resource before its first slash."""
+        return Pattern(self.text.partition("/")[0])
+
+    @cached_property
+    def actions(self) -> frozenset[str]:
+        """Those of ACTIONS that it matches."""
+        return frozenset(filter(self.matches, ACTIONS))
+
+    def may_match_in(self, bucket: str) -> bool:
+        """Whether a resource may match a key of the bucket. A `*` also spans the slash after the bucket's name."""
+        first, *rest = self.bucket._parts
+        return (first.match(bucket) if rest else first.fullmatch(bucket)) is not None
+
     def matches(self, text: str) -> bool:
         if self._is_prefix:
             return self._parts[0].match(text) is not None
@@ -126,10 +142,6 @@ def _unix_time(text: str) -> float:
     return (date if date.tzinfo else date.replace(tzinfo=UTC)).timestamp()
 
 
-def _in_network(address: str, network: str) -> bool:
-    return ipaddress.ip_address(address) in ipaddress.ip_network(network, strict=False)
-
-
 def _parse_bool(text: str) -> bool:
     return {"true": True, "false": False}[text.lower()]
 
@@ -143,38 +155,34 @@ def spelled(source: str) -> str:
     )
 
 
-@lru_cache(1000)
-def _pattern(text: str) -> Pattern:
-    return Pattern(text)
+class Test(NamedTuple):
+    """An operator of conditions. Its parsers raise ValueError or KeyError for a malformed value."""
+
+    parse_actual: Callable[[str], Any]
+    parse_wanted: Callable[[str], Any]
+    matches: Callable[[Any, Any], bool]
+    """(request's value, policy's value), both parsed."""
 
 
-@lru_cache(2000)
-def _actions_like(text: str) -> tuple[str, ...]:
-    return tuple(filter(Pattern(text, re.IGNORECASE).matches, ACTIONS))
-
-
-Test = Callable[[str, str], bool]
-"""(request's value, policy's value) -> whether they match. Raises ValueError or KeyError if either is malformed."""
-
+_LIKE: Final = Test(str, Pattern, lambda actual, wanted: wanted.matches(actual))
+_ORDERS: Final = {
+    "Equals": eq,
+    "LessThan": lt,
+    "LessThanEquals": le,
+    "GreaterThan": gt,
+    "GreaterThanEquals": ge,
+}
 TESTS: Final[dict[str, Test]] = {
-    "StringEquals": lambda actual, wanted: actual == wanted,
-    "StringEqualsIgnoreCase": lambda actual, wanted: actual.lower() == wanted.lower(),
-    "StringLike": lambda actual, wanted: _pattern(wanted).matches(actual),
-    "NumericEquals": lambda actual, wanted: float(actual) == float(wanted),
-    "NumericLessThan": lambda actual, wanted: float(actual) < float(wanted),
-    "NumericLessThanEquals": lambda actual, wanted: float(actual) <= float(wanted),
-    "NumericGreaterThan": lambda actual, wanted: float(actual) > float(wanted),
-    "NumericGreaterThanEquals": lambda actual, wanted: float(actual) >= float(wanted),
-    "DateEquals": lambda actual, wanted: _unix_time(actual) == _unix_time(wanted),
-    "DateLessThan": lambda actual, wanted: _unix_time(actual) < _unix_time(wanted),
-    "DateLessThanEquals": lambda actual, wanted: _unix_time(actual) <= _unix_time(wanted),
-    "DateGreaterThan": lambda actual, wanted: _unix_time(actual) > _unix_time(wanted),
-    "DateGreaterThanEquals": lambda actual, wanted: _unix_time(actual) >= _unix_time(wanted),
-    "Bool": lambda actual, wanted: _parse_bool(actual) == _parse_bool(wanted),
-    "IpAddress": _in_network,
-    "ArnEquals": lambda actual, wanted: _pattern(wanted).matches(actual),
-    "ArnLike": lambda actual, wanted: _pattern(wanted).matches(actual),
-    "BinaryEquals": lambda actual, wanted: base64.b64decode(actual) == base64.b64decode(wanted),
+    "StringEquals": Test(str, str, eq),
+    "StringEqualsIgnoreCase": Test(str.lower, str.lower, eq),
+    "StringLike": _LIKE,
+    **{f"Numeric{name}": Test(float, float, compare) for name, compare in _ORDERS.items()},
+    **{f"Date{name}": Test(_unix_time, _unix_time, compare) for name, compare in _ORDERS.items()},
+    "Bool": Test(_parse_bool, _parse_bool, eq),
+    "IpAddress": Test(ip_address, partial(ip_network, strict=False), lambda actual, wanted: actual in wanted),
+    "ArnEquals": _LIKE,
+    "ArnLike": _LIKE,
+    "BinaryEquals": Test(base64.b64decode, base64.b64decode, eq),
 }
 NEGATED: Final = {
     "StringNotEquals": "StringEquals",
@@ -186,14 +194,14 @@ NEGATED: Final = {
     "ArnNotEquals": "ArnEquals",
     "ArnNotLike": "ArnLike",
 }
-SAMPLES: Final = {
-    "Numeric": ("0", "a number"),
-    "Date": ("0", "a time as in 2027-01-31T12:00:00Z, or Unix seconds"),
-    "IpAddress": ("127.0.0.1", "an address or network, as in 192.0.2.0/24"),
-    "Binary": ("", "base64"),
-    "": ("true", "true or false"),  # Bool and Null; the other operators take any text
+FORMS: Final = {
+    "Numeric": "a number",
+    "Date": "a time as in 2027-01-31T12:00:00Z, or Unix seconds",
+    "IpAddress": "an address or network, as in 192.0.2.0/24",
+    "Binary": "base64",
+    "": "true or false",  # Bool and Null; the other operators take any text
 }
-"""Operator prefix -> a sample request value, used to validate the values in a policy, and their accepted form."""
+"""Operator prefix -> the accepted form of its values."""
 NULL: Final = "Null"
 FOR_ALL, FOR_ANY = "ForAllValues", "ForAnyValue"
 
@@ -208,6 +216,8 @@ class Condition(NamedTuple):
     """Whether it also holds if the request has no value for the key."""
     key: str
     wanted: tuple[str, ...]
+    parsed: tuple[Any, ...]
+    """`wanted`, as the operator compares it."""
     quantifier: str = ""
     """FOR_ALL or FOR_ANY: each of the request's values is judged on its own."""
 
@@ -225,19 +235,21 @@ class Condition(NamedTuple):
             raise _unsupported(f"the condition key {key[:80]}", PolicyError if row is None else Lacking)
         if not of_identity and any("${" in value for value in wanted):
             raise _no_variables()
-        sample, form = next(SAMPLES[start] for start in SAMPLES if base.startswith(start))
+        if lower == COPY_SOURCE and base.startswith("String"):
+            wanted = tuple(map(spelled, wanted))
+        parse, parsed = _parse_bool if operator == NULL else TESTS[base].parse_wanted, []
         try:
             for value in wanted:
-                _ = _parse_bool(value) if operator == NULL else TESTS[base](sample, value)
+                parsed.append(parse(value))
         except (ValueError, KeyError):
+            form = next(FORMS[start] for start in FORMS if base.startswith(start))
             raise malformed(
                 f"Invalid value in the condition {name[:80]} of {key[:80]}: write {form}, not {value[:80]!r}"
             ) from None
         tagged = lower.startswith((OBJECT_TAG, REQUEST_TAG))  # the names of tags are case-sensitive
         kept = lower.partition("/")[0] + "/" + key.partition("/")[2] if tagged else lower
-        if lower == COPY_SOURCE and base.startswith("String"):
-            wanted = tuple(map(spelled, wanted))
-        return Condition(base, operator in NEGATED, name.endswith("IfExists"), kept, wanted, quantifier)
+        if_exists = name.endswith("IfExists")
+        return Condition(base, operator in NEGATED, if_exists, kept, wanted, tuple(parsed), quantifier)
 
     def holds(self, facts: Fact) -> bool:
         """Null tests whether the request lacks a value for the key. If it does, any other condition holds only if it is
@@ -245,7 +257,7 @@ class Condition(NamedTuple):
         actual = facts(self.key)
         values = (actual,) if isinstance(actual, str) else actual or ()
         if self.operator == NULL:
-            return any(_parse_bool(value) == (not values) for value in self.wanted)
+            return (not values) in self.parsed
         if not values and self.if_exists:
             return True
         if self.quantifier:
@@ -254,8 +266,9 @@ class Condition(NamedTuple):
         return any(map(self._matches, values)) != self.negated
 
     def _matches(self, actual: str) -> bool:
+        test = TESTS[self.operator]
         try:
-            return any(TESTS[self.operator](actual, value) for value in self.wanted)
+            return any(map(partial(test.matches, test.parse_actual(actual)), self.parsed))
         except (ValueError, KeyError):  # a malformed value matches nothing
             return False
 
@@ -265,14 +278,13 @@ class Condition(NamedTuple):
         public. A network is narrow if it is private, or no larger than /8 (IPv4) or /32 (IPv6)."""
         if (self.operator, self.key) != ("IpAddress", "aws:sourceip") or self.negated or self.if_exists:
             return False
-        networks = [ipaddress.ip_network(value, strict=False) for value in self.wanted]
         return all(
             net.prefixlen >= 8 if net.version == 4 else net.prefixlen >= 32 or net.subnet_of(_UNIQUE_LOCAL)
-            for net in networks
+            for net in self.parsed
         )
 
 
-_UNIQUE_LOCAL = ipaddress.IPv6Network("fc00::/7")
+_UNIQUE_LOCAL = IPv6Network("fc00::/7")
 """The private addresses of IPv6."""
 
 
@@ -359,7 +371,7 @@ class Statement:
 
     def named_actions(self) -> dict[str, set[str]]:
         """Each action as it is written, or NotAction -> those of ACTIONS that it stands for."""
-        named = {glob.text: set(_actions_like(glob.text)) for glob in self.actions}
+        named = {glob.text: set(glob.actions) for glob in self.actions}
         return {"NotAction": set(ACTIONS).difference(*named.values())} if self.other_actions else named
 
     def reaches_objects(self) -> bool:
@@ -463,7 +475,9 @@ def check_actions(text: str) -> None:
     """Reject unknown actions in a policy that parses. Only new policies are checked, so that older ones keep working."""
     for number, raw in enumerate(_statements(json.loads(text)), 1):
         for action in _field_or_negation(raw, "Action")[0]:
-            if action.lower() not in ACTIONS and not _actions_like(action):
+            if action.lower() not in ACTIONS and not any(
+                map(Pattern(action, re.IGNORECASE).matches, ACTIONS)
+            ):
                 raise malformed(f"Statement {number}: Policy has invalid action: S3 has no {action[:80]}")
 
 

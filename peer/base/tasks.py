@@ -1,8 +1,29 @@
-"""Ends asyncio tasks, and waits for conditions."""
+"""Ends asyncio tasks, waits for conditions, and paces long loops."""
 
 import asyncio
-from collections.abc import Callable
-from typing import Any
+from collections.abc import AsyncIterator, Callable, Iterable
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+
+class Pacer:
+    """Lets other tasks run during a loop whose steps wait for nothing, but may take milliseconds each."""
+
+    def __init__(self) -> None:
+        self._steps = 0
+
+    async def step(self) -> None:
+        self._steps += 1
+        if self._steps % 8 == 0:
+            await asyncio.sleep(0)
+
+
+async def paced(items: Iterable[T]) -> AsyncIterator[T]:
+    pacer = Pacer()
+    for item in items:
+        await pacer.step()
+        yield item
 
 
 async def cancel_all(*tasks: asyncio.Future[Any]) -> None:

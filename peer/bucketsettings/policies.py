@@ -32,7 +32,7 @@ async def check(wanted: BucketPolicy, change: Change) -> tuple[str, str]:
     policy = checked(text, bucket, principals)
     need(change.parts.replica.epoch, policy.level)
     need_level(change.parts.replica.epoch, text)
-    need_grantable(bucket, opened_by(policy, bucket))
+    await need_grantable(bucket, opened_by(policy, bucket))
     _, rights = await change.objects.rights.judging(bucket, cached=True)
     if policy.is_public and BLOCK_POLICY in blocks(rights):
         raise Denied("the policy is public, and the bucket's BlockPublicPolicy prevents such policies")

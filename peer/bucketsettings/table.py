@@ -299,7 +299,7 @@ TAGGING: Final = Setting[BucketTags](
 
 
 async def _acl(wanted: str, change: Change) -> str:
-    need_grantable(change.bucket.name, opened_by_acl(wanted))
+    await need_grantable(change.bucket.name, opened_by_acl(wanted))
     return wanted
 
 

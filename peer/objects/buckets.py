@@ -33,6 +33,7 @@ from typing import Any, TypeVar
 import msgpack
 
 from peer.base.caches import remember
+from peer.base.tasks import paced
 from peer.errors import AtollError, Conflict, NotFound, Unavailable, invalid_argument
 from peer.objects import callers
 from peer.objects.callers import CALLER, JUDGED, OPERATORS
@@ -358,7 +359,7 @@ class Buckets:
         cursor is the last name returned, so it reveals no hidden bucket."""
         tenant = _tenant()
         buckets: list[Bucket] = []
-        cursor: str | None = after[:64]  # no name is as long, and a scan refuses a long start
+        cursor: str | None = after
         rows = limit + 1
         while cursor is not None and len(buckets) <= limit:
             if tenant is None or tenant == OPERATORS:
@@ -366,7 +367,9 @@ class Buckets:
             else:
                 page, cursor = await self.page_of(tenant, cursor, rows, knows)
             visible = [bucket for bucket in page if tenant in (None, bucket.tenant)]
-            buckets += [bucket for bucket in visible if bucket.state == ACTIVE and knows(bucket.name)]
+            buckets += [
+                bucket async for bucket in paced(visible) if bucket.state == ACTIVE and knows(bucket.name)
+            ]
             rows = min(4 * rows, MAX_LISTED)  # skips many hidden buckets in few reads
         return buckets[:limit], buckets[limit - 1].name if len(buckets) > limit else None
 
@@ -392,7 +395,7 @@ class Buckets:
     ) -> tuple[Sequence[Bucket], str | None]:
         """Like `page`, for one tenant other than the operators'. The cursor may name a bucket that `knows` rejects."""
         entries, cursor = await self._index_page(tenant, after, limit)
-        names = [name for name, _ in entries if knows(name)]
+        names = [name async for name, _ in paced(entries) if knows(name)]
         buckets: list[Bucket] = []
         for at in range(0, len(names), READ_CONCURRENCY):
             reads = [

@@ -10,6 +10,7 @@ from peer.access.actions import Action
 from peer.access.gate import need_grantable
 from peer.access.layers import opened_by_acl
 from peer.access.rules import ENFORCED, OWNERSHIP
+from peer.base.tasks import paced
 from peer.bucketsettings.table import LOCK, TAGGING, TAGS_MOST, VERSIONING, BucketTags, Retention, Versioning
 from peer.objects.buckets import MAX_LISTED
 from peer.objects.heads import ACL, Bucket
@@ -69,7 +70,7 @@ async def _visible_buckets(call: S3Call, after: str, prefix: str, limit: int) ->
     while cursor is not None and (not limit or len(buckets) < limit):
         page, cursor = await call.objects.buckets.list(cursor, MAX_LISTED)
         matching = [bucket for bucket in page if bucket.name.startswith(prefix)]
-        visible = [bucket for bucket in matching if call.permit.shows(bucket.name)]
+        visible = [bucket async for bucket in paced(matching) if call.permit.shows(bucket.name)]
         buckets += visible
         if page and len(matching) < len(page):
             break
@@ -113,7 +114,7 @@ async def create(call: S3Call) -> web.StreamResponse:
         Action.PutBucketTagging: tags,
     }
     call.permit.need_also(*(action for action, value in settings.items() if value))
-    need_grantable(call.bucket, opened_by_acl(acl or "private"))
+    await need_grantable(call.bucket, opened_by_acl(acl or "private"))
     tenants, buckets = call.context.accounts.tenants, call.objects.buckets
     _, created = await tenants.create_bucket(buckets, call.bucket, operation=operation_id(call))
     if not created:

@@ -268,7 +268,7 @@ async def test_a_sender_opens_only_what_it_has(scene: SimGate) -> None:
             policy = Policy.parse(
                 json.dumps({"Statement": rule("Allow", action or "*", on=on or "box")}), "box", {}
             )
-            need_grantable("box", opened_by_acl(acl) if acl else opened_by(policy, "box"))
+            await need_grantable("box", opened_by_acl(acl) if acl else opened_by(policy, "box"))
 
         return await request(change()) == OK
 
