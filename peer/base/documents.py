@@ -27,7 +27,10 @@ MAX_VALUES: Final = 100_000
 """Twice the 50,000 names of an archive, the largest request."""
 _TOKEN: Final = re.compile(r'("[^"]*")(\s*:)?|[{}]')
 _TOML_KEY: Final = re.compile(r"""\s*(?:([\w."'@-]+)\s*=|(\[+[\w."'@-]+\]+)\s*$)""")
-_DEEP_TOML_KEY: Final = re.compile(rf"""(?m)^[ \t\[]*(?:[\w"'-]+\.){{{MAX_DEPTH}}}""")
+_TOML_NAME: Final = r"""(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')"""
+_DEEP_TOML_KEY: Final = re.compile(
+    rf"(?m)(?:^[ \t\[]*+|[{{,])(?:[ \t]*+{_TOML_NAME}[ \t]*+\.){{{MAX_DEPTH}}}"
+)
 
 _FENCE: Final = "remove the lines with ```, which belong to the page that this was copied from"
 _CURLY_QUOTES: Final = "\u201c\u201d\u201e\u2018\u2019\u201a\u00ab\u00bb"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from functools import lru_cache
 from typing import Annotated, Final
@@ -34,13 +35,15 @@ class CorsRule(Struct, kw_only=True, omit_defaults=True):
     max_age_s: Annotated[int, about(minimum=0, maximum=AGE_MOST_S)] | None = None
     """How long a browser may keep the answer to its preflight request."""
 
-    def fits(self, origin: str, method: str, headers: list[str]) -> bool:
-        """Whether the rule allows this method with these headers to a page from this origin."""
-        return (
-            method in self.methods
-            and _matches(self.origins, origin)
-            and all(_matches(self.headers, name) for name in set(headers))
-        )
+    def fits(self, origin: str, method: str) -> bool:
+        return method in self.methods and _matches(self.origins, origin)
+
+    async def allows(self, headers: list[str]) -> bool:
+        for name in headers:
+            await asyncio.sleep(0)  # each name may be compared with thousands of patterns
+            if not _matches(self.headers, name):
+                return False
+        return True
 
 
 class Cors(Struct):
@@ -92,8 +95,9 @@ def _matches(patterns: list[str], text: str) -> bool:
     text = text.lower()
     for pattern in patterns:
         head, star, tail = pattern.lower().partition("*")
-        wanted = head + text[len(head) : len(text) - len(tail)] + tail if star else head
-        if len(wanted) == len(text) and all(a in ("?", b) for a, b in zip(wanted, text, strict=True)):
+        wanted = head + tail
+        ends = text[: len(head)] + text[max(len(head), len(text) - len(tail)) :] if star else text
+        if len(wanted) == len(ends) and all(a in ("?", b) for a, b in zip(wanted, ends, strict=True)):
             return True
     return False
 

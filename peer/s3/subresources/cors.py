@@ -22,6 +22,7 @@ from peer.s3.xml import Node, element, malformed
 REQUEST_METHOD, REQUEST_HEADERS = "Access-Control-Request-Method", "Access-Control-Request-Headers"
 _VISIBLE = re.compile(r"[ -~]*")
 """Text that may be sent back to a browser."""
+MAX_NAMES = 100
 VARY = f"Origin, {REQUEST_HEADERS}, {REQUEST_METHOD}"
 
 
@@ -36,10 +37,14 @@ async def headers_for(context: S3Context, bucket: str, headers: Headers, method:
     if not origin or not bucket or not _VISIBLE.fullmatch(origin + requested):
         return {}
     names = [name for part in requested.split(",") if (name := part.strip())]
+    if len(names) > MAX_NAMES:
+        raise S3Error("BadRequest", f"{REQUEST_HEADERS} may name {MAX_NAMES} headers; send fewer.")
     method = headers.get(REQUEST_METHOD, method)
     _, rights = await context.gate.look(bucket)
-    rule = next((one for one in load(rights.get(NAME, "[]")).rules if one.fits(origin, method, names)), None)
-    if rule is None:
+    for rule in load(rights.get(NAME, "[]")).rules:
+        if rule.fits(origin, method) and await rule.allows(names):
+            break
+    else:
         return {}
     everybody = "*" in rule.origins
     cors_headers = {

@@ -62,13 +62,23 @@ def test_the_largest_requests_and_brackets_within_texts_pass() -> None:
         ("[x.y]\na = 1\n[x.y]\n", r"already: \[x.y\]$"),
         ("a = " + "[" * 5000, "too deeply"),
         ("a = " + "[" * 40 + "]" * 40, "too deeply"),
-        ("a." * 5000 + "a = 1", "too deeply"),
     ],
     ids=lambda text: text[:12],
 )
 def test_toml_is_refused_with_the_reason(text: str, words: str) -> None:
     with pytest.raises(BadDocument, match=words):
         parse_toml(text, "it")
+
+
+@pytest.mark.parametrize(
+    "place", ["{}a = 1", "[ {}a]", "[[{}a]]", "x = {{ {}a = 1}}", "x = {{y = 1,{}a = 1}}"]
+)
+@pytest.mark.parametrize("name", ["a.", "a . ", '"a b\\"".\t', "'a=#'.", '"".'])
+def test_a_toml_key_with_many_dots_is_refused_unparsed(place: str, name: str, monkeypatch) -> None:
+    assert parse_toml(place.format(name * 20), "it")
+    monkeypatch.delattr("tomllib.loads")
+    with pytest.raises(BadDocument, match="too deeply"):
+        parse_toml(place.format(name * 5000), "it")
 
 
 def test_a_large_file_is_refused(tmp_path: Path) -> None:
@@ -150,7 +160,7 @@ def test_a_namespace_is_not_copied_into_each_element() -> None:
 )
 def test_origins_match_as_wildcards_do(pattern: str, origin: str) -> None:
     rule = CorsRule(origins=[pattern], methods=["GET"])
-    assert rule.fits(origin, "GET", []) == fnmatchcase(origin.lower(), pattern.lower())
+    assert rule.fits(origin, "GET") == fnmatchcase(origin.lower(), pattern.lower())
 
 
 def test_only_rules_that_delete_data_are_put_into_words() -> None:

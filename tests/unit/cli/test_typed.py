@@ -139,7 +139,7 @@ def test_a_mail_password_of_several_lines_is_reported(
 def test_an_origin_that_never_matches_gets_a_form_that_does(typed: str, sent: str) -> None:
     assert as_browsers_send(typed) == as_browsers_send(sent) == sent
     header = sent.replace(":*", ":3000").replace("*", "https://www")
-    fits = [CorsRule(origins=[origin], methods=["GET"]).fits(header, "GET", []) for origin in (typed, sent)]
+    fits = [CorsRule(origins=[origin], methods=["GET"]).fits(header, "GET") for origin in (typed, sent)]
     assert fits == [False, True]
 
 
