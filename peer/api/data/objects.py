@@ -48,7 +48,7 @@ from peer.http.bodies import Body
 from peer.http.conditions import write_conditions
 from peer.http.digests import md5_in, sha256_in
 from peer.http.dispositions import disposition_of
-from peer.http.headers import UNTRUSTED, content_type_of, metadata_of, object_headers
+from peer.http.headers import UNTRUSTED, content_type_of, metadata_of, object_headers, sendable
 from peer.http.sending import answer_object
 from peer.objects import fields, listing
 from peer.objects.classes import STANDARD, class_of
@@ -246,7 +246,7 @@ async def delete_object(call: Call, bucket: str, key: bytes, *, version: Version
     deleted = await call.objects.delete(
         bucket, key, await call.permit.guarded(write_conditions(headers)), operation_of(headers), version
     )
-    response_headers = {} if deleted.version is None else {_DELETED.name: deleted.version}
+    response_headers = {} if deleted.version is None else {_DELETED.name: sendable(deleted.version)}
     return Reply(None, headers=response_headers | ({_MARKER.name: "true"} if deleted.marker else {}))
 
 
