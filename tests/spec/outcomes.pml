@@ -23,7 +23,7 @@
    - A read sees all owners at one instant. A refusal that a restart could undo (not `for_good`) counts as silence.
    - Of `bases`, only the first and the last are kept. The purge takes a tombstone that all owners hold as its floor.
    - Other writers do not retry. They may repeat any operation of the first history once it is dropped.
-   - An upload is never cancelled, reopened or begun anew, and `follows` is always a whole history.
+   - `follows` is always a whole history. uploads.pml has the cancelling and reopening of an upload.
    - Digests never collide. Below format level 16 there are none: see the controls of REG_3_DIGEST and REG_4_DIGEST. */
 
 #include "rules.h"
