@@ -16,6 +16,7 @@ from peer.jobs.env import Env
 
 NONE = b""
 BALLOT_BYTES = 20
+COUNTER_BYTES = 8
 _COUNTER = struct.Struct(">Q")
 _LAST = b"\xff" * 12
 _MAX_COUNTER = 2**64 - 1
@@ -23,7 +24,7 @@ _MAX_COUNTER = 2**64 - 1
 
 def counter_of(ballot: bytes) -> int:
     """The counter of a ballot; 0 for NONE."""
-    return int.from_bytes(ballot[:8], "big")
+    return int.from_bytes(ballot[:COUNTER_BYTES], "big")
 
 
 def ceiling(counter: int) -> bytes:
@@ -57,7 +58,7 @@ class BallotClock:
     def next(self, above: bytes = NONE) -> bytes:
         """Issue a ballot that is greater than `above` and than all that this clock has issued before."""
         counter = self._env.wall_us()
-        floor = int.from_bytes(above[:8], "big")
+        floor = int.from_bytes(above[:COUNTER_BYTES], "big")
         if counter <= floor:
             counter = floor + 1
         if counter <= self._last:

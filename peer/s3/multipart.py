@@ -17,7 +17,7 @@ from aiohttp import web
 
 from peer.access.rules import SAME
 from peer.base.etag import shown_etag
-from peer.errors import Conflict, NotFound
+from peer.errors import NotFound
 from peer.http.ranges import Span
 from peer.objects import fields
 from peer.objects.classes import class_of
@@ -62,7 +62,6 @@ from peer.s3.xml import Node, Xml, element
 MIN_PART_BYTES = 5 << 20
 """Applies to every part except the last."""
 SIZE = "x-amz-mp-object-size"
-ABORT_PAUSES_S = (0.05, 0.1, 0.2, 0.5, 1, 2, 4, 0)  # the pause after each try; none after the last
 RANGE = "x-amz-copy-source-range"
 CHECKSUM = fields.CHECKSUM.name  # released name
 
@@ -443,12 +442,6 @@ def _sums_of_object(parts: Sequence[Part], checksum: Checksum | None) -> dict[st
 
 
 async def abort(call: S3Call) -> web.StreamResponse:
-    """AbortMultipartUpload. Raises NotFound if the upload is unknown or finished. It waits for a completion that is
-    under way, because S3 has no 409 here, and clients take 204 and 404 to mean that no object will appear later."""
-    for pause_s in ABORT_PAUSES_S:
-        try:
-            await call.objects.multipart.abort(call.bucket, call.key, call.query["uploadId"])
-            return web.Response(status=NO_CONTENT)
-        except Conflict:
-            await call.context.replica.env.sleep(pause_s)
-    raise S3Error("SlowDown", "The upload is being completed. Try again when that has ended.")
+    """AbortMultipartUpload. Raises NotFound if the upload is unknown or finished."""
+    await call.objects.multipart.abort(call.bucket, call.key, call.query["uploadId"])
+    return web.Response(status=NO_CONTENT)

@@ -210,7 +210,7 @@ async def change_upload(
     Without `upload`, the request begins an upload. Its headers are those of a put, and describe the object.
 
     With `upload`, the parts that the body lists become the object; without a list, all parts do. Repeating that request
-    gives the same answer.
+    gives the same answer, as long as the object is among the 100 newest versions of its name.
     """
     if upload is None:
         return await _begin(call, bucket, key)

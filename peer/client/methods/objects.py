@@ -407,7 +407,7 @@ class ObjectOperations:
     @Operation
     def abort_upload(self, bucket: str, key: str, upload: str) -> Call[None]:
         """Remove an unfinished upload and its parts. `upload` is its id. Raises NotFound if there is no such upload,
-        and Conflict while it is being completed."""
+        or if a completion came first."""
         path = wire.object_path(bucket, key, route="uploads") + wire.query({"upload": upload})
         return revoke(path, f"abort the upload of {bucket}/{key}")
 

@@ -64,8 +64,8 @@ from peer.objects.keyrows import (
     read_row,
 )
 from peer.objects.lifecycle.rules import DAY_S, SETTING, Lifecycle, VersionsOfKey
-from peer.objects.multipart.completion import is_stale
 from peer.objects.multipart.parts import COMPLETING
+from peer.objects.multipart.settlement import is_stale
 from peer.objects.renames import renames_space
 from peer.objects.settings import settings_space
 from peer.objects.store import Objects
@@ -570,7 +570,7 @@ class Upkeep(PassWorker):
         self._plain -= 1
 
     async def _abort(self, bucket: Bucket, key: bytes, upload: bytes) -> None:
-        await self._objects.multipart.abort(bucket.name, key, version_at(upload))
+        await self._objects.multipart.abort(bucket.name, key, version_at(upload), expired=True)
         self._count_job("expired")
 
     async def _abort_if_idle(self, visit: ExaminedBucket, entry: UploadRow) -> None:

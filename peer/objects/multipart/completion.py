@@ -1,23 +1,16 @@
 """Completes a multipart upload. This creates the object exactly once, even if peers die or several peers complete it.
 
-It takes effect when the object's head changes. The id of that operation is computed from the upload's id and from
-`tried`, a ballot that the upload's row holds from the beginning of the completion on. If several peers complete one
-upload at once, one has its head accepted, and the others find the operation done (REG-4).
+It takes effect when the object's head changes. A request begins a **try**, or joins one that has begun. The id of the
+head's operation is computed from the upload's id and from `tried`, which the upload's row holds during the try.
+If several peers work at one try, one has its head accepted, and the others find the operation done (REG-4).
 
-COMPLETE-1  The upload's row says `COMPLETING`, with `tried`, before the head is proposed. `tried` changes only if that
-    operation was not done and never will be. Either the peer that began it has seen it fail, and no other peer had joined;
-    or it was cancelled.
-COMPLETE-2  An upload is aborted during its completion only after the completion was cancelled. A cancellation changes the
-    head's register: it leaves the value as it is, but adds an operation of its own to the history. The function that decides
-    about a completion's change of the head refuses if it finds that operation.
+COMPLETE-1  The upload's row says `COMPLETING`, with `tried`, before the head is proposed. A try is replaced only if
+    it has made no object and never will. Either the request that began it has seen it fail, and no other had joined; or
+    `settlement` has shown that.
 COMPLETE-3  The parts are read before the upload's row is claimed, and their chunks get references meanwhile. An ended
     upload loses its parts only after its row, so a claim that succeeds shows that none was missing for that reason.
-COMPLETE-4  If the head's history may have dropped a completion, or may have been purged since `tried`, nobody can tell
-    whether it happened. A request that finds this removes the upload, because no later one could complete it either.
-
-A peer that works at a completion renews the upload's row every RENEW_S. If no peer has done so for STALE_S, parts and an
-abort are accepted again, and upkeep reopens the upload while the outcome is still known. If a peer was still at work, its
-client gets an error. So clocks do not decide what is stored.
+COMPLETE-5  A request succeeds only with the object of the parts that it names. It joins no try with other parts, and
+    compares the ETag of an object that another request has made.
 """
 
 from __future__ import annotations
@@ -26,7 +19,6 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from itertools import pairwise
 from typing import Final, NamedTuple, TypeVar
 
@@ -37,7 +29,7 @@ from peer.errors import AtollError, Corrupt, Invalid, NotFound, Unavailable, Unk
 from peer.objects import fields
 from peer.objects.callers import as_system
 from peer.objects.commit import Cancelled, CommitResult, HeadChange
-from peer.objects.conditions import Conditions
+from peer.objects.conditions import Conditions, try_again
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.encryption.customer import CustomerKey, check
 from peer.objects.fields import By, More
@@ -55,18 +47,18 @@ from peer.objects.multipart.parts import (
     encode_parts,
     no_such_upload,
 )
+from peer.objects.multipart.settlement import RENEW_S, Outcome, cancellation_id, completion_id, settle
 from peer.objects.upload import REFERENCE_BATCH, Sealed, Uploads
 from peer.objects.writes import Writes
-from peer.replication.ballot import counter_of
-from peer.replication.env import Env
-from peer.replication.registers.coordinator import Assign, Current, Forgotten, Keep
+from peer.replication.ballot import BALLOT_BYTES, COUNTER_BYTES
+from peer.replication.registers.coordinator import Forgotten
 from peer.replication.registers.turns import busy_key
-from peer.replication.replica import Replica
 
-RENEW_S: Final = 20.0
-STALE_S: Final = 60.0
 PAGE: Final = 1000
+MAX_TRIES: Final = 3
+"""How many tries one request takes part in, if others keep ending them."""
 MAX_SEARCHED: Final = 100
+"""A repeated completion looks for its object among this many of the key's newest versions."""
 
 T = TypeVar("T")
 
@@ -78,7 +70,7 @@ class RequestedPart(NamedTuple):
 
 
 UploadSeal = Callable[[UploadRecord, Sequence[Part]], Sealed]
-"""Returns the object's ETag and checksums before the head is committed. If it raises, nothing is committed."""
+"""Returns the object's checksums before the head is committed. If it raises, nothing is committed."""
 
 
 class _Snapshot(NamedTuple):
@@ -90,25 +82,24 @@ class _Snapshot(NamedTuple):
     parts: dict[int, PartRecord]
 
 
-def is_stale(record: UploadRecord, env: Env) -> bool:
-    """Whether a completion is abandoned. A far-future renewal counts too, or a wrong clock would block the upload."""
-    return abs(env.wall_us() - counter_of(record.renewed)) > STALE_S * 1e6
-
-
-def _completion_id(upload: bytes, tried: bytes) -> bytes:
-    return blake3(upload + tried).digest()[:8]
-
-
-def _cancellation_id(upload: bytes, tried: bytes) -> bytes:
-    return blake3(upload + tried + b"cancel").digest()[:8]
+def _tried(ballot: bytes, etag: str) -> bytes:
+    """Return the counter of `ballot`, followed by a digest of the object's ETag in place of the issuer (COMPLETE-5)."""
+    return ballot[:COUNTER_BYTES] + blake3(etag.encode()).digest(BALLOT_BYTES - COUNTER_BYTES)
 
 
 class Claim:
     """One request's claim on the upload's row (COMPLETE-1). The request changes that row only through this class."""
 
     def __init__(
-        self, writes: Writes, bucket: str, rows: Callable[[Bucket], UploadRows], snapshot: _Snapshot
+        self,
+        writes: Writes,
+        bucket: str,
+        rows: Callable[[Bucket], UploadRows],
+        snapshot: _Snapshot,
+        etag: str,
     ) -> None:
+        self.etag = etag
+        """The ETag of the object that the request's parts make."""
         self._writes = writes
         self._env = writes.replica.env
         self._clock = writes.replica.registers.clock
@@ -116,16 +107,11 @@ class Claim:
         self._rows = rows
         self._head = snapshot.head
         self.record = snapshot.record
-        """The row as this request last wrote it; until then, as it was read."""
+        """The row as this request last wrote or read it."""
         self._renewed_s = self._env.now()
         self._taking: asyncio.Task[None]
-        self._began = False
-        self._others_joined = False
-
-    @property
-    def is_exclusive(self) -> bool:
-        """Whether this request began the completion, and has seen no other request join it."""
-        return self._began and not self._others_joined
+        self.is_exclusive = False
+        """Whether this request began the try, and has seen no other request join it."""
 
     @contextlib.asynccontextmanager
     async def in_background(self) -> AsyncIterator[None]:
@@ -140,91 +126,72 @@ class Claim:
             self._taking.cancel()
 
     async def wait(self) -> None:
-        """Wait until the row is claimed. Raises Cancelled if the upload is gone."""
+        """Wait until the row is claimed. Raises Cancelled if the upload is gone, or has a try with other parts."""
         await self._taking
 
     async def _take(self, known: Bucket) -> None:
-        """Begin the completion, or join one that has begun."""
+        """Begin a try, or join one that has begun."""
         rows = self._rows(known)
         record: UploadRecord | None = self.record
         while record is not None:
-            now = self._clock.next()
-            begins = record.state == OPEN
-            if begins:
-                claimed = record.following(self._head)._replace(state=COMPLETING, renewed=now, tried=now)
+            self.record = record
+            if record.state == OPEN:
+                claimed = self._with_new_try(self._head)
+            elif record.tried == _tried(record.tried, self.etag):
+                claimed = record._replace(renewed=self._clock.next())
             else:
-                claimed = record._replace(renewed=now)
-            if await rows.swap(record, claimed):
-                self.record = claimed
-                self._renewed_s = self._env.now()
-                self._began = begins
+                break
+            if await self._replace_row(rows, claimed):
+                self.is_exclusive = record.state == OPEN
                 return
             record = await rows.read()
         raise Cancelled()
 
     async def renew_if_due(self) -> None:
-        """Raises Cancelled if the row no longer belongs to this completion."""
+        """Raises Cancelled if the row no longer belongs to this try."""
         if self._env.now() >= self._renewed_s + RENEW_S:
             await self.wait()
             await self._writes.in_bucket(self._bucket, self._renew)
 
     async def _renew(self, known: Bucket) -> None:
         rows = self._rows(known)
-        while True:
+        while not await self._replace_row(rows, self.record._replace(renewed=self._clock.next())):
             record = await rows.read()
-            if record is None or not self._is_same_completion(record):
+            if record is None or not record.is_same_try(self.record):
                 raise Cancelled()
-            if record != self.record:
-                self._others_joined = True
-            renewed = record._replace(renewed=self._clock.next())
-            if await rows.swap(record, renewed):
-                self.record = renewed
-                self._renewed_s = self._env.now()
-                return
+            self.record = record
 
     async def follow_newest(self, known: Bucket) -> bool:
-        """Begin the completion anew on the head's present value, because its history no longer reaches back far enough.
-        This changes `tried`, and so the id of the operation.
+        """Begin a new try on the head's present value, because its history no longer reaches back far enough.
 
         That is safe only for an exclusive claim, as then nobody else has proposed the head (COMPLETE-1). Returns False,
         and changes nothing in the row, if another request has joined.
         """
         rows = self._rows(known)
-        head = await _read_head(self._writes.replica, rows)
-        now = self._clock.next()
-        moved = self.record.following(head.value)._replace(renewed=now, tried=now)
-        if not await rows.swap(self.record, moved):
-            self._others_joined = True
-            return False
-        self.record = moved
-        return True
+        return await self._replace_row(rows, self._with_new_try((await rows.read_head()).value))
 
     async def reopen(self, known: Bucket) -> None:
-        """Reopen the upload, unless another request has joined. The completion must certainly have failed (COMPLETE-1)."""
-        await self._rows(known).swap(self.record, self.record._replace(state=OPEN))
+        """Reopen the upload, unless another request has joined. The try must certainly have failed (COMPLETE-1)."""
+        await self._replace_row(self._rows(known), self.record._replace(state=OPEN))
 
-    async def reopen_cancelled(self, known: Bucket) -> bool:
-        """Reopen the upload, as the cancelling peer may have died before removing it (COMPLETE-1). False if it is gone."""
+    async def settle(self, known: Bucket) -> Outcome | None:
+        """Settle the try that this request cannot finish; None if another request has ended it."""
         rows = self._rows(known)
         record = await rows.read()
-        if record is not None and self._is_same_completion(record):
-            await rows.swap(record, record._replace(state=OPEN))
-        return record is not None
+        return await settle(rows, record) if record and record.is_same_try(self.record) else None
 
-    async def give_up(self, known: Bucket) -> bool:
-        """Remove the upload, and prevent its completion (COMPLETE-4). In the other order, a request could reopen it.
-        Returns False if the upload stays, because it has been reopened."""
-        rows = self._rows(known)
-        while (record := await rows.read()) is not None and self._is_same_completion(record):
-            await rows.swap(record, None)
-        if record is not None:
+    def _with_new_try(self, head: bytes) -> UploadRecord:
+        now = self._clock.next(self.record.tried)  # no two tries have the same counter
+        return self.record.following(head)._replace(
+            state=COMPLETING, renewed=now, tried=_tried(now, self.etag)
+        )
+
+    async def _replace_row(self, rows: UploadRows, record: UploadRecord) -> bool:
+        if not await rows.swap(self.record, record):
+            self.is_exclusive = False
             return False
-        await cancel(self._writes.replica, rows, self.record)
-        await rows.drop_parts()
+        self.record, self._renewed_s = record, self._env.now()
         return True
-
-    def _is_same_completion(self, record: UploadRecord) -> bool:
-        return record.state == COMPLETING and record.tried == self.record.tried
 
 
 @dataclass(eq=False, repr=False)
@@ -242,52 +209,69 @@ class Completion:
     user_metadata: dict[str, str] | None = None
     customer: CustomerKey | None = None
     _claim: Claim = field(init=False)
-    _committed: bool = field(init=False, default=False)
 
     async def run(self, wanted: Sequence[RequestedPart] | None) -> Head:
-        """Return the object's head, even if an earlier request created it; `wanted` is ignored if the upload is gone.
-        The caller removes the upload's rows afterwards."""
-        snapshot = await self.writes.in_bucket(self.bucket, self._read_snapshot)
-        if snapshot is None:
-            return await self.writes.in_bucket(self.bucket, self._find_result)
-        if self.customer is not None:
-            check(envelope_in(snapshot.record.more), self.customer)
-        self._claim = Claim(self.writes, self.bucket, self._rows, snapshot)
-        try:
-            chosen = self._select_parts(snapshot.parts, wanted)
-            async with self._claim.in_background():
-                return await self._make(snapshot.known, chosen)
-        except Cancelled:
-            upload_exists = await self.follow_up(self._claim.reopen_cancelled)
-            if not upload_exists:
-                return await self.writes.in_bucket(self.bucket, self._find_result)
-            raise _taken_over() from None
-        except Forgotten:
-            if not await self.follow_up(self._claim.give_up):
-                raise _taken_over() from None
-            return await self.writes.in_bucket(self.bucket, partial(self._find_result, absent=_given_up))
-        except UnknownOutcome:
-            raise
-        except AtollError as error:
-            with contextlib.suppress(AtollError):
-                if self._claim.is_exclusive and not self._committed:  # COMPLETE-1
-                    await self.follow_up(self._claim.reopen)
-                if not isinstance(error, Unavailable):
+        """Return the object's head, even if an earlier request created it. The caller removes the upload's rows."""
+        outcome: Outcome | None = None
+        for _ in range(MAX_TRIES):
+            snapshot = await self.writes.in_bucket(self.bucket, self._read_snapshot)
+            if snapshot is None:
+                if made := await self._find_object(wanted):
+                    return made
+                raise _given_up() if outcome is Outcome.UNKNOWN else no_such_upload()
+            if self.customer is not None:
+                check(envelope_in(snapshot.record.more), self.customer)
+            try:
+                return await self._try(snapshot, wanted)
+            except (Cancelled, Forgotten):
+                outcome = await self.follow_up(self._claim.settle)
+            except Unavailable:
+                raise
+            except AtollError:
+                with contextlib.suppress(AtollError):
                     # The cause may be that another request has made the object, and removed the parts.
-                    return await self.writes.in_bucket(self.bucket, self._find_result)
+                    if made := await self._find_object(wanted):
+                        return made
+                raise
+        raise try_again("other requests keep interrupting the completion of this upload; send it alone")
+
+    async def _try(self, snapshot: _Snapshot, wanted: Sequence[RequestedPart] | None) -> Head:
+        chosen = self._select_parts(snapshot.parts, wanted)
+        etag = etag_of_parts([part.etag for _, part in chosen])
+        self._claim = Claim(self.writes, self.bucket, self._rows, snapshot, etag)
+        try:
+            async with self._claim.in_background():
+                result = await self._make(snapshot.known, chosen)
+        except (Cancelled, UnknownOutcome):
             raise
+        except AtollError:
+            if self._claim.is_exclusive:  # COMPLETE-1
+                with contextlib.suppress(AtollError):
+                    await self.follow_up(self._claim.reopen)
+            raise
+        assert result.head is not None
+        if result.accepted and result.head.upload == self.upload:
+            return result.head
+        # Another request was first, or the key has changed since. If the object is gone, answer with what it was.
+        made = await self.follow_up(lambda known: made_by(self.writes, known, self.key, self.upload))
+        if made is not None and made.etag != etag:  # peers of 0.35.0 join a try with any parts
+            raise no_such_upload()
+        return made or result.head._replace(upload=b"")
 
     async def follow_up(self, act: Callable[[Bucket], Awaitable[T]]) -> T:
         """Run a step that follows the completion's success or failure, even if the sender has lost its rights."""
         with as_system():
             return await self.writes.in_bucket(self.bucket, act)
 
-    async def _find_result(self, known: Bucket, absent: Callable[[], NotFound] = no_such_upload) -> Head:
-        """Return the object that another request has created from the upload."""
-        made = await made_by(self.writes, known, self.key, self.upload)
-        if made is None:
-            raise absent()
-        return made
+    async def _find_object(self, wanted: Sequence[RequestedPart] | None) -> Head | None:
+        """Return the object that another request has created from the upload, unless it has other parts."""
+        made = await self.writes.in_bucket(
+            self.bucket, lambda known: made_by(self.writes, known, self.key, self.upload)
+        )
+        with contextlib.suppress(ValueError):  # no part has such an ETag
+            if made and (wanted is None or made.etag == etag_of_parts([part.etag for part in wanted])):
+                return made
+        return None
 
     def _rows(self, known: Bucket) -> UploadRows:
         return UploadRows(self.writes.replica, known, self.key, self.upload, self.writes.garbage)
@@ -295,7 +279,7 @@ class Completion:
     async def _read_snapshot(self, known: Bucket) -> _Snapshot | None:
         rows = self._rows(known)
         replica = self.writes.replica
-        head = replica.env.spawn(_read_head(replica, rows), "completion")
+        head = replica.env.spawn(rows.read_head(), "completion")
         parts = replica.env.spawn(self._read_parts(rows), "completion")
         try:
             record = await rows.read()
@@ -346,9 +330,8 @@ class Completion:
 
     # --- the object
 
-    async def _make(self, known: Bucket, chosen: Sequence[tuple[int, PartRecord]]) -> Head:
-        """Build and commit the head. If another request was first, return its head or, if that is gone, the one built
-        here without its `upload`."""
+    async def _make(self, known: Bucket, chosen: Sequence[tuple[int, PartRecord]]) -> CommitResult:
+        """Build and commit the head."""
         writes, uploads = self.writes, self.uploads
         records = [record for _, record in chosen]
         parts = [Part.of(number, record).opened(self.customer) for number, record in chosen]
@@ -376,7 +359,7 @@ class Completion:
                 more = self._optional_fields(sealed, part_list)
                 head = Head(
                     size=sum(part.size for part in parts),
-                    etag=sealed.etag or etag_of_parts([part.etag for part in parts]),
+                    etag=self._claim.etag,
                     modified_us=await writes.replica.env.clocks.stamp_us(),
                     content_type=upload.content_type,
                     metadata=with_user_metadata(upload.metadata, self.user_metadata),
@@ -390,17 +373,12 @@ class Completion:
                 )
                 await self._claim.renew_if_due()
                 result = await self._commit(known, head, attempts)
-                self._committed = True
                 accepted = result.head if result.accepted else None
             finally:
                 if accepted is None or accepted.attempt != attempt:
                     list_chunks = fields.PART_LISTS.of(part_list) or b""
                     writes.abandon(attempt, back, [*lists.names(), (list_chunks, 0)])
-        if accepted is not None and accepted.upload == self.upload:
-            return accepted
-        if made := await self.follow_up(lambda known: made_by(writes, known, self.key, self.upload)):
-            return made
-        return (result.head or head)._replace(upload=b"")
+        return result
 
     def _choose_layout(self, known: Bucket, parts: Sequence[PartRecord]) -> tuple[bool, bool]:
         """Return `sized` and `packed` for the object's `Lists`. Raises Invalid if the object would be too large."""
@@ -429,9 +407,9 @@ class Completion:
                 change = HeadChange(
                     head,
                     conditions=self.conditions,
-                    operation=_completion_id(self.upload, claim.record.tried),
+                    operation=completion_id(self.upload, claim.record.tried),
                     follows=claim.record.since,
-                    unless=_cancellation_id(self.upload, claim.record.tried),
+                    unless=cancellation_id(self.upload, claim.record.tried),
                     began=claim.record.tried,
                 )
                 try:
@@ -495,10 +473,6 @@ class Completion:
         return fields.PART_LISTS.into(None, b"".join(names))
 
 
-def _taken_over() -> Unavailable:
-    return Unavailable("another peer took the completion over; try again")
-
-
 def _given_up() -> NotFound:
     return NotFound(
         "the upload has ended, because the outcome of an earlier try to complete it is no longer known;"
@@ -534,65 +508,13 @@ def _find_part(wanted: RequestedPart, stored: dict[int, PartRecord], key: Custom
     return part
 
 
-# --- the object's head
-
-
-async def _read_head(replica: Replica, rows: UploadRows) -> Current:
-    """The head's chosen value, with its history."""
-    seen: list[Current] = []
-
-    def judge(current: Current) -> type[Keep]:
-        seen.append(current)
-        return Keep
-
-    await replica.registers.change(rows.head_row, judge, gate=rows.known.generation)
-    return seen[-1]
-
-
-async def cancel(replica: Replica, rows: UploadRows, record: UploadRecord) -> bool:
-    """Prevent a completion (COMPLETE-2). Return True if it has already happened, as far as the register remembers."""
-    completed = _completion_id(rows.upload, record.tried)
-    happened = False
-
-    def judge(current: Current) -> Assign | type[Keep]:
-        nonlocal happened
-        happened = bool(current.names(completed))
-        return Keep if happened else Assign(current.payload, current.side)
-
-    cancelled = _cancellation_id(rows.upload, record.tried)
-    await replica.registers.change(
-        rows.head_row,
-        judge,
-        gate=rows.known.generation,
-        want_side=True,
-        operation=cancelled,
-        above=record.tried,
-    )
-    return happened
-
-
-async def cancel_if_unmade(replica: Replica, rows: UploadRows, record: UploadRecord) -> bool | None:
-    """Cancel a completion if the head's history shows that it has not happened, and return False. Return True if it has
-    happened, and None if that is unknown (COMPLETE-4)."""
-    completed = _completion_id(rows.upload, record.tried)
-
-    def happened(head: Current, since: bytes) -> bool | None:
-        is_named = head.names(completed, since)
-        return None if not is_named and head.floor >= record.tried else is_named
-
-    before = await _read_head(replica, rows)
-    if (outcome := happened(before, record.since)) is not False:
-        return outcome
-    await cancel(replica, rows, record)
-    return happened(await _read_head(replica, rows), before.value)
-
-
 async def made_by(writes: Writes, known: Bucket, key: bytes, upload: bytes) -> Head | None:
-    """Return the version that an upload created, if it is current or among the first MAX_SEARCHED history rows."""
+    """Return the version that an upload created, if it is among the MAX_SEARCHED newest."""
     versions = writes.history(known, key)
     current = await versions.current()
     if current is not None and current.head.upload == upload:
         return current.head
     if known.versioning == NEVER:
         return None
-    return next((head for head in await versions.recent(MAX_SEARCHED) if head.upload == upload), None)
+    recent = await versions.recent(1 + MAX_SEARCHED)  # the null version comes first, however old
+    return next((head for head in recent if head.upload == upload), None)

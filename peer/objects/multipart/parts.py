@@ -29,7 +29,7 @@ from peer.objects.layout import names_in_head
 from peer.objects.versions.history import GarbageSink
 from peer.replication.keys import escaped, prefix_end
 from peer.replication.registers import judges
-from peer.replication.registers.coordinator import Assign
+from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.replica import Replica
 from peer.replication.value import newest_operation, without_payload
 
@@ -48,7 +48,7 @@ class UploadRecord(NamedTuple):
     renewed: bytes
     """The ballot of the last heartbeat from a peer that is completing the upload."""
     tried: bytes
-    """The ballot that was issued when the present completion began. The id of its operation is computed from it."""
+    """Identifies the present try to complete the upload, and compares as a ballot that was issued when that began."""
     follows: bytes
     """The newest operation in the history of the object's head at that time."""
     content_type: str
@@ -63,6 +63,9 @@ class UploadRecord(NamedTuple):
         """The user whose quota is charged: `user`, unless a share authorized the upload (PEOPLE-6)."""
         payer = fields.USER.of(self.more)
         return self.user if payer is None else payer
+
+    def is_same_try(self, other: UploadRecord) -> bool:
+        return self.state == other.state == COMPLETING and self.tried == other.tried
 
     def following(self, head: bytes) -> UploadRecord:
         """This record, for a completion that begins while the object's head has the value `head`."""
@@ -170,6 +173,30 @@ class UploadRows:
 
     async def remove(self) -> None:
         await self._registers.change(self._row, judges.delete, gate=self.known.generation)
+
+    # --- its object's head
+
+    async def read_head(self) -> Current:
+        """Return the head's chosen value as a judge sees it, with its history and the purge floor."""
+        seen: list[Current] = []
+
+        def judge(current: Current) -> type[Keep]:
+            seen.append(current)
+            return Keep
+
+        await self._registers.change(self.head_row, judge, gate=self.known.generation)
+        return seen[-1]
+
+    async def touch_head(self, operation: bytes, *, above: bytes) -> None:
+        """Add an operation to the head's history, and leave its value as it is."""
+        await self._registers.change(
+            self.head_row,
+            lambda current: Assign(current.payload, current.side),
+            gate=self.known.generation,
+            want_side=True,
+            operation=operation,
+            above=above,
+        )
 
     # --- its parts
 

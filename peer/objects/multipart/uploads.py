@@ -7,6 +7,8 @@
 
 UPLOAD-1  A part's row is written first, then the upload's row is read again. If the upload is gone, the part is
     removed. So a part outlives its upload only if a peer dies in between. `tidy` removes such parts.
+UPLOAD-2  Only an open upload accepts a part or an abort. A try to complete it is settled first (`settlement`): at once by
+    an abort, and by a part or by upkeep when it is stale.
 """
 
 from __future__ import annotations
@@ -29,16 +31,7 @@ from peer.objects.heads import Attributes, Bucket, Found, Head, envelope_in, pla
 from peer.objects.layout import too_large
 from peer.objects.levels import need
 from peer.objects.metadata import has_redirect
-from peer.objects.multipart.completion import (
-    STALE_S,
-    Completion,
-    RequestedPart,
-    UploadSeal,
-    cancel,
-    cancel_if_unmade,
-    is_stale,
-    made_by,
-)
+from peer.objects.multipart.completion import Completion, RequestedPart, UploadSeal
 from peer.objects.multipart.part_copy import PartCopy, PartKey
 from peer.objects.multipart.parts import (
     COMPLETING,
@@ -53,6 +46,7 @@ from peer.objects.multipart.parts import (
     no_such_upload,
     upload_in,
 )
+from peer.objects.multipart.settlement import STALE_S, is_stale, settle
 from peer.objects.names import check_key
 from peer.objects.pages import MAX_LIMIT, PageBuilder, Position, first_key
 from peer.objects.upload import (
@@ -278,13 +272,21 @@ class Multipart:
         self, rows: UploadRows, found: UploadRecord | None, customer: CustomerKey | None
     ) -> tuple[Bucket, bytes]:
         """Raise unless the upload accepts parts. Return its bucket and payer."""
-        record = found or await rows.read()
+        record = await self._settled(rows, found)
         if record is None:
             raise no_such_upload()
-        if record.state == COMPLETING and not is_stale(record, self._env):
+        if record.state == COMPLETING:
             raise _being_completed()
         check(envelope_in(record.more), customer)
         return rows.known, record.payer
+
+    async def _settled(self, rows: UploadRows, found: UploadRecord | None = None) -> UploadRecord | None:
+        """Return the upload's row, after settling a stale try (UPLOAD-2)."""
+        record = found or await rows.read()
+        if record is None or record.state == OPEN or not is_stale(record, self._env):
+            return record
+        await settle(rows, record)
+        return await rows.read()
 
     async def _commit_part(
         self, stored_for: Bucket, key: bytes, upload: bytes, number: int, record: PartRecord
@@ -297,7 +299,7 @@ class Multipart:
             await rows.put_part(number, record)
 
         async def remove_if_orphaned(rows: UploadRows) -> None:
-            if await rows.read() is None:
+            if await self._settled(rows) is None:
                 await rows.put_part(number, None)
                 raise no_such_upload()
 
@@ -405,7 +407,7 @@ class Multipart:
         the SSE-C key `customer`, the parts' checksums are neither compared nor shown to `seal`.
 
         After an error the upload stays, except for COMPLETE-4. After UnknownOutcome the object may exist, and the upload
-        refuses parts and aborts for up to `completion.STALE_S`.
+        refuses parts for up to `settlement.STALE_S`.
         """
         place = upload_in(upload)
         completion = Completion(
@@ -436,44 +438,35 @@ class Multipart:
             return
         self._drop_parts(rows)
 
-    async def abort(self, bucket: str, key: bytes, upload: str) -> None:
-        """Remove an upload, and its parts in the background. An abandoned completion is cancelled first (COMPLETE-2)."""
+    async def abort(self, bucket: str, key: bytes, upload: str, *, expired: bool = False) -> None:
+        """Remove an upload, and its parts in the background. Whatever the answer, no object is made afterwards.
+
+        An upload that has only `expired` is not taken from a completion in progress: Conflict is raised.
+        """
 
         async def remove(rows: UploadRows) -> None:
-            while True:
-                record = await rows.read()
-                if record is None:
-                    raise no_such_upload()
+            while (record := await rows.read()) is not None:
                 if record.state == COMPLETING:
-                    if not is_stale(record, self._env):
+                    if expired and not is_stale(record, self._env):
                         raise _being_completed()
-                    if await cancel(self._replica, rows, record):
-                        await self._end(rows)
-                        raise no_such_upload()
-                if await rows.swap(record, None):
+                    await settle(rows, record)
+                elif await rows.swap(record, None):
                     return self._drop_parts(rows)
+            raise no_such_upload()
 
         await self._in_upload(bucket, key, upload_in(upload), remove)
 
     async def tidy(self, known: Bucket, key: bytes, upload: bytes) -> None:
-        """Clean up after a dead peer: remove orphaned parts, or an upload whose object was already created. Reopen an
-        upload whose completion did not happen (COMPLETE-4)."""
+        """Clean up after a dead peer: remove orphaned parts, or settle its try to complete the upload."""
         rows = self._rows(known, key, upload)
         record = await rows.read()
         if record is None:
-            return await rows.drop_parts()
-        if record.state != COMPLETING or not is_stale(record, self._env):
-            return None
-        if await made_by(self._writes, known, key, upload) is not None:
-            return await self._end(rows)
-        if counter_of(record.renewed) + STALE_S * 1e6 > self._env.clocks.cautious_us():
-            return None  # a wrong clock must not cancel a completion that is in progress
-        happened = await cancel_if_unmade(self._replica, rows, record)
-        if happened:
-            await self._end(rows)
-        elif happened is False:
-            await rows.swap(record, record._replace(state=OPEN))
-        return None
+            await rows.drop_parts()
+        elif (
+            record.state == COMPLETING
+            and counter_of(record.renewed) + STALE_S * 1e6 < self._env.clocks.cautious_us()
+        ):  # a wrong clock must not cancel a completion that is in progress
+            await settle(rows, record)
 
     def _drop_parts(self, rows: UploadRows) -> None:
         if self._dropping >= MAX_DROPPING:

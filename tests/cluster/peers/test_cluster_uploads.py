@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+import signal
 import threading
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from http.client import HTTPException
 from pathlib import Path
 
@@ -88,6 +89,44 @@ def test_an_upload_in_parts_succeeds_although_its_coordinator_is_killed_twice(
             assert data == part_of(number, size), f"part {number} reads wrong"
         listed = "/v1/buckets/large/uploads"
         wait_until(lambda: world.call("GET", listed, peer=1).json["uploads"] == [], "no upload is left", 30)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["kill", "freeze"])
+def test_uploads_whose_completions_were_interrupted_are_settled_at_once(tmp_path: Path, fault: str) -> None:
+    """Goal: a peer stops at the first answer to 40 completions. Through another peer, half of the uploads are aborted, and
+    half are completed with their other part. A request succeeds exactly if the first completion has made no object."""
+    with ClusterWorld(tmp_path) as world, ThreadPoolExecutor(40) as pool:
+        assert world.call("PUT", "/v1/buckets/large").status == 201
+
+        def begin(number: int) -> tuple[str, list[bytes]]:
+            upload = f"{PATH}{number}?upload={world.call('POST', f'{PATH}{number}').json['upload']}"
+            etags = [world.call("PUT", f"{upload}&part={n}", b"%d" % n).json["etag"] for n in (1, 2)]
+            return upload, [
+                json.dumps({"parts": [{"number": n, "etag": etags[n - 1]}]}).encode() for n in (1, 2)
+            ]
+
+        uploads = [begin(number) for number in range(40)]
+        first = [pool.submit(world.call, "POST", upload, bodies[0]) for upload, bodies in uploads]
+        wait(first, 60, FIRST_COMPLETED)
+        if fault == "kill":
+            world.kill(0)
+        else:
+            world.signal(0, signal.SIGSTOP)
+        expected = []
+        for number, (upload, bodies) in enumerate(uploads):
+            method, body, content = ("POST", bodies[1], b"2") if number % 2 else ("DELETE", None, None)
+            answer = world.call(method, upload, body, peer=1)
+            assert answer.status in (200, 204, 404), answer
+            expected.append(b"1" if answer.status == 404 else content)
+        if fault == "freeze":
+            world.signal(0, signal.SIGCONT)
+        wait(first, 60)
+        for number, content in enumerate(expected):
+            found = world.call("GET", f"/v1/buckets/large/objects/one.bin{number}", peer=2)
+            assert (found.body if found.status == 200 else None) == content
+            if first[number].exception() is None and first[number].result().status == 200:
+                assert content == b"1"
 
 
 def read(world: ClusterWorld, parts: int, size: int) -> Iterator[bytes]:

@@ -12,14 +12,17 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.base.etag import etag_of
+from peer.base.etag import etag_of, etag_of_parts
 from peer.errors import AtollError, Conflict, Invalid, NotFound
 from peer.objects import fields, pages
 from peer.objects.commit import Cancelled
 from peer.objects.conditions import Conditions
 from peer.objects.heads import CHUNKS, ENABLED, PIECES, Head
-from peer.objects.multipart.completion import RENEW_S, STALE_S, Claim, Completion, cancel
+from peer.objects.multipart.completion import MAX_SEARCHED, Claim, Completion
 from peer.objects.multipart.parts import OPEN, UploadRows, upload_in
+from peer.objects.multipart.settlement import RENEW_S, STALE_S, cancellation_id
+from peer.replication.ballot import COUNTER_BYTES
+from peer.replication.keys import partition_in
 from peer.replication.registers.coordinator import Forgotten
 from peer.replication.registers.turns import MAX_WAIT_S
 from peer.replication.value import OP_IDS_KEPT
@@ -320,7 +323,8 @@ def test_a_purge_does_not_let_a_completion_happen_twice(replaced: bool, skew_s: 
         await _claims_and_dies(it)
         rows = await _rows_of(it)
         record = await rows.read()
-        assert await rows.swap(record, record._replace(tried=it.world.ballot(skew_s * 1_000_000)))
+        tried = it.world.ballot(skew_s * 1_000_000)[:COUNTER_BYTES] + record.tried[COUNTER_BYTES:]
+        assert await rows.swap(record, record._replace(tried=tried))
         it.c.multipart._end = _dies
         await it.complete(part, by=it.c)
         await it.b.delete(BUCKET, KEY)
@@ -369,7 +373,7 @@ def test_a_completion_that_stalls_beyond_a_purge_succeeds_unless_it_was_aborted(
     simulate(scenario)
 
 
-def test_a_stalled_completion_does_not_call_an_upload_ended_that_upkeep_has_reopened(monkeypatch) -> None:
+def test_a_stalled_completion_succeeds_after_upkeep_has_reopened_its_upload(monkeypatch) -> None:
     async def scenario(it: Uploading) -> None:
         await it.put(1, CONTENT)
         commit = Completion._commit
@@ -382,7 +386,6 @@ def test_a_stalled_completion_does_not_call_an_upload_ended_that_upkeep_has_reop
             return await commit(*args)
 
         monkeypatch.setattr(Completion, "_commit", stalled)
-        assert (await error_of(it.complete())).status == 503
         await it.complete()
         assert await it.read() == CONTENT
 
@@ -523,10 +526,7 @@ def test_an_aborted_upload_refuses_requests_and_its_parts_are_deleted() -> None:
     simulate(scenario)
 
 
-def test_a_stalled_completion_blocks_an_abort_for_a_minute_and_then_loses_to_it() -> None:
-    """Goal: while a completion is stalled, parts and aborts are refused for a minute. After that they are accepted, and once
-    the upload is aborted the stalled completion creates no object."""
-
+def test_a_stalled_completion_refuses_parts_and_expiry_but_loses_to_an_abort() -> None:
     async def scenario(it: Uploading) -> None:
         part = await it.put(1, CONTENT)
         commit = it.a._writes.commit
@@ -540,10 +540,8 @@ def test_a_stalled_completion_blocks_an_abort_for_a_minute_and_then_loses_to_it(
         completion = asyncio.ensure_future(it.complete(part))
         await asyncio.sleep(5)
         abort = it.b.multipart.abort
-        for request in (it.put(2, b"late", it.b), abort(BUCKET, KEY, it.upload)):
+        for request in (it.put(2, b"late", it.b), abort(BUCKET, KEY, it.upload, expired=True)):
             assert isinstance(await error_of(request), Conflict)
-        await asyncio.sleep(60)
-        await it.put(2, b"late", it.b)
         await abort(BUCKET, KEY, it.upload)
         wakes.set()
         assert (await error_of(completion)).code == "NoSuchUpload"
@@ -558,10 +556,15 @@ async def _claims_and_dies(it: Uploading) -> Callable[[], Awaitable[Head]]:
     dead = Completion(it.a._writes, it.a.uploads, BUCKET, KEY, upload_in(it.upload))
     seen = await dead._read_snapshot(known)
     assert seen is not None
-    dead._claim = Claim(dead.writes, BUCKET, dead._rows, seen)
+    etag = etag_of_parts([part.etag for part in seen.parts.values()])
+    dead._claim = Claim(dead.writes, BUCKET, dead._rows, seen, etag)
     async with dead._claim.in_background():
         await dead._claim.wait()
-    return lambda: dead._make(known, dead._select_parts(seen.parts, None))
+
+    async def rest() -> Head:
+        return (await dead._make(known, dead._select_parts(seen.parts, None))).head
+
+    return rest
 
 
 def test_a_completion_waits_for_its_claim(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -584,17 +587,16 @@ def test_a_completion_waits_for_its_claim(monkeypatch: pytest.MonkeyPatch) -> No
     simulate(scenario)
 
 
-def test_a_dead_completion_can_be_aborted_after_a_minute_despite_clock_skew() -> None:
-    """Goal: a gateway whose clock is an hour ahead dies during a completion. The upload can be aborted after a minute, not
-    only after an hour."""
+def test_a_dead_completion_gives_way_to_a_part_after_a_minute_despite_clock_skew() -> None:
+    """Goal: a gateway whose clock is an hour ahead dies during a completion. The part need not wait for an hour."""
 
     async def scenario(it: Uploading) -> None:
         await it.put(1, CONTENT)
         it.a._env.skew_s = 3600  # type: ignore[attr-defined]
         await _claims_and_dies(it)
         await asyncio.sleep(61)
-        await it.b.multipart.abort(BUCKET, KEY, it.upload)
-        assert (await error_of(it.complete(by=it.c))).code == "NoSuchUpload"
+        await it.complete(await it.put(1, b"other", it.b), by=it.c)
+        assert await it.read() == b"other"
 
     simulate(scenario)
 
@@ -634,21 +636,21 @@ def test_the_cancellation_by_upkeep_does_not_make_the_history_too_short() -> Non
 def test_upkeep_does_not_reopen_an_upload_that_is_completed_just_before_the_cancellation(monkeypatch) -> None:
     async def scenario(it: Uploading) -> None:
         await it.put(1, CONTENT)
-        commit, wakes = Completion._commit, asyncio.Event()
+        commit, cancel, wakes = Completion._commit, UploadRows.touch_head, asyncio.Event()
 
         async def stalled(*args: Any) -> Any:
             await wakes.wait()
             return await commit(*args)
 
-        async def overtaken(*args: Any) -> bool:
+        async def overtaken(*args: Any, **more: Any) -> None:
             wakes.set()
             await first
             await _write(it, range(1))
-            return await cancel(*args)
+            await cancel(*args, **more)
 
         it.a.multipart._end = _dies
         monkeypatch.setattr(Completion, "_commit", stalled)
-        monkeypatch.setattr("peer.objects.multipart.completion.cancel", overtaken)
+        monkeypatch.setattr(UploadRows, "touch_head", overtaken)
         first = asyncio.ensure_future(it.complete())
         await asyncio.sleep(STALE_S + 1)
         await _tidy(it)
@@ -701,12 +703,115 @@ def test_an_upload_whose_abort_was_interrupted_can_be_completed() -> None:
         rows = UploadRows(it.a._replica, known, KEY, upload_in(it.upload), None)
         make = await _claims_and_dies(it)
         record = await rows.read()
-        assert record is not None and not await cancel(it.b._replica, rows, record)
-        first = await error_of(it.complete(part, by=it.c))
-        assert first.status == 503
+        await rows.touch_head(cancellation_id(rows.upload, record.tried), above=record.tried)
         await it.complete(part, by=it.c)
         assert await it.read() == CONTENT
         with pytest.raises(Cancelled):
             await make()
+
+    simulate(scenario)
+
+
+async def _makes_the_object_and_dies(it: Uploading) -> Head:
+    await it.put(1, CONTENT)
+    return await (await _claims_and_dies(it))()
+
+
+@pytest.mark.parametrize("versioned", [False, True])
+@pytest.mark.parametrize("writes", [0, 1, 20])
+@pytest.mark.parametrize(("then", "after_s"), [("part", STALE_S + 3), ("abort", STALE_S + 3), ("abort", 20)])
+def test_an_upload_whose_object_was_made_takes_no_part_and_no_abort(
+    then: str, after_s: float, writes: int, versioned: bool
+) -> None:
+    """Goal (UPLOAD-2): the gateway died before it removed the upload. After 20 writes the history has dropped the try."""
+
+    async def scenario(it: Uploading) -> None:
+        await _makes_the_object_and_dies(it)
+        await _write(it, range(writes))
+        before = await it.read()
+        await asyncio.sleep(after_s)
+        request = (
+            it.put(1, b"other", it.b) if then == "part" else it.b.multipart.abort(BUCKET, KEY, it.upload)
+        )
+        assert (await error_of(request)).code == "NoSuchUpload"
+        rows = await _rows_of(it)
+        assert await rows.read() is None and await rows.parts(0, 1) == ([], False)
+        assert await it.read() == before
+
+    simulate(scenario, versioned=versioned)
+
+
+@pytest.mark.parametrize("first", ["made", "made and replaced", "made by 0.35.0", "unmade"])
+def test_a_completion_succeeds_only_with_the_parts_that_it_names(first: str) -> None:
+    """Goal (COMPLETE-5): a gateway has died during a completion with part 1. The next one names part 2."""
+
+    async def scenario(it: Uploading) -> None:
+        one, two = await it.put(1, CONTENT), await it.put(2, b"two")
+        if first == "unmade":
+            rest = await _claims_and_dies(it)
+            await it.complete(two, by=it.b)
+            assert isinstance(await error_of(rest()), Cancelled) and await it.read() == b"two"
+            return
+        it.a.multipart._end = _dies
+        await it.complete(one)
+        await _write(it, range(first == "made and replaced"))
+        before = await it.read()
+        with pytest.MonkeyPatch.context() as patch:
+            if first == "made by 0.35.0":  # which has joined a try with other parts
+                patch.setattr("peer.objects.multipart.completion._tried", lambda tried, _: tried)
+            assert (await error_of(it.complete(two, by=it.b))).code == "NoSuchUpload"
+        assert await it.read() == before
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("etag", ["0" * 32, "no hex digits"])
+def test_a_repeated_completion_with_other_etags_is_refused(etag: str) -> None:
+    async def scenario(it: Uploading) -> None:
+        part = await it.put(1, CONTENT)
+        await it.complete(part)
+        assert (await error_of(it.complete(part._replace(etag=etag)))).code == "NoSuchUpload"
+
+    simulate(scenario)
+
+
+def test_a_repeated_completion_finds_the_oldest_of_the_versions_that_are_promised(monkeypatch) -> None:
+    monkeypatch.setattr("peer.objects.multipart.completion.MAX_SEARCHED", 5)
+
+    async def scenario(it: Uploading) -> None:
+        await _write(it, range(1))  # a null version, which comes first in history
+        await it.a.buckets.set_versioning(BUCKET, ENABLED)
+        await it.put(1, CONTENT)
+        made = await it.complete()
+        await _write(it, range(1, 6))
+        await it.b.delete(BUCKET, KEY, version=(await it.b.find(BUCKET, KEY)).head.version)
+        assert (await it.complete(by=it.b)).version == made.version
+
+    assert MAX_SEARCHED == 100, "the manual states this bound"
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("has_object", [False, True])
+@pytest.mark.parametrize("then", ["completion", "part"])
+def test_after_a_purge_of_another_key_an_upload_goes_on_if_the_head_is_unchanged(
+    has_object: bool, then: str
+) -> None:
+    """Goal (COMPLETE-4): a head without a row proves nothing, since the object may have been deleted and purged."""
+
+    async def scenario(it: Uploading) -> None:
+        await _write(it, range(has_object))
+        await it.put(1, CONTENT)
+        await _claims_and_dies(it)
+        await asyncio.sleep(STALE_S + 1)
+        partition = partition_in((await _rows_of(it)).head_row)
+        for peer in it.world.peers:
+            peer.replica.acceptor.floors.raise_floor(partition, it.world.ballot(-1_000_000))
+        request = it.put(1, CONTENT, it.b) if then == "part" else it.complete(by=it.b)
+        if has_object:
+            await request
+            await it.complete(by=it.c)
+            assert await it.read() == CONTENT
+        else:
+            assert (await error_of(request)).code == "NoSuchUpload"
 
     simulate(scenario)

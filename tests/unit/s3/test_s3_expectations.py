@@ -139,23 +139,20 @@ def test_start_after_skips_its_folder_and_a_marker_does_not(port: SimS3) -> None
         assert re.findall("(?:<Key>|<CommonPrefixes><Prefix>)([^<]*)", listing) == expected.split(), query
 
 
-@pytest.mark.parametrize(("lasts_s", "code"), [(3, "NoSuchUpload"), (15, "SlowDown")])
-def test_an_abort_waits_for_a_completion(
-    port: SimS3, monkeypatch: pytest.MonkeyPatch, lasts_s: int, code: str
-) -> None:
+def test_an_abort_ends_a_completion_in_progress(port: SimS3, monkeypatch: pytest.MonkeyPatch) -> None:
     target, step, begun = upload_in(port), Completion._make, asyncio.Event()
 
     async def slowly(*arguments: object) -> object:
         begun.set()
-        await asyncio.sleep(lasts_s)  # of virtual time
+        await asyncio.sleep(15)  # of virtual time
         return await step(*arguments)
 
     monkeypatch.setattr(Completion, "_make", slowly)
     request = request_of("POST", target, port.signed("POST", target, {}, parts(1)), parts(1))
     completion = port.loop.create_task(port._send(request, True))
     port.run(begun.wait())
-    assert port.ask("DELETE", target).code == code
-    assert port.run(completion).status == port.ask("GET", "/box/a").status == 200
+    assert port.ask("DELETE", target).status == 204
+    assert port.run(completion).code == "NoSuchUpload" and port.ask("GET", "/box/a").status == 404
 
 
 def test_a_setting_that_atoll_lacks_can_be_set_to_what_it_is(port: SimS3) -> None:
