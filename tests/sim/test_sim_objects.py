@@ -31,6 +31,7 @@ SLOW = (
     "fragment_remove_unchecked", "fragment_orphan_hasty", "fragment_held_by_owners", "references_k_only",
     "coder_any_reference", "coder_any_epoch", "search_once", "fragments_any_seat", "attempt_not_asked",
     "attempt_only_read", "expired_by_own_clock", "completed_twice", "no_grace", "heads_alone", "purge_by_most",
+    "other_parts", "abort_unsettled",
 )  # fmt: skip
 """Controls that need many whole runs, or long ones, to be noticed."""
 RARE = (

@@ -14,6 +14,7 @@ from tools.lab.sim.judges import linear
 from tools.lab.sim.machine.loop import VirtualLoop
 from tools.lab.sim.machine.run import Run
 from tools.lab.sim.objects.expiry import Expiry
+from tools.lab.sim.objects.uploads import NamedParts
 from tools.lab.sim.objects.whole_peer import Body, Store, StoreOptions
 
 CHUNK_BYTES = 256
@@ -37,6 +38,7 @@ class ObjectRun(Run):
         self.expiry = Expiry(self.loop.time)
         self.contents = [self.rng.randbytes(CHUNK_BYTES) for _ in range(CONTENTS)]
         self.values: dict[str, bytes] = {}  # name of a value -> the object's bytes
+        self.named = NamedParts(self.problems)
         self.outcomes: Counter[str] = Counter()
         self.history: list[linear.Op] = []
         self.version_changes: list[tuple[str, float]] = []
@@ -72,7 +74,7 @@ class ObjectRun(Run):
                 await store.peer.env.sleep(min(slow_s, 1.0))  # type: ignore[union-attr]
                 slow_s = max(0.0, slow_s - 1.0)
         value = found.head.content_type
-        expected = self.values[value]
+        expected = self.named.bytes_of(found.head) or self.values[value]
         if self.cluster.coding and not slow:
             start, stop = sorted(self.rng.randrange(len(expected) + 1) for _ in range(2))
             expected += expected[start:stop]

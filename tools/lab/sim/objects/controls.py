@@ -12,7 +12,8 @@ from typing import Any
 
 from peer.objects import commit
 from peer.objects.lifecycle.upkeep import Upkeep
-from peer.objects.multipart import completion
+from peer.objects.multipart import completion, uploads
+from peer.objects.multipart.parts import OPEN, UploadRows
 from peer.objects.versions import history
 from peer.replication.agreement import proposals
 from peer.replication.ballot import NONE
@@ -220,6 +221,14 @@ async def completed_by_two(world: ObjectWorld) -> None:
         await world.versions.put_in_parts("c1", world.cluster.peers[0], "v0")
 
 
+async def completed_again(world: ObjectWorld) -> None:
+    """Each upload has a completion that is interrupted. Its client then sends a part again, or aborts."""
+    world.uploads.interrupted = 1.0
+    for _ in range(12):
+        for kind in (linear.PUT, linear.GET):
+            await world.operate("c1", world.cluster.peers[0], kind, "k0", chunks=1)
+
+
 async def clocks_apart(world: ObjectWorld) -> None:
     """A peer whose clock is ahead writes a version, then other peers write."""
     first = world.cluster.peers[0]
@@ -319,6 +328,10 @@ async def _none_is_coded(self: Coder, references: list[Any]) -> list[bool]:
     return [False] * len(references)
 
 
+async def _takes_any_part(self: uploads.Multipart, rows: UploadRows, *_: Any) -> tuple[Any, bytes]:
+    return rows.known, b""
+
+
 _UNCHECKED = (
     Replaced(ChunkStore, "referenced", lambda *_: False),
     wrapped(ChunkStore, "_remove", _remove_unmarked),
@@ -400,6 +413,16 @@ OBJECT_CONTROLS = by_name(
     _versioned(
         "completed_twice", "two peers that complete one upload make two versions", completed_by_two,
         wrapped(completion, "HeadChange", lambda real, head, **rest: real(head, **rest | {"operation": b""})), seeds=12,
+    ),
+    _control(
+        "other_parts", "a completion succeeds with the object of other parts", completed_again,
+        Replaced(uploads, "is_stale", lambda *_: False), Replaced(uploads.Multipart, "_check_open", _takes_any_part),
+        Replaced(completion, "_tried", lambda ballot, etag: ballot), seeds=12, in_parts=1.0,
+    ),
+    _control(
+        "abort_unsettled", "an abort succeeds although the object was made", completed_again,
+        Replaced(uploads, "settle", lambda rows, record: rows.swap(record, record._replace(state=OPEN))),
+        seeds=12, in_parts=1.0,
     ),
     _versioned(
         "heads_alone", "the bytes of old versions are collected as garbage", old_versions,

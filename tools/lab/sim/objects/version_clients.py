@@ -108,7 +108,7 @@ class VersionClients:
         """Ids of versions that may be null versions. Only other operations that saw them can tell."""
         self._unanswered: list[tuple[_Answer[Any], list[Write], str]] = []
         self._switched = switched
-        self.uploads = SimUploads(VERSIONED, world.cluster, world.stores, self._rng)
+        self.uploads = SimUploads(VERSIONED, world.cluster, world.stores, self._rng, world.named)
 
     async def create_bucket(self, peer: SimPeer) -> None:
         """Create the bucket, retrying until that succeeds. Versioning is enabled now, unless the run switches it."""

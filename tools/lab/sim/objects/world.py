@@ -170,7 +170,7 @@ class ObjectWorld(ObjectRun):
         self.receiver: Receiver | None = None
         if options.schedule is None and _drawn(f"notifications {seed}") < options.notifying:
             self.receiver = Receiver(self.stream("receiver"))
-        self.uploads = SimUploads(BUCKET, self.cluster, self.stores, self.stream("uploads"))
+        self.uploads = SimUploads(BUCKET, self.cluster, self.stores, self.stream("uploads"), self.named)
         self.keys = [f"k{number}" for number in range(options.keys)]
         self.versions: VersionClients | None = None
         if options.versions:
