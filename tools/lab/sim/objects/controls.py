@@ -417,7 +417,8 @@ OBJECT_CONTROLS = by_name(
     _control(
         "other_parts", "a completion succeeds with the object of other parts", completed_again,
         Replaced(uploads, "is_stale", lambda *_: False), Replaced(uploads.Multipart, "_check_open", _takes_any_part),
-        Replaced(completion, "_tried", lambda ballot, etag: ballot), seeds=12, in_parts=1.0,
+        wrapped(completion.Completion, "_find_object", lambda real, self, wanted: real(self, None)),
+        seeds=12, in_parts=1.0,
     ),
     _control(
         "abort_unsettled", "an abort succeeds although the object was made", completed_again,
