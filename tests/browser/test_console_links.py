@@ -184,6 +184,7 @@ def test_an_emptied_shared_folder_stays_in_sight_and_every_way_into_it_says_who_
     with page_of(browser, cluster.api_url()) as page, cluster.client() as client:
         owner = Owner(cluster, page, "links-cem")
         client.create_user("links-ben")
+        owner.store("Inbox/", body=b"")  # otherwise the folder ends with its last file
         owner.store("Inbox/a.txt", "note.txt")
         asked = {"bucket": owner.drive, "prefix": "Inbox/", "user": "links-ben"}
         assert owner.call("POST", NEW_LINK, json.dumps(asked).encode()).status == 201
@@ -193,7 +194,8 @@ def test_an_emptied_shared_folder_stays_in_sight_and_every_way_into_it_says_who_
             assert f"what you {verb}" in until(page, "Visible to links-ben.", "dialog")
             assert not violations(page)
             press(page, "Cancel")
-            assert not owner.call("GET", "/v1/buckets/<drive>/objects?prefix=Inbox").json["objects"]
+            stored = owner.call("GET", "/v1/buckets/<drive>/objects?prefix=Inbox").json["objects"]
+            assert [entry["key"] for entry in stored] == ["Inbox/"]
 
         show(page, "Shared")
         drop(page, diary.parent)
@@ -233,7 +235,7 @@ def test_a_link_into_a_removed_drive_has_ended(cluster: ClusterWorld, browser: B
     with page_of(browser, cluster.api_url()) as page:
         owner = Owner(cluster, page, "ended-ann")
         owner.call("PUT", "/v1/buckets/ended-drive")
-        assert owner.call("POST", "/v1/shares", b'{"bucket": "ended-drive", "prefix": "Trip/"}').status == 201
-        owner.call("DELETE", "/v1/buckets/ended-drive")
+        assert owner.call("POST", "/v1/shares", b'{"bucket": "ended-drive", "prefix": ""}').status == 201
+        assert owner.call("DELETE", "/v1/buckets/ended-drive").status < 300
         page.get_by_role("link", name="Shared by me").click()
         page.locator("li.over", has_text="its files were deleted").wait_for(state="attached")
