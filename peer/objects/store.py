@@ -286,37 +286,31 @@ class Objects:
                 done = await self._writes.delete_plain(known, key, conditions)
                 await self._writes.note_deleted(bucket, key, done.found)
                 return Deleted(done.found is not None, version, False)
-            rules = (await self.rights.of(known) or {}).get(lifecycle.SETTING)
-            if rules and not (conditions and conditions.judged):  # upkeep uncovers nothing
-                with contextlib.suppress(Full, Abstained):  # neither may keep a client from freeing space
-                    await self._mark_uncovered(known, key, version, lifecycle.copied_rules(rules))
+            history = self.history(known, key)
+            if not (conditions and conditions.judged):  # upkeep uncovers nothing
+                history.before_removing_current = partial(self._mark_uncovered, known, key)
             removed = await self._writes.events.removing(
-                known,
-                key,
-                version,
-                partial(self.history(known, key).remove, version, conditions, bypass=bypass),
+                known, key, version, partial(history.remove, version, conditions, bypass=bypass)
             )
             await self._writes.note_deleted(bucket, key, removed, for_good=True)
             return Deleted(removed is not None, version, removed is not None and removed.is_marker)
 
         return await self.in_bucket(bucket, remove)
 
-    async def _mark_uncovered(
-        self, known: Bucket, key: bytes, version: str, rules: lifecycle.Lifecycle
-    ) -> None:
-        """Mark the version that the removal of `version` will make current (LIFE-3). Afterwards, upkeep could be first."""
-        if not any(rule.days and rule.covers(key) for rule in rules.rules):
+    async def _mark_uncovered(self, known: Bucket, key: bytes, gone: Head) -> None:
+        """Mark the version that the removal of `gone` will make current (LIFE-3). Afterwards, upkeep could be first."""
+        text = (await self.rights.of(known) or {}).get(lifecycle.SETTING)
+        if not text or not any(rule.days and rule.covers(key) for rule in lifecycle.copied_rules(text).rules):
             return
-        history, now_us = self.history(known, key), await self._env.clocks.stamp_us()
-        heads = await history.recent(3)  # the null version, and the two newest others
-        if current := await history.current():
-            heads.append(current.head)
-        places = {head.version: head.place for head in heads}
-        newest = sorted(places, key=places.__getitem__, reverse=True)
-        if len(newest) > 1 and newest[0] == version:
-            await history.describe(
-                newest[1], lambda head: head._replace(more=fields.RETURNED.into(head.more, now_us))
-            )
+        with contextlib.suppress(Full, Abstained):  # neither may keep a client from freeing space
+            history, now_us = self.history(known, key), await self._env.clocks.stamp_us()
+            heads = await history.recent(3)  # the null version, and the two newest others
+            places = {head.version: head.place for head in (*heads, gone)}
+            newest = sorted(places, key=places.__getitem__, reverse=True)
+            if len(newest) > 1 and newest[0] == gone.version:
+                await history.describe(
+                    newest[1], lambda head: head._replace(more=fields.RETURNED.into(head.more, now_us))
+                )
 
     async def retag(
         self, bucket: str, key: bytes, tags: dict[str, str] | None, version: str | None = None

@@ -125,6 +125,8 @@ class History:
         """The row key of the head."""
         self.head_ballot = NONE
         """The ballot of the head when `current` last read it."""
+        self.before_removing_current: Callable[[Head], Awaitable[None]] | None = None
+        """Called by `remove`, perhaps repeatedly, with the current version or a delete marker that may be current."""
 
     @property
     def _space(self) -> Space:
@@ -423,6 +425,8 @@ class History:
 
     async def _remove_current(self, expected: bytes | None, gone: Head, since: bytes | None = None) -> bool:
         """Remove the current version (VERSION-5). Return False if the head has changed, as `_replace` does."""
+        if self.before_removing_current is not None:
+            await self.before_removing_current(gone)
         mark = Unsettled(self._registers.clock.next(), gone.place, gone.is_null)
         if not await self._replace(expected, Assign(mark.encode()), since):
             return False

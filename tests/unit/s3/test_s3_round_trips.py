@@ -24,6 +24,10 @@ KEYS = [f"folder/{number}" for number in range(1000)]
 VERSIONS = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 LOCKS = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>"
 HOLD = b"<LegalHold><Status>ON</Status></LegalHold>"
+EXPIRY = (
+    b"<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter/><Expiration><Days>30</Days></Expiration></Rule>"
+    b"</LifecycleConfiguration>"
+)
 EVENTS = (
     b"<NotificationConfiguration><QueueConfiguration><Queue>arn:atoll:sqs::hook:webhook</Queue><Event>s3:ObjectRemoved:*</Event>"
     b"</QueueConfiguration></NotificationConfiguration>"
@@ -116,6 +120,17 @@ def test_an_upload_of_one_small_part(port: Distant, versions: bool, earlier: boo
     assert b"<ChecksumCRC32>%s-1<" % base64.b64encode(summed) in done.body
     assert upload.encode() not in port.ok("GET", "/box?uploads").body
     assert port.ok("GET", "/box/key").body == b"small"
+
+
+def test_a_lifecycle_rule_does_not_slow_the_removal_of_an_old_version(port: Distant) -> None:
+    port.ok("PUT", "/box?versioning", VERSIONS)
+    first, second, _ = port.fill(["key"] * 3)
+    port.counted("DELETE", f"/box/key?versionId={first}")
+    without_rule, port.waited = port.waited, 0
+    port.ok("PUT", "/box?lifecycle", EXPIRY)
+    port.ok("GET", "/box/key")  # loads the changed settings
+    port.counted("DELETE", f"/box/key?versionId={second}")
+    assert port.waited == without_rule
 
 
 def test_a_thousand_keys_are_deleted_in_twenty_round_trips(port: Distant) -> None:
