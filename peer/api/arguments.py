@@ -25,7 +25,7 @@ from peer.http.urls import parse_int
 async def read_body(call: Call, limit: int) -> bytes:
     """Return the whole body. Raises Invalid if it exceeds `limit` bytes, or if the client disconnects or stalls."""
     data = bytearray()
-    with Body(call.request, call.context.transfers) as body:
+    with Body(call.request, call.context.transfers, limit) as body:
         while piece := await body.read():
             data += piece
             if len(data) > limit:

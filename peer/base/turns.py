@@ -31,8 +31,9 @@ class _Request(NamedTuple):
 class Turns:
     """Lends `bound` units, and `reserve` more (TURN-2). For the tasks of one event loop, whose clock is `now`."""
 
-    def __init__(self, now: Callable[[], float], bound: int, reserve: int) -> None:
-        self._now, self._bound, self._reserve = now, bound, reserve
+    def __init__(self, now: Callable[[], float], bound: int, reserve: int, what: str = "uploads") -> None:
+        """`what` names the requests in the error of TURN-3."""
+        self._now, self._bound, self._reserve, self._what = now, bound, reserve, what
         self._lent = 0
         self._held: dict[Hashable, int] = {}
         self._queues: dict[Hashable, deque[_Request]] = {}  # in the order of the rotation
@@ -78,7 +79,7 @@ class Turns:
                 if left_s < 0.001:
                     self._refusals += 1
                     raise Unavailable(
-                        "too many uploads at once, and none advances; retry later", code="SlowDown"
+                        f"too many {self._what} at once, and none advances; retry later", code="SlowDown"
                     )
                 await asyncio.wait([request.granted], timeout=left_s)
         except (Unavailable, asyncio.CancelledError):

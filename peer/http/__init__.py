@@ -10,6 +10,7 @@ proxies       finds the client's address and scheme behind reverse proxies
 sites         the host names of websites
 limits        timeouts and size limits
 bodies        request and response bodies, and the limits for clients that stall
+inflow        the receiving side of a connection: waits unread for a place in the peer's budget
 outflow       the sending side of a connection: backpressure, progress, reset
 sending       sends an object to a client
 urls          paths and queries

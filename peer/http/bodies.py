@@ -2,6 +2,9 @@
 
 A peer has few buffers for chunks. A stalled upload that holds a buffer makes other requests wait. So `Transfers` looks for
 such clients several times a second (`server.SWEEP_S`). Downloads release their buffers on their own (`sending`).
+
+Until a body gets a buffer, it is collected in memory. That needs a place in the peer's budget (`peer.base.client_budget`),
+which a stalled client loses in the same way.
 """
 
 from __future__ import annotations
@@ -9,19 +12,22 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Hashable, Iterator
 from typing import Self
 
 from aiohttp import ClientError, HttpVersion11, web
 from aiohttp.http_exceptions import HttpProcessingError
 
+from peer.base.client_budget import FREE_BYTES
 from peer.errors import Invalid
 from peer.http.accounting import STREAMED_BYTES, Requests
 from peer.http.digests import Digest
 from peer.http.limits import HttpLimits
 from peer.http.outflow import Outflow
-from peer.http.protocol import outflow_of
+from peer.http.protocol import inflow_of, outflow_of
+from peer.objects.callers import CALLER
 from peer.objects.store import Objects
+from peer.objects.upload import GATHER_BYTES
 
 BODY_ERRORS = (
     ConnectionError,
@@ -35,8 +41,10 @@ BODY_ERRORS = (
 FEW_BYTES = 4096
 MIN_UPLOAD_BYTES_S = 64 * 1024
 """An upload slower than this may be aborted if it holds a buffer that other requests wait for."""
+MIN_COLLECTED_BYTES_S = 4096
+"""The same for a body that holds a place in the budget. It is lower, as a place is cheaper than a buffer."""
 MAX_QUEUED_BYTES = 48 * 1024 * 1024
-"""The limit on memory outside the buffer pool that a port's connections hold while waiting for their clients."""
+"""The limit on the answers that a port's connections hold while waiting for their clients to read."""
 
 
 class Transfers:
@@ -57,7 +65,8 @@ class Transfers:
 
         While requests wait for buffers, also abort uploads that hold a buffer and stall for `pressed_body_s`. That timeout
         drops to a fifth once the shortage has lasted `pressed_body_s`, so that many stalled clients are cleared quickly.
-        Above MAX_QUEUED_BYTES, abort the clients that have stalled longest, provided that is over `pressed_body_s`.
+        While requests wait for places, abort the bodies that hold one and stall for `pressed_body_s` (BUDGET-3).
+        Above MAX_QUEUED_BYTES, abort the readers that have stalled longest, provided that is over `pressed_body_s`.
         """
         limits = self.limits
         starved_s = self._objects.uploads.starved_s if self.active else None
@@ -66,17 +75,15 @@ class Transfers:
             pressed_s /= 5
         queued_bytes = 0
         for waited_s, client in sorted(self._waiting_clients(), key=lambda pair: pair[0]):
-            queued_bytes += (own_bytes := client.queued_bytes)
             if waited_s > limits.idle_body_s:
                 self._cut(client, f"no byte of the body came for {limits.idle_body_s:g} s")
-            elif own_bytes and queued_bytes > MAX_QUEUED_BYTES and waited_s > limits.pressed_body_s:
-                self._cut(client, "the body stalled while too many others did")
-            elif (
-                starved_s is not None
-                and isinstance(client, Body)
-                and client.has_buffer
-                and client.stalls(pressed_s)
-            ):
+            elif isinstance(client, Outflow):
+                queued_bytes += (own_bytes := client.queued_bytes)
+                if own_bytes and queued_bytes > MAX_QUEUED_BYTES and waited_s > limits.pressed_body_s:
+                    self._cut(client)
+            elif client.wastes_place(limits.pressed_body_s):
+                self._cut(client, "the body came too slowly while other requests waited for its memory")
+            elif starved_s is not None and client.has_buffer and client.stalls(pressed_s):
                 self._cut(client, "the body came too slowly while other requests waited for its buffer")
 
     def cut_if_stalled(self, outflow: Outflow) -> bool:
@@ -138,23 +145,28 @@ class Transfer:
 class Body(Transfer):
     """A request body. Checks its length and the client's hashes, and answers `Expect: 100-continue` before the first read.
 
-    Code that bypasses `read` must call `begin_wait` before it waits for the client, and `end_wait` afterwards.
+    Code that bypasses `read` must call `begin_wait` before it waits for the client, and `end_wait` afterwards. If it
+    collects what it reads, it must first call `make_room` whenever `needs_place`.
     """
 
     __slots__ = (
-        "_collected_bytes", "_cut_reason", "_digests", "_held_bytes", "_held_s", "_left", "_owes_100",
-        "_waiting_since_s", "has_buffer", "size",
+        "_cut_reason", "_digests", "_held_bytes", "_held_s", "_left", "_owes_100", "_place_user",
+        "_waiting_since_s", "collects_bytes", "has_buffer", "size",
     )  # fmt: skip
 
-    def __init__(self, request: web.BaseRequest, transfers: Transfers) -> None:
+    def __init__(
+        self, request: web.BaseRequest, transfers: Transfers, collects_bytes: int = GATHER_BYTES
+    ) -> None:
+        """`collects_bytes`: the most that the reader keeps in memory. The default fits an upload."""
         super().__init__(request, transfers)
         self.size = request.content_length
         self._left = self.size
         self._cut_reason = ""
         self._waiting_since_s = math.inf
         self.has_buffer = False  # whether it is filling a pool buffer, which only an abort can free
-        self._collected_bytes: int | None = 0  # received before it first needed a buffer; None afterwards
-        self._held_bytes = 0  # received since the upload began to fill a buffer
+        self.collects_bytes = collects_bytes  # 0 once the upload has had a buffer
+        self._place_user: Hashable = None  # in whose turn it has got its place; None without one
+        self._held_bytes = 0  # received since it got its buffer or its place
         self._held_s = 0.0  # how long the peer has waited for the client since then
         self._owes_100 = request.headers.get("Expect", "").lower() == "100-continue"
         self._digests: list[Digest] = []
@@ -175,14 +187,32 @@ class Body(Transfer):
         self.has_buffer = yes
         self._held_bytes, self._held_s = 0, 0.0
         if yes:
-            self._collected_bytes = None
+            self.collects_bytes = 0
+            if self._place_user is not None:
+                self._place_user = None
+                inflow_of(self._request).release()
 
     @property
-    def queued_bytes(self) -> int:
-        """Estimate the memory outside the pool that this body holds while the peer waits for the client."""
-        if self._collected_bytes is None or self._waiting_since_s == math.inf:
-            return 0
-        return min(self._collected_bytes, self._transfers.limits.json_bytes)
+    def needs_place(self) -> bool:
+        """A body that has arrived completely needs none: waiting would save no memory."""
+        content = self._request.content
+        if content.is_eof() or not self.collects_bytes or self._place_user is not None:
+            return False
+        return content.total_bytes > FREE_BYTES
+
+    async def make_room(self) -> None:
+        """Wait for a place, which lasts until the upload gets a buffer or the handler returns. Raises Unavailable."""
+        size = min(self.size or self.collects_bytes, self.collects_bytes)
+        # A user's large bodies count as another user, so that the small ones need not wait for them.
+        user = CALLER.get(), size >= GATHER_BYTES
+        await inflow_of(self._request).admit_body(user, size)
+        self._place_user, self._held_bytes, self._held_s = user, 0, 0.0
+
+    def wastes_place(self, limit_s: float) -> bool:
+        """Whether it stalls with a place that other requests wait for."""
+        if self._place_user is None or not self.stalls(limit_s, MIN_COLLECTED_BYTES_S):
+            return False
+        return inflow_of(self._request).bodies.waiting_since_s is not None
 
     def begin_wait(self) -> None:
         """Start the stall timer."""
@@ -195,23 +225,25 @@ class Body(Transfer):
     def cut(self, reason: str) -> None:
         """Abort the connection of a stalled client. The body's reader raises an error with this reason."""
         self._cut_reason = reason
+        if self._place_user is not None:
+            inflow_of(self._request).bodies.note_wasted(self._place_user)
         self.abort()
 
     def end_wait(self, count: int = 0) -> None:
         """Count received bytes, and stop the stall timer."""
-        if self.has_buffer:
+        if self.has_buffer or self._place_user is not None:
             self._held_s += max(0.0, self.waited_s())
             self._held_bytes += count
-        if self._collected_bytes is not None:
-            self._collected_bytes += count
+        if self._place_user is not None:
+            inflow_of(self._request).bodies.note_progress()
         self._transfers.requests.body_bytes_in += count
         self._waiting_since_s = math.inf
 
-    def stalls(self, limit_s: float) -> bool:
-        """Whether no byte arrived for `limit_s`, or the upload has waited that long in total, below MIN_UPLOAD_BYTES_S."""
+    def stalls(self, limit_s: float, min_bytes_s: int = MIN_UPLOAD_BYTES_S) -> bool:
+        """Whether no byte arrived for `limit_s`, or the upload has waited that long in total, below `min_bytes_s`."""
         waited_s = max(0.0, self.waited_s())
         held_s = self._held_s + waited_s
-        return waited_s > limit_s or (held_s > limit_s and self._held_bytes < held_s * MIN_UPLOAD_BYTES_S)
+        return waited_s > limit_s or (held_s > limit_s and self._held_bytes < held_s * min_bytes_s)
 
     def send_continue(self) -> None:
         """Send `100 Continue` if the client expects it. Call this after all checks that do not need the body."""
@@ -227,6 +259,8 @@ class Body(Transfer):
         """
         if self._owes_100 and self.size != 0:
             self.send_continue()
+        if self.needs_place:
+            await self.make_room()
         self.begin_wait()
         try:
             content = self._request.content

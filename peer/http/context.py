@@ -15,6 +15,7 @@ from peer.access.received import gate_with_shares
 from peer.accounts.networks import Origin, network_of
 from peer.accounts.principal import ANONYMOUS, Principal
 from peer.accounts.service import Accounts
+from peer.base.client_budget import ClientBudget
 from peer.errors import AtollError, UnknownArgument
 from peer.http.accounting import OTHER, Requests
 from peer.http.bodies import Transfers
@@ -37,6 +38,8 @@ class Context:
     replica: Replica
     requests: Requests
     limits: HttpLimits = field(default_factory=HttpLimits)
+    budget: ClientBudget | None = None
+    """Shared by the ports of a peer. By default the port has its own."""
     proxies: Proxies = field(default_factory=Proxies)
     sites: Sites = field(default_factory=Sites)
     gate: Gate = field(init=False)

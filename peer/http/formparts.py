@@ -9,6 +9,7 @@ from peer.errors import Invalid, invalid_argument
 from peer.http.bodies import Body
 from peer.http.digests import sha256_in
 from peer.http.urls import parse_int
+from peer.objects.upload import GATHER_BYTES
 
 
 class FormPart:
@@ -19,6 +20,7 @@ class FormPart:
         self._part = part
         self._content = content
         self._body = body
+        body.collects_bytes = GATHER_BYTES  # again, if an earlier file has had a buffer
         self._digest = sha256_in(part.headers)
         length = part.headers.get("Content-Length")
         self._left = None if length is None else parse_int(length, "a field's Content-Length", 0, 10**18 - 1)
@@ -26,6 +28,8 @@ class FormPart:
     async def read(self, *, few: bool = False) -> bytes:
         """Return the next bytes of the field, b"" at its end; `few` is ignored. At the end, raises Invalid if the field
         was cut short, or differs from its announced length or hash. Errors of aiohttp's reader are not translated."""
+        if self._body.needs_place:
+            await self._body.make_room()
         self._body.begin_wait()
         piece = bytes(await self._part.read_chunk(65536))
         self._body.end_wait(len(piece))

@@ -9,6 +9,7 @@
 - A client that closes its sending side too early (a short body) still gets its answer.
 - A body whose chunks are malformed fails at once. aiohttp would wait for its rest.
 - Bodies are not decompressed, whatever their Content-Encoding is.
+- A connection reads, and retains, only what the peer's budget for clients allows.
 - A stopping server announces the close on open connections, and still reads the bodies of requests in progress.
 """
 
@@ -26,8 +27,11 @@ from aiohttp.http_exceptions import BadStatusLine, InvalidURLError, LineTooLong
 from aiohttp.web_protocol import RequestHandler
 from multidict import CIMultiDictProxy
 
+from peer.base.client_budget import CROWD_CONNECTIONS, FEW_CONNECTIONS, FREE_BYTES, ClientBudget
 from peer.base.failures import caught, in_short
+from peer.base.short_reads import ShortReads
 from peer.base.uncoded import BODY_LENGTH, HTTP_2, TOO_MANY_HEADERS
+from peer.http.inflow import Inflow
 from peer.http.outflow import Outflow
 from peer.objects.callers import ADDRESS
 
@@ -39,6 +43,8 @@ MAX_HEADERS = 2304
 """Enough for 2,048 bytes of user metadata in the shortest possible entries."""
 MAX_HEAD_BYTES = 128 * 1024
 """The limit for the request line and headers together. aiohttp limits each line, but buffers all of them."""
+LARGE_REQUEST_BYTES = 32 * 1024
+"""About what a connection retains after any large request."""
 TOO_LARGE = 431, "RequestHeaderFieldsTooLarge"
 _END_WITHOUT_TRAILER = b"\n0\r\n\r\n"
 _OFFER = re.compile(rb"\r\nUpgrade: (?:h2c|TLS/1\.2)(?=\r\n)")
@@ -109,9 +115,12 @@ class _Request(web.BaseRequest):
 class HttpServer(web.Server):
     """The protocol factory of a port. `refuse(status, code, message)` renders the error for input that is not HTTP."""
 
-    def __init__(self, handler: Handler, refuse: Refuse, **options: Any) -> None:
+    def __init__(
+        self, handler: Handler, refuse: Refuse, budget: ClientBudget | None = None, **options: Any
+    ) -> None:
         super().__init__(handler, request_factory=self._request, **options)
         self.refuse = refuse
+        self.budget = budget or ClientBudget(self._loop.time)
         self.open = 0
         """The number of connections."""
         self.outflows: set[Outflow] = set()
@@ -149,12 +158,16 @@ class HttpServer(web.Server):
         _set_client_address(transport)  # the connection's task, created next, inherits ADDRESS
         super().connection_made(handler, transport)
         self.open += 1
+        self.budget.connections += 1
+        if self.budget.connections > FEW_CONNECTIONS and transport.get_extra_info("sslcontext") is None:
+            ShortReads(self.budget.read_buffer).insert(transport)  # `TlsListener` does this below TLS
         self._all_closed.clear()
         self.in_use.set()
 
     def connection_lost(self, handler: RequestHandler, exc: BaseException | None = None) -> None:
         super().connection_lost(handler, exc)
         self.open -= 1
+        self.budget.connections -= 1
         self.on_closed()
         if not self.open:
             self._all_closed.set()
@@ -189,7 +202,10 @@ class Connection(RequestHandler):
         self._server = server
         self._refuse = server.refuse
         self._outflows = server.outflows
+        self._budget = server.budget
         self.outflow: Outflow
+        self.inflow: Inflow
+        self.kept_bytes = 0  # the size of its largest head or write
         self._half_closed = False
         self.current_body: StreamReader | None = None  # the body of the request that is being answered
         self._newest_body: StreamReader | None = None  # the body of the newest request
@@ -202,10 +218,14 @@ class Connection(RequestHandler):
 
     def connection_made(self, transport: Any) -> None:
         self.outflow = Outflow(transport)
+        self.inflow = Inflow(transport, self._budget)
         self._outflows.add(self.outflow)
         super().connection_made(transport)
 
     def connection_lost(self, exc: BaseException | None) -> None:
+        if not hasattr(self, "outflow"):  # its TLS handshake has failed
+            return
+        self.inflow.leave_entrance()
         self._outflows.discard(self.outflow)
         self.outflow.lose()
         if self._linger_timer is not None:
@@ -260,12 +280,37 @@ class Connection(RequestHandler):
             message, content = self._messages[-1]
             if self._newest_body is not None and not isinstance(message, RawRequestMessage):
                 self._fail_body(self._newest_body, message.exc)
+            if self.transport is not None and self.inflow.entry is not None:
+                self.kept_bytes = max(self.kept_bytes, self._head_bytes, LARGE_REQUEST_BYTES)
+                self.inflow.end_head(has_body=not content.is_eof())
             self._newest_body, self._head_bytes = content, 0
         elif in_head and not self._messages:
             self._head_bytes += len(data)
         self._detect_missing_trailer(data)
+        if data and self.transport is not None:
+            self._limit_input()
         if self.current_body is None:
             self._refuse_or_linger()
+
+    def expect_more(self) -> None:
+        """`ShortReads` is about to decrypt input that has filled a read. In a crowd, let a new request wait first."""
+        is_between = self.current_body is None and not self._messages and not self._sent_last_answer
+        if is_between and self.inflow.entry is None and self._budget.connections > CROWD_CONNECTIONS:
+            self._enter()
+
+    def _enter(self) -> None:
+        self.keep_alive(
+            self._keepalive
+        )  # stops the timer for idle connections, as the wait is not the client's fault
+        self.inflow.enter()
+
+    def _limit_input(self) -> None:
+        """Stop reading if the connection holds all that it may (BUDGET-1). aiohttp resumes when the body is read."""
+        inflow, body = self.inflow, self._newest_body
+        if FREE_BYTES < self._head_bytes <= MAX_HEAD_BYTES and inflow.entry is None:
+            self._enter()
+        elif inflow.is_waiting or (body and not body.is_eof() and body._size > self._budget.read_bytes):
+            inflow.pause()
 
     def _detect_missing_trailer(self, data: bytes) -> None:
         """Record whether the current body ended without a trailer, because aiohttp does not report trailers."""
@@ -312,6 +357,7 @@ class Connection(RequestHandler):
         self._force_close = True  # aiohttp then takes no further request, and leaves the transport open
         self._messages.clear()  # else `eof_received` would keep the connection open for them
         self._linger_timer = self._loop.call_later(self._lingering_time, self.force_close)
+        self.inflow.leave_entrance()
         transport.resume_reading()
         if transport.can_write_eof():
             with suppress(OSError):  # the client has gone
@@ -345,7 +391,7 @@ class Connection(RequestHandler):
 
     def can_keep_alive(self, request: web.BaseRequest) -> bool:
         """Whether another request may follow. Not after a trailer, which aiohttp would add to the next one's headers."""
-        if self._server.closes_connections:
+        if self._server.closes_connections or not self._budget.may_keep(self.kept_bytes):
             return False
         is_complete = request.content.is_eof() and request.content.exception() is None
         return is_complete and not self._may_have_trailer(request)
@@ -355,6 +401,8 @@ class Connection(RequestHandler):
     ) -> tuple[web.StreamResponse, bool]:
         """Send an answer. After the last one, linger, or close if the client has closed its sending side."""
         self.expects_input |= self._may_have_trailer(request)
+        if isinstance(resp, web.Response) and isinstance(body := resp.body, bytes):
+            self.kept_bytes = max(self.kept_bytes, len(body))
         finished = await super().finish_response(request, resp, start_time)
         self.current_body = None
         self._sent_last_answer = not finished[0].keep_alive
@@ -399,6 +447,16 @@ class Connection(RequestHandler):
 
 def outflow_of(request: web.BaseRequest) -> Outflow:
     return cast(Connection, request.protocol).outflow
+
+
+def inflow_of(request: web.BaseRequest) -> Inflow:
+    return cast(Connection, request.protocol).inflow
+
+
+def expect_writes(request: web.BaseRequest, size_bytes: int) -> None:
+    """Announce the size of a streamed answer's pieces before its headers, which say whether the connection stays open."""
+    connection = cast(Connection, request.protocol)
+    connection.kept_bytes = max(connection.kept_bytes, size_bytes)
 
 
 def may_have_left(request: web.BaseRequest) -> bool:

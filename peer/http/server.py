@@ -23,6 +23,8 @@ from multidict import istr
 from peer.access.gate import separate_permits
 from peer.accounts.audit import OK
 from peer.base.addresses import address_text
+from peer.base.buffers import release_heap
+from peer.base.client_budget import CROWD_CONNECTIONS
 from peer.base.failures import caught, in_short
 from peer.base.logs import PEER
 from peer.base.requestid import CURRENT, is_sane
@@ -32,7 +34,7 @@ from peer.http.accesslog import ACCESS_LOG
 from peer.http.accounting import GONE, OTHER
 from peer.http.bodies import BODY_ERRORS
 from peer.http.context import Call, Context, SlowBody
-from peer.http.protocol import HttpServer, encoded
+from peer.http.protocol import HttpServer, encoded, inflow_of
 from peer.http.sharing import SharedPort
 from peer.http.urls import without_secrets
 from peer.jobs.loops import supervised
@@ -103,6 +105,7 @@ class Server(ABC, Generic[ContextT]):
         self._server = HttpServer(
             self.handle,
             self._refuse,
+            self.context.budget,
             access_log=None,
             read_bufsize=READ_BUFFER_BYTES,
             keepalive_timeout=limits.idle_connection_s,
@@ -113,7 +116,9 @@ class Server(ABC, Generic[ContextT]):
         site: web.BaseSite
         tls = None
         if certificates is not None:
-            tls = TlsListener(self._server, certificates, self._refuse_plain, ADDRESS.set)
+            tls = TlsListener(
+                self._server, certificates, self._refuse_plain, ADDRESS.set, self._server.budget
+            )
         if shared is not None:
             site = SharedSite(self._runner, self._server, shared, tls)
         elif tls is None:
@@ -176,6 +181,8 @@ class Server(ABC, Generic[ContextT]):
             await server.in_use.wait()
             await asyncio.sleep(SWEEP_S)
             self.context.transfers.cut_idle()
+            if server.budget.connections > CROWD_CONNECTIONS:
+                release_heap()  # what a crowd frees lies scattered between the buffers of its connections
             if begun != requests.begun:
                 begun = requests.begun
                 server.closes_connections = self.is_leaving or (
@@ -237,6 +244,7 @@ class Server(ABC, Generic[ContextT]):
                 requests.clients_gone += 1
                 code = GONE
         finally:
+            inflow_of(request).release()  # only now, as the handler has kept what it has parsed
             if hasattr(call, "permit"):
                 del call.permit  # break the reference cycle: collecting it costs small requests 2 %
             took_s = perf_counter() - began_s

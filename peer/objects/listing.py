@@ -7,6 +7,7 @@ reading its other keys. Old versions lie in another table, so they do not slow d
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 
 from peer.objects.callers import JUDGED
 from peer.objects.heads import DELETE_MARKER, Bucket, Head
@@ -77,7 +78,7 @@ async def list_objects(
             start = None if scan.bound is None else builder.resume(scan.bound)
         return Listing(builder.entries, builder.prefixes, None if builder.next is None else builder.next[0])
 
-    return await objects.in_bucket(bucket, page)
+    return await objects.in_bucket(bucket, partial(objects.uploads.queues.list_in_turn, page))
 
 
 def _lone_keys_below(prefix: bytes) -> list[bytes]:

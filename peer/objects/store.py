@@ -441,7 +441,7 @@ class Objects:
             )
             return await lister.run(after_key, after_version)
 
-        return await self.in_bucket(bucket, page)
+        return await self.in_bucket(bucket, partial(self.uploads.queues.list_in_turn, page))
 
     @staticmethod
     def _require(stored: Version | None, bucket: str, key: bytes, version: str | None) -> Version:
@@ -507,7 +507,7 @@ class Objects:
             if piece is None:
                 raise Corrupt("an object's head names fewer chunks than its size needs")
             wanted = range(start - piece.start, min(stop, piece.stop) - piece.start)
-            fetch = partial(self.uploads.get_range, piece, cipher, wanted)
+            fetch = partial(self.uploads.get_in_turn, piece, cipher, wanted)
             spin_ups = self._replica.spin_ups
             yield partial(spin_ups.read, fetch) if spin_ups.idle and piece.stop < stop else fetch  # SPIN-3
             start = piece.stop

@@ -15,15 +15,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from hashlib import md5
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, TypeVar
 
 from blake3 import blake3
 
 from peer.base.buffers import BufferPool, Lease
+from peer.base.client_budget import ClientBudget
 from peer.base.etag import etag_of, etag_of_digests
 from peer.base.memory import PLENTY, Budget
 from peer.base.turns import Turns
@@ -55,6 +56,7 @@ TAGGED_DISCOUNT = 4
 """Tagged chunks may be this many times as large as others before they are decrypted in a thread. For 1 MiB, which takes
 0.36 ms, the thread would add 0.1 ms and three wake-ups."""
 EMPTY_ETAG = etag_of_digests(())
+T = TypeVar("T")
 
 
 class Body(Protocol):
@@ -158,6 +160,11 @@ class Queues:
         self.buffers = Turns(env.now, max(1, 2 * pool.bound // 3), reserve=2)
         """The rest of the pool is left to reads. One user's slow and fast uploads together leave a reserve to another."""
         self.disks = Turns(env.now, budget.chunks_at_once * pool.chunk_bytes, reserve=pool.chunk_bytes)
+        self.clients = ClientBudget(env.now, budget)
+
+    def list_in_turn(self, page: Callable[[Bucket], Awaitable[T]], known: Bucket) -> Awaitable[T]:
+        """A user's listings count as another user, so that they need not wait for that user's downloads."""
+        return self.clients.work((CALLER.get(), "listing"), partial(page, known))
 
     async def take_buffer(self, *, is_slow: bool = False) -> Lease:
         """Wait for a turn and a buffer. The turn lasts until the buffer is back in the pool, which may be after its put."""
@@ -180,6 +187,7 @@ class Queues:
         """Count received bytes as progress (TURN-3), unless the last chunk could not be stored."""
         if not self._is_failing:
             self.buffers.note_progress()
+            self.clients.bodies.note_progress()  # its holders may be waiting for this buffer
 
     def note_wasted(self, *, is_slow: bool) -> None:
         self.buffers.note_wasted((CALLER.get(), is_slow))
@@ -188,12 +196,12 @@ class Queues:
         """Count a partial transfer as progress: on a slow link, a whole chunk may take longer than TURN-3 waits."""
         self.buffers.note_progress()
         self.disks.note_progress()
+        self.clients.bodies.note_progress()
 
     def note_stored(self) -> None:
         self.note_filled()  # the next client is not to blame for the time that the disks took
         self._is_failing = False
-        self.buffers.note_progress()
-        self.disks.note_progress()
+        self.note_moving()
 
     def note_failed(self) -> None:
         self._is_failing = True
@@ -325,6 +333,10 @@ class Uploads:
             elif cipher is not None or piece.saved:
                 await self.work(piece.length, decode)
             return lease.hand_on()
+
+    async def get_in_turn(self, piece: Piece, cipher: BucketCipher | None, wanted: range) -> Lease:
+        """`get_range` for downloads. A crowd of them waits here, as the wait for a buffer ends after a fixed time."""
+        return await self.queues.clients.work(CALLER.get(), partial(self.get_range, piece, cipher, wanted))
 
     async def get_range(self, piece: Piece, cipher: BucketCipher | None, wanted: range) -> Lease:
         """As `get`, for the `wanted` plain bytes. A chunk that is compressed, or encrypted without tags, is read whole."""

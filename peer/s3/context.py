@@ -145,7 +145,7 @@ class S3Call(context.Call[S3Context]):
         if not checked:
             others = [pair for pair in self.headers.items() if not pair[0].lower().startswith(HEADER_PREFIX)]
             signed = replace(signed, headers=CIMultiDict(others))
-        body = S3Body(self, signed)
+        body = S3Body(self, signed, collects_bytes=max_bytes)
         try:
             return await body.read_all(max_bytes)
         finally:

@@ -294,6 +294,7 @@ class S3Body:
         max_bytes: int | None = None,
         source: Source | None = None,
         required: Algorithm | None = None,
+        collects_bytes: int = upload.GATHER_BYTES,
     ) -> None:
         """Raises S3Error if the checksum and length headers are malformed, contradictory, or conflict with `required`.
 
@@ -330,7 +331,7 @@ class S3Body:
         self._ended = False
         self._max_bytes = max_bytes
         self._read_bytes = 0
-        self._raw: Source = source or Body(call.request, call.context.transfers)
+        self._raw: Source = source or Body(call.request, call.context.transfers, collects_bytes)
 
     def hash_in_buffers(self, chunk_bytes: int) -> HashChunk | None:
         """Have the payload hashed in the upload's buffers of `chunk_bytes`, not as it is read. That keeps no second

@@ -13,9 +13,12 @@ import socket
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from typing import Any
 
 from peer.base.accepting import accept
+from peer.base.client_budget import FEW_CONNECTIONS, ClientBudget
 from peer.base.failures import caught
+from peer.base.short_reads import ShortReads
 from peer.jobs.loops import supervised
 from peer.tls.certificates import Certificates
 from peer.tls.redirect import redirect
@@ -47,6 +50,7 @@ class TlsListener:
         certificates: Certificates,
         refusal: Callable[[], bytes],
         on_plain: Callable[[str], object] = lambda address: None,
+        budget: ClientBudget | None = None,
     ) -> None:
         """Store the arguments; nothing listens until `open`. `certificates` gives the TLS context and keeps the
         counts."""
@@ -54,6 +58,7 @@ class TlsListener:
         self._certificates = certificates
         self._refusal = refusal
         self._on_plain = on_plain
+        self._budget = budget
         self.sockets: list[socket.socket] = []
         self._accepting: list[asyncio.Task[None]] = []
         self._half_open: dict[asyncio.Task[bool], None] = {}  # oldest first
@@ -132,13 +137,7 @@ class TlsListener:
             async with asyncio.timeout(HANDSHAKE_S):
                 first = await _first_byte(sock)
                 if first == TLS_HANDSHAKE:
-                    await asyncio.get_running_loop().connect_accepted_socket(
-                        factory,
-                        sock,
-                        ssl=self._certificates.context,
-                        ssl_handshake_timeout=HANDSHAKE_S,
-                        ssl_shutdown_timeout=CLOSING_S,
-                    )
+                    await self._secure(factory, sock)
                     counts["handshakes"] += 1
                     return True
             counts["plain"] += 1
@@ -147,6 +146,14 @@ class TlsListener:
             counts["failed"] += 1
             log.debug("no TLS connection: %s", error or type(error).__name__)
         return False
+
+    async def _secure(self, factory: Callable[[], asyncio.Protocol], sock: socket.socket) -> None:
+        budget, context = self._budget, self._certificates.context
+        timeouts: dict[str, Any] = {"ssl_handshake_timeout": HANDSHAKE_S, "ssl_shutdown_timeout": CLOSING_S}
+        if budget is not None and budget.connections + self.half_open > FEW_CONNECTIONS:
+            await ShortReads(budget.read_buffer).accept_tls(sock, factory(), context, **timeouts)
+        else:
+            await asyncio.get_running_loop().connect_accepted_socket(factory, sock, ssl=context, **timeouts)
 
     async def _refuse(self, sock: socket.socket) -> None:
         """Send a redirect or `refusal` to a client that does not speak TLS, then discard the rest of its request, until

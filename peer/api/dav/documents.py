@@ -17,6 +17,7 @@ from peer.api.context import Call
 from peer.base.documents import MAX_DEPTH
 from peer.errors import Invalid
 from peer.http.bodies import Transfer
+from peer.http.protocol import expect_writes
 
 DAV: Final = "{DAV:}"
 MAX_BYTES: Final = 64 * 1024
@@ -121,6 +122,7 @@ async def stream_multistatus(call: Call, entries: AsyncIterator[str]) -> web.Str
         return document("multistatus", piece, 207)
     answer = web.StreamResponse(status=207, headers=_TYPE | call.extra_headers | {"x-request-id": call.id})
     piece = _START.format("multistatus") + piece
+    expect_writes(call.request, len(piece))
     with Transfer(call.request, call.context.transfers) as transfer:
         try:
             await answer.prepare(call.request)

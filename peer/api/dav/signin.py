@@ -56,7 +56,10 @@ def _basic(header: str) -> tuple[str, str]:
 async def _discard_body(call: Call) -> None:
     """Windows sends all of a body before it reads the challenge, and gives up if the connection closes earlier."""
     if "Expect" not in call.request.headers:
-        with Body(call.request, call.context.transfers) as body, suppress(Invalid, TimeoutError):
+        with (
+            Body(call.request, call.context.transfers, collects_bytes=0) as body,
+            suppress(Invalid, TimeoutError),
+        ):
             async with asyncio.timeout(DISCARD_S):
                 while await body.read():
                     pass

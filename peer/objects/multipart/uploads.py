@@ -17,6 +17,7 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple, Protocol, TypeVar
 
 from peer.errors import AtollError, Conflict, Invalid, invalid_argument
@@ -338,7 +339,7 @@ class Multipart:
             await self._fill(builder, known, after_key, after_upload, user, shows)
             return UploadsPage(builder.entries, builder.prefixes, builder.next)
 
-        return await self._writes.in_bucket(bucket, page)
+        return await self._writes.in_bucket(bucket, partial(self._uploads.queues.list_in_turn, page))
 
     async def _fill(
         self,

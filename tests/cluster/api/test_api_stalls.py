@@ -9,9 +9,10 @@ import math
 import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
+from time import monotonic
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
@@ -22,12 +23,15 @@ from peer.accounts.principal import ROOT
 from peer.api.context import ApiContext
 from peer.api.server import ApiServer
 from peer.base.buffers import Lease
+from peer.base.client_budget import ClientBudget
 from peer.errors import AtollError, Corrupt, Unavailable
 from peer.http import sending
 from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits
 from peer.http.outflow import WAKING_BYTES
+from peer.http.protocol import inflow_of
 from peer.objects.heads import CHUNKS, Found, Head
+from peer.objects.upload import GATHER_BYTES
 from peer.runtime.realenv import LoopEnv
 from peer.status.timeline.events import STATES, Events
 from peer.tls.certificates import Certificates, Files
@@ -123,6 +127,8 @@ class Way(NamedTuple):
     run: Callable[[Any], None] = uvloop.run
     certificates: Certificates | None = None
     trust: ssl.SSLContext | None = None
+    is_crowded: bool = False
+    """Whether each connection is treated like one of thousands."""
 
     async def get(self, port: int, more: str = "", times: int = 1) -> socket.socket:
         """Ask for the object on a connection with a small receive buffer, whose window follows each read."""
@@ -142,14 +148,19 @@ class Way(NamedTuple):
         return await asyncio.to_thread(ask)
 
 
-@pytest.fixture(params=["uvloop", "uvloop TLS", "asyncio", "asyncio TLS"])
-def way(request: pytest.FixtureRequest, tmp_path: Path) -> Way:
+@pytest.fixture(params=["uvloop", "uvloop TLS", "asyncio", "asyncio TLS", "uvloop crowd", "uvloop TLS crowd"])
+def way(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Way:
+    if is_crowded := "crowd" in request.param:
+        for module in ("base.client_budget", "http.protocol", "tls.listener"):
+            monkeypatch.setattr(f"peer.{module}.FEW_CONNECTIONS", 0)
+        monkeypatch.setattr("peer.http.protocol.CROWD_CONNECTIONS", 0)
+        monkeypatch.setattr(ClientBudget, "read_bytes", 4096)
     run = uvloop.run if "uvloop" in request.param else asyncio.run
     if "TLS" not in request.param:
-        return Way(run)
+        return Way(run, is_crowded=is_crowded)
     authority = new_authority()
     certificates = Certificates(Files(*put_pair(tmp_path, authority.issue("127.0.0.1"))))
-    return Way(run, certificates, ssl.create_default_context(cadata=authority.pem.decode()))
+    return Way(run, certificates, ssl.create_default_context(cadata=authority.pem.decode()), is_crowded)
 
 
 def test_the_sweep_for_idle_transfers_goes_on_after_an_exception(
@@ -174,7 +185,12 @@ def test_the_sweep_for_idle_transfers_goes_on_after_an_exception(
     assert "on purpose" in caplog.text
 
 
-def serve(store: Store, act: Callable[[int, ApiContext], Any], way: Way = Way()) -> None:  # noqa: B008
+def serve(
+    store: Store,
+    act: Callable[[int, ApiContext], Any],
+    way: Way = Way(),  # noqa: B008
+    budget: ClientBudget | None = None,
+) -> None:
     """Run `act(port, context)` against a server over `store`."""
 
     async def run() -> None:
@@ -184,6 +200,7 @@ def serve(store: Store, act: Callable[[int, ApiContext], Any], way: Way = Way())
             me="ab" * 8, epoch=epoch, epochs=SimpleNamespace(current=None), env=env
         )
         context = context_of(replica, store, HttpLimits(idle_body_s=60.0))
+        context.budget = budget
         server = ApiServer(context)
         port = await server.start("127.0.0.1", 0, way.certificates)
         try:
@@ -428,32 +445,84 @@ def test_a_client_that_has_everything_and_stays_connected_is_no_stalled_one(cloc
     serve(Store(), act, way)
 
 
-def test_those_who_stall_longest_are_cut_when_too_much_memory_waits_for_clients(
-    clock: Clock, monkeypatch: pytest.MonkeyPatch
+def put_head(size: int, more: str = "") -> bytes:
+    return f"PUT /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}{more}Content-Length: {size}\r\n\r\n".encode()
+
+
+def test_a_body_beyond_the_budget_waits_unread_until_a_stalled_one_is_cut(
+    clock: Clock, way: Way, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("peer.http.bodies.MAX_QUEUED_BYTES", 250_000)
+    monkeypatch.setattr("peer.base.client_budget.BODIES_BYTES", GATHER_BYTES)
     store = Store()
 
     async def act(port: int, context: ApiContext) -> None:
-        writers = []
-        for count in range(1, 6):
-            _, writer = await asyncio.open_connection("127.0.0.1", port)
-            head = f"PUT /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}Content-Length: 100001\r\n\r\n"
-            writer.write(head.encode() + bytes(100_000))
-            await until(partial(store.has, count * 100_000))
-            writers.append(writer)
-            clock.now_s += 0.5
-        bodies = list(context.transfers.active)
-        context.transfers.cut_idle()
-        assert not context.requests.idle_bodies, "none has stalled for `pressed_body_s`"
+        connect = partial(asyncio.open_connection, "127.0.0.1", port, ssl=way.trust)
+        (_, stalled), (answer, waiting), (small_answer, small) = [await connect() for _ in range(3)]
+        stalled.write(put_head(SIZE) + bytes(500_000))
+        await until(partial(store.has, 500_000))
         clock.now_s += 10
-        await until(lambda: len(store.failures) >= 3)
-        assert list(context.transfers.active) == bodies[3:]
-        for writer in writers:
-            writer.close()
-        await until(lambda: not context.transfers.active)
+        context.transfers.cut_idle()
+        assert not context.requests.idle_bodies, "no request waits for its place"
+        clock.now_s -= 10
+        waiting.write(put_head(4 << 20) + bytes(4 << 20))
+        requests = [body._request for body in context.transfers.active]
+        await until(lambda: inflow_of(requests[0]).bodies.waiting_since_s is not None)
+        small.write(put_head(200_000) + bytes(200_000))
+        assert b" 200 " in await small_answer.readline()
+        unread = list(context.transfers.active)[1]._request.content
+        assert unread.total_bytes <= (32 << 10 if way.is_crowded else 1 << 20)
+        clock.now_s += 10
+        assert b" 200 " in await answer.readline()
+        assert len(store.failures) == 1 and "waited for its memory" in str(store.failures[0])
+        assert not inflow_of(requests[0]).bodies.as_pool("").lent
+        for writer in (stalled, waiting, small):
+            writer.transport.abort()
 
-    serve(store, act)
+    serve(store, act, way)
+
+
+def test_large_heads_take_turns_and_small_ones_need_none(way: Way, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("peer.base.client_budget.ENTRANCE_PLACES", 1)
+    monkeypatch.setattr("peer.base.client_budget.ENTRANCE_RESERVE", 0)
+    monkeypatch.setattr("peer.base.client_budget.KEPT_BYTES", 10_000)
+    monkeypatch.setattr("peer.http.inflow.TICK_S", 3600)
+    large, budget = put_head(0, f"x-padding: {'x' * 8000}\r\n" * 10), ClientBudget(monotonic)
+
+    async def act(port: int, context: ApiContext) -> None:
+        connect = partial(asyncio.open_connection, "127.0.0.1", port, ssl=way.trust)
+        streams = [await connect() for _ in range(3)]
+        streams[0][1].write(large[:-2])
+        await until(lambda: budget.entrance.as_pool("").lent == 1)
+        streams[1][1].write(large[:-2])
+        await until(lambda: budget.entrance.as_pool("").waiting == 1)
+        streams[2][1].write(put_head(0))
+        assert b" 200 " in await streams[2][0].readline()
+        for reader, writer in streams[:2]:
+            writer.write(b"\r\n")
+            answer = await reader.readuntil(b"\r\n\r\n")
+            assert b" 200 " in answer and (b"Connection: close" in answer) == way.is_crowded
+        await until(lambda: not budget.entrance.as_pool("").lent)
+        for _, writer in streams:
+            writer.transport.abort()
+
+    serve(Store(), act, way, budget)
+
+
+def test_a_failed_handshake_leaves_nothing_behind(way: Way, caplog: pytest.LogCaptureFixture) -> None:
+    budget = ClientBudget(monotonic)
+
+    async def act(port: int, context: ApiContext) -> None:
+        for sent in (b"\x16", b"\x16" + bytes(20_000)):
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(sent)
+            writer.write_eof()
+            with suppress(ConnectionError):
+                await reader.read()
+            writer.close()
+        await until(lambda: budget.connections == 0)
+
+    serve(Store(), act, way, budget)
+    assert not [record for record in caplog.records if record.levelname == "ERROR"]
 
 
 def test_stalled_reader_is_cut(clock: Clock) -> None:

@@ -44,6 +44,7 @@ class Sibling(Server[Any]):
         context = SimpleNamespace(
             requests=Requests("api", {OTHER: ""}), limits=HttpLimits(), transfers=SimpleNamespace(cut_idle=lambda: None),
             cluster=cluster, shared=SharedPort(self.seat, API), stop_notice=shared.board.stop_notice, proxies=Proxies(),
+            budget=None,
             replica=SimpleNamespace(env=LoopEnv(asyncio.get_running_loop()), is_leaving=False),
         )  # fmt: skip
         super().__init__(context, "s")
