@@ -83,6 +83,10 @@ class Content:
     def __init__(self, pieces: Iterable[bytes]) -> None:
         self._pieces = deque(piece for piece in pieces if piece)
 
+    def is_eof(self) -> bool:
+        """All of it has arrived."""
+        return True
+
     async def readany(self) -> bytes:
         return self._pieces.popleft() if self._pieces else b""
 
