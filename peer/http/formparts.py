@@ -2,14 +2,47 @@
 
 from __future__ import annotations
 
-from aiohttp import StreamReader
-from aiohttp.multipart import BodyPartReader
+from typing import Any, cast
+
+from aiohttp import StreamReader, web
+from aiohttp.multipart import BodyPartReader, MultipartReader
 
 from peer.errors import Invalid, invalid_argument
 from peer.http.bodies import Body
 from peer.http.digests import sha256_in
 from peer.http.urls import parse_int
 from peer.objects.upload import GATHER_BYTES
+
+MAX_LINES = 200
+"""The limit on the lines before a field's content: a preamble, the boundary, headers, and skipped nested forms."""
+
+
+class Form:
+    """Finds the fields of a form. It stands between aiohttp's reader and the body, to count the lines that are read."""
+
+    def __init__(self, request: web.BaseRequest, body: Body) -> None:
+        self._content, self._body, self._lines = request.content, body, 0
+        self._reader = MultipartReader(request.headers, cast(StreamReader, self))
+
+    async def next(self) -> MultipartReader | BodyPartReader | None:
+        """Skip to the next field; None at the end. Raises ValueError or one of BODY_ERRORS for a malformed form."""
+        self._lines = 0
+        self._body.begin_wait()
+        try:
+            part = await self._reader.next()
+        except RuntimeError as error:  # a long `_charset_`
+            raise ValueError(str(error)) from error
+        self._body.end_wait()
+        return part
+
+    async def readline(self, **options: Any) -> bytes:
+        self._lines += 1
+        if self._lines > MAX_LINES:
+            raise ValueError(f"more than {MAX_LINES} lines precede a field")
+        return await self._content.readline(**options)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._content, name)
 
 
 class FormPart:

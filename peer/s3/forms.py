@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
 from aiohttp import web
-from aiohttp.multipart import BodyPartReader, MultipartReader
+from aiohttp.multipart import BodyPartReader
 from multidict import CIMultiDict
 
 from peer.access.actions import Action
@@ -23,7 +23,7 @@ from peer.accounts.principal import ANONYMOUS
 from peer.base.documents import BadDocument, parse_json
 from peer.http.bodies import BODY_ERRORS, Body
 from peer.http.dispositions import names_in
-from peer.http.formparts import FormPart
+from peer.http.formparts import Form, FormPart
 from peer.objects import metadata
 from peer.objects.tags import MAX_TAGS
 from peer.s3 import classes, customer
@@ -78,8 +78,7 @@ async def post(call: S3Call) -> web.StreamResponse:
     body = Body(call.request, call.context.transfers)
     body.send_continue()
     try:
-        reader = MultipartReader(call.request.headers, call.request.content)
-        fields, part, name = await _read_fields(reader, body)
+        fields, part, name = await _read_fields(Form(call.request, body), body)
         return await _store(call, fields, FormPart(part, body, call.request.content), name)
     except (ValueError, AssertionError, *BODY_ERRORS) as error:
         raise S3Error("MalformedPOSTRequest") from error
@@ -87,14 +86,12 @@ async def post(call: S3Call) -> web.StreamResponse:
         body.done()
 
 
-async def _read_fields(reader: MultipartReader, body: Body) -> tuple[dict[str, str], BodyPartReader, str]:
+async def _read_fields(form: Form, body: Body) -> tuple[dict[str, str], BodyPartReader, str]:
     """Read up to the file. Return the fields by lower-case name, the unread file part, and its file name."""
     fields: dict[str, str] = {}
     left = MAX_FIELDS_BYTES
     for _ in range(MAX_FIELDS):
-        body.begin_wait()
-        part = await reader.next()
-        body.end_wait()
+        part = await form.next()
         if not isinstance(part, BodyPartReader):
             raise S3Error(
                 "InvalidArgument", "POST requires exactly one file upload per request.", ArgumentName=FILE

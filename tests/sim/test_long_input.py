@@ -157,3 +157,20 @@ def test_a_preflight_names_at_most_100_headers_and_lets_other_work_run(dav, name
     headers["access-control-request-headers"] = ",".join(allowed[:names])
     assert dav.s3.ask("OPTIONS", "/box/a", headers).status == status
     assert status == 400 or calls.most_in_a_row == 1
+
+
+FIELD = '--form\r\nContent-Disposition: form-data; name="{}"; filename="a"\r\n\r\n{}\r\n'
+NESTED = "--form\r\nContent-Type: multipart/mixed; boundary=form\r\n\r\n"
+
+
+@pytest.mark.parametrize(
+    "start", ["\r\n" * 1000, NESTED * 1000, FIELD.format("_charset_", "a" * 100)], ids=len
+)
+def test_a_form_with_too_much_before_a_field_is_refused(dav, start):
+    kind = "multipart/form-data; boundary=form"
+    dav.s3.ask("PUT", "/own?acl", {"x-amz-acl": "public-read-write"})
+    for before, is_refused in (("\r\n" * 10, False), (start, True)):
+        body = (before + FIELD.format("key", "a") + FIELD.format("file", "text") + "--form--\r\n").encode()
+        assert dav.s3.ask("POST", "/own", {"content-type": kind}, body).status == (400 if is_refused else 204)
+        answer = dav.ask("POST", "/v1/buckets/box/upload", body, content_type=kind)
+        assert answer.status == (400 if is_refused else 200)

@@ -10,7 +10,7 @@ from functools import partial
 from types import TracebackType
 from typing import Annotated, Final
 
-from aiohttp.multipart import BodyPartReader, MultipartReader
+from aiohttp.multipart import BodyPartReader
 from msgspec import UNSET, Struct, UnsetType
 from multidict import CIMultiDict
 
@@ -25,7 +25,7 @@ from peer.errors import AtollError, Conflict, Invalid, invalid_argument
 from peer.http.bodies import BODY_ERRORS, Body
 from peer.http.conditions import write_conditions
 from peer.http.dispositions import names_in
-from peer.http.formparts import FormPart
+from peer.http.formparts import Form, FormPart
 from peer.http.headers import content_type_of, metadata_of
 from peer.objects.conditions import Conditions
 from peer.objects.heads import Attributes
@@ -106,14 +106,8 @@ async def upload_form(
 
 async def _files(call: Call, prefix: str, body: Body) -> AsyncIterator[tuple[BodyPartReader, bytes]]:
     """Yield the `file` fields of a form that have a file name, each with its key; skip other fields."""
-    reader = MultipartReader(call.request.headers, call.request.content)
-    fields = 0
-    while True:
-        body.begin_wait()
-        part = await reader.next()
-        body.end_wait()
-        if part is None:
-            return
+    form, fields = Form(call.request, body), 0
+    while (part := await form.next()) is not None:
         fields += 1
         if fields > call.context.limits.form_fields:
             raise invalid_argument(f"a form has at most {call.context.limits.form_fields} fields")
