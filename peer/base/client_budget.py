@@ -32,7 +32,7 @@ BODIES_BYTES, BODIES_RESERVE_BYTES = 16 << 20, 4 << 20
 """A body takes about twice its size once it is parsed."""
 WORK_PLACES, WORK_RESERVE = 64, 8
 """More than the buffers for clients, so that downloads still notice a shortage of those (SEND-2)."""
-FEW_CONNECTIONS = 32
+FEW_CONNECTIONS = 16
 """So many connections read as much at once as the event loop likes, which is faster."""
 CROWD_CONNECTIONS = 512
 """Above this, even the first TLS record of each large request would take too much memory."""

@@ -231,6 +231,8 @@ class Connection(RequestHandler):
         if self._linger_timer is not None:
             self._linger_timer.cancel()
         super().connection_lost(exc)
+        # A body refers to its connection. That cycle would keep the memory of TLS until the next full collection.
+        self._newest_body = self._without_trailer = None
 
     def pause_writing(self) -> None:
         self.outflow.pause()
