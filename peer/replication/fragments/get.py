@@ -164,7 +164,8 @@ class Gather:
 
     def _is_possible(self) -> bool:
         indexes = {*self._have, *self._running, *(source.seat for source in self._untried())}
-        return len(indexes) >= self._k or self._is_covered_by(indexes)
+        # A late holder of the range is not awaited alone: the chunk may have another form, which a search finds sooner.
+        return len(indexes) >= self._k or (not self._any_k and self._is_covered_by(indexes))
 
     def _untried(self) -> list[Source]:
         have, running = self._have, self._running

@@ -242,6 +242,21 @@ def test_a_chunk_is_found_in_the_form_of_an_earlier_epoch(before: str | None, af
     simulate_coded(scenario)
 
 
+def test_a_range_does_not_wait_for_a_late_holder_of_a_chunk_that_has_another_form() -> None:
+    """The other holders say that they have no fragment. Seed 154657334 waited until the object was gone."""
+
+    async def scenario(world: SimPeers, *stores: Store) -> None:
+        await set_code(stores, None)
+        await stored(stores)
+        await set_code(stores, "4+2")
+        world.isolate(stores[1].peer)
+        began = world.now
+        assert await read(stores[6], range(SIZE + 5, 2 * SIZE)) == DATA[SIZE + 5 : 2 * SIZE]
+        assert world.now - began < 4 * HEDGE_READ_S
+
+    simulate_coded(scenario)
+
+
 def test_a_peer_that_has_not_heard_of_the_code_finds_the_fragments() -> None:
     async def scenario(world: SimPeers, *stores: Store) -> None:
         await set_code(stores, None)
