@@ -276,3 +276,20 @@ def test_of_a_kit_s_disks_the_one_that_a_wrong_clock_has_dated_is_not_believed(d
     kit.backups = {"a": KitTarget(f"nas:{tmp_path}/not-mounted", docs.target.recipient)}
     (tmp_path / "kit").write_text(kit.text())
     assert "--from FOLDER --identity KIT" in docs.atoll("backup", "ls", "--from", "kit").err
+
+
+@pytest.mark.parametrize("target", [["a b.txt"], ["", "-r"]], ids=["file", "bucket"])
+def test_restore_prints_the_command_that_brings_a_file_back_from_the_backup(
+    backed, tmp_path, monkeypatch, target
+):
+    docs = Docs(backed, Atoll(tmp_path, monkeypatch), versioned=False)
+    docs.put({"a b.txt": b"lost"})
+    docs.delete("a b.txt")
+    advice = docs.atoll("restore", f"{docs.name}/{target[0]}", *target[1:]).err
+    *command, kit = shlex.split(re.search("`atoll ([^`]*)`", advice)[1])
+    assert kit == "KIT"
+    command.append(str(docs.target.home / "identity.txt"))
+    if "://" in docs.target.address:  # a kit has these keys, too
+        command += ["--from-credentials-file", str(docs.target.home / "target.json")]
+    ran = docs.atoll(*command)
+    assert (ran.code, docs.files()) == (0, {"a b.txt": b"lost"}), ran.err

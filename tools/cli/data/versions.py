@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import chain, groupby, takewhile
@@ -69,9 +70,29 @@ def _of_object(client: Client, bucket: str, key: str) -> list[VersionInfo]:
     history = list(takewhile(lambda info: info.key == key, client.versions(bucket, key)))
     if not history:
         raise NotFound(
-            f"{bucket}/{key}: there is no such object, and there are no versions of it", code="NoSuchKey"
+            f"{bucket}/{key}: there is no such object, and there are no versions of it"
+            f"{_backup_advice(client, bucket, key)}",
+            code="NoSuchKey",
         )
     return history
+
+
+def _backup_advice(client: Client, bucket: str, key: str) -> str:
+    """The end of a message about deleted files without versions: how a backup brings them back. "" if there is none."""
+    command = f"atoll backup restore {shlex.quote(f'{bucket}/{key}')} --undelete --from"
+    try:
+        backups = client.backups()
+    except (Denied, NotFound):
+        return f". If the cluster has a backup, an operator can bring back what was deleted: `{command} KIT`"
+    for backup in backups:
+        if not backup.raw["buckets"] or bucket in backup.raw["buckets"]:
+            command += f" {shlex.quote(backup.to)}"
+            needs_kit = backup.raw["recipient"] or "://" in backup.to
+            how = (
+                f"`{command} --identity KIT`, where KIT is your recovery kit" if needs_kit else f"`{command}`"
+            )
+            return f". To bring back what was deleted from the backup {backup.name}, run {how}"
+    return ""
 
 
 @click.command()
@@ -117,7 +138,9 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
                 )
             version = _newest_restorable(older)
             if version is None:
-                raise NotFound(f"{target}: no version is left", code="NoSuchVersion")
+                raise NotFound(
+                    f"{target}: no version is left{_backup_advice(client, bucket, key)}", code="NoSuchVersion"
+                )
             _guard_null(client, bucket, key, version)
             stored = _bring_back(client, bucket, key, version)
         else:
@@ -175,6 +198,11 @@ def _newest_restorable(versions: Iterable[VersionInfo]) -> str | None:
 def _restore_tree(client: Client, target: str, jobs: int) -> int:
     place = below(target)
     _guard_nulls(client, place)
+    with suppress(Denied):
+        if client.bucket(place.bucket).versioning == "off":
+            note(
+                clean(f"{place.bucket} keeps no versions{_backup_advice(client, place.bucket, place.prefix)}")
+            )
 
     def bring_back(job: tuple[str, str]) -> Stored:
         return _bring_back(client, place.bucket, *job)
