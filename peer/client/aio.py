@@ -15,6 +15,7 @@ from yarl import URL
 
 from peer.client.common import AllOperations
 from peer.client.content.bodies import AsyncData, AsyncSource, Data, Progress, source_of
+from peer.client.content.mediatypes import type_of_data
 from peer.client.content.parts import worth_parts
 from peer.client.events.aio_events import stream
 from peer.client.events.following import Event, Following, events_request
@@ -159,6 +160,7 @@ class AsyncClient(AllOperations, CoroutineClient):
         event loop. Without `parts`, if the connection breaks while a stream is waiting for its next block, the request is
         not repeated: it raises Unavailable.
         """
+        content_type = content_type or type_of_data(key, data)
         described = cache_control, content_disposition, content_encoding, content_language, expires
         call = objects.put(bucket, key, content_type, metadata, if_match, if_none_match, described, tags)
         source = AsyncSource(data) if isinstance(data, AsyncIterable) else source_of(data)

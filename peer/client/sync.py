@@ -12,6 +12,7 @@ from typing import Any, Self, TypeVar, overload
 
 from peer.client.common import AllOperations
 from peer.client.content.bodies import BodyError, Data, Progress, source_of
+from peer.client.content.mediatypes import type_of_data
 from peer.client.content.parts import worth_parts
 from peer.client.forks import in_child
 from peer.client.methods import cluster, objects, restoring
@@ -126,7 +127,7 @@ class Client(AllOperations, BlockingClient):
         resume: bool = True,
     ) -> Stored:
         """Store an object. `data` is bytes, a path, a binary file, or an iterable of byte blocks. The total length of an
-        iterable need not be known.
+        iterable need not be known. Without `content_type`, a path gets a type by the name of the object or file.
 
         With `if_none_match="*"`, the object is stored only if its name is free. With `if_match=ETAG`, it only replaces an
         object that has this ETag. If the condition does not hold, the method raises Conflict. With `if_match`, a missing
@@ -154,6 +155,7 @@ class Client(AllOperations, BlockingClient):
         headers and tags must be the same. For a stream or an open file, the metadata must be the same, too. The upload
         begins anew if `resume` is False, or if your access key may not read.
         """
+        content_type = content_type or type_of_data(key, data)
         described = cache_control, content_disposition, content_encoding, content_language, expires
         call = objects.put(bucket, key, content_type, metadata, if_match, if_none_match, described, tags)
         source = source_of(data)

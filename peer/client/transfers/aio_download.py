@@ -29,8 +29,8 @@ Wait = Callable[[str, Attempts], Waiting]
 
 
 class AsyncDownload(DownloadBase):
-    """The bytes of one object: iterate over its blocks, or call `read` or `save`. Each of these closes the download at the
-    end. If a peer fails, another one delivers the rest. `Download` lists the errors."""
+    """The bytes of one object: iterate over its blocks, or call `read` or `save`. The connection is released after the
+    last byte. If a peer fails, another one delivers the rest. `Download` lists the errors."""
 
     _answer: aiohttp.ClientResponse | None = None
 
@@ -46,14 +46,20 @@ class AsyncDownload(DownloadBase):
     async def __aiter__(self) -> AsyncIterator[bytes]:
         """Yield the remaining bytes in blocks. Closes the download at the end, or after an error."""
         try:
-            while block := await self._next():
+            while block := await self._next(self.length):
                 yield block
         finally:
             self.close()
 
-    async def read(self) -> bytes:
-        """Return all remaining bytes, which must fit in memory."""
-        return b"".join([block async for block in self])
+    async def read(self, size: int | None = -1) -> bytes:
+        """Return the next `size` bytes, or fewer at the end. By default, return all that remain, which must fit in
+        memory."""
+        left, blocks = self.length if size is None or size < 0 else size, []
+        with self._closed_on_error():
+            while block := await self._next(left):
+                blocks.append(block)
+                left -= len(block)
+        return b"".join(blocks)
 
     async def save(self, path: str | os.PathLike[str], *, overwrite: bool = True) -> int:
         """Save all remaining bytes to a file. Returns their number.
@@ -106,9 +112,9 @@ class AsyncDownload(DownloadBase):
                 self._give_up(error)
                 raise
 
-    async def _next(self) -> bytes:
-        """The next bytes, b"" after the last one. Goes on at another peer if the connection breaks."""
-        while self._has_more():
+    async def _next(self, most: int) -> bytes:
+        """At most `most` of the next bytes, b"" after the last one. Goes on at another peer if the connection breaks."""
+        while self._has_more() and most:
             answer, waiting = self._answer, self._waiting
             assert answer is not None and waiting is not None
             if self._loop is not asyncio.get_running_loop():
@@ -117,7 +123,7 @@ class AsyncDownload(DownloadBase):
                 )
             waiting.expect()
             try:
-                block = await answer.content.readany()
+                block = await (answer.content.readany() if most >= self.length else answer.content.read(most))
                 if not block:
                     raise ConnectionError("the answer ended early")
             except BROKEN as problem:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import io
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import TracebackType
-from typing import BinaryIO, Self
+from typing import Any, BinaryIO, Self
 
 from peer.client.content.bodies import Progress
 from peer.client.content.files import output_file, write_all
@@ -20,9 +21,11 @@ BLOCK_BYTES = 256 * 1024
 """Size of a block: large enough for few calls, small enough to stay in the processor's cache."""
 
 
-class Download(DownloadBase):
-    """The bytes of one object: iterate over its blocks, or call `read`, `save` or `write_to`. Each of these closes the
-    download at the end.
+class Download(DownloadBase, io.RawIOBase):
+    """The bytes of one object: iterate over its blocks, or call `read`, `save` or `write_to`. The connection is released
+    after the last byte.
+
+    A download is also a binary file that cannot seek. For its lines, wrap it in `io.TextIOWrapper` or `io.BufferedReader`.
 
     `info` describes the object, and `length` is the number of bytes to come. Reading raises Corrupt if the bytes do not
     match the ETag, and Unavailable if no peer can deliver the rest. If the download has to go on at another peer, the
@@ -58,18 +61,41 @@ class Download(DownloadBase):
     def __iter__(self) -> Iterator[bytes]:
         """Yield the remaining bytes in blocks of at most BLOCK_BYTES. The download is closed when the iteration ends."""
         with self:
-            yield from map(bytes, self._blocks())
+            yield from map(bytes, self._blocks(self.length))
 
-    def read(self) -> bytes:
-        """Return all remaining bytes, which must fit in memory, and close the download."""
-        return b"".join(self)
+    def read(self, size: int | None = -1) -> bytes:
+        """Return the next `size` bytes, or fewer at the end. By default, return all that remain, which must fit in
+        memory."""
+        left = self.length if size is None or size < 0 else min(size, self.length)
+        with self._closed_on_error():
+            return b"".join(map(bytes, self._blocks(left)))
+
+    def readinto(self, buffer: Any) -> int:
+        """Fill `buffer` with the next bytes, and return their number. It is smaller only at the end."""
+        room = memoryview(buffer).cast("B")
+        data = self.read(len(room))
+        room[: len(data)] = data
+        return len(data)
+
+    def readlines(self, hint: int = -1) -> list[bytes]:
+        """Return the remaining lines. `hint` is ignored."""
+        return io.BytesIO(self.read()).readlines()  # the inherited method would take blocks for lines
+
+    def readable(self) -> bool:
+        """True, as for a file that is open for reading."""
+        return True
+
+    @property
+    def closed(self) -> bool:
+        """Whether the download was closed."""
+        return self._closed
 
     def write_to(self, file: BinaryIO) -> int:
         """Write all remaining bytes to an open binary file, and close the download, but not the file. Returns the number of
         bytes written."""
         total = 0
         with self:
-            for block in self._blocks():
+            for block in self._blocks(self.length):
                 write_all(file, block)
                 total += len(block)
         return total
@@ -117,19 +143,20 @@ class Download(DownloadBase):
                 self._give_up(error)
                 raise
 
-    def _blocks(self) -> Iterator[memoryview]:
-        """The remaining bytes, in blocks that reuse one buffer. Goes on at another peer if the connection breaks."""
-        room = memoryview(bytearray(min(BLOCK_BYTES, max(1, self.length))))
-        while self._has_more():
+    def _blocks(self, left: int) -> Iterator[memoryview]:
+        """The next `left` bytes, in blocks that reuse one buffer. Goes on at another peer if the connection breaks."""
+        room = memoryview(bytearray(min(BLOCK_BYTES, left)))
+        while self._has_more() and left:
             assert self._answer is not None
             try:
-                got = self._answer.read_into(room)
+                got = self._answer.read_into(room[:left])
                 if not got:
                     raise AssertionError("an answer of known length ended early without an error")
             except AttemptError as failure:
                 self._sleep(self._pause_after(failure))
                 self._open()
             else:
+                left -= got
                 self._take(room[:got])
                 yield room[:got]
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import Protocol
 
 from peer.base.etag import EtagHasher, chunks_in
@@ -261,6 +262,14 @@ class DownloadBase:
             self._answer.close()
             self._answer = None
             self._attempts.abandoned()
+
+    @contextmanager
+    def _closed_on_error(self) -> Iterator[None]:
+        try:
+            yield
+        except BaseException:
+            self.close()
+            raise
 
     def _accept(self, answer: _Answer, headers: Mapping[str, str]) -> bool:
         """Keep an answer as the source of the next bytes. Returns False if it is a refusal."""

@@ -17,10 +17,10 @@ import pytest
 
 from peer.base.filetimes import mtime_text
 from peer.client.content import bodies
+from peer.client.content.mediatypes import type_of
 from peer.client.model import META_PREFIX as META
 from tests.support.api.fake_api import FakeCluster, fake_cluster
 from tests.support.cli.runner import Atoll
-from tools.cli.data.put import type_of
 from tools.clikit import progress
 from tools.clikit.output import json_text
 from tools.clikit.parallel import terminable

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import io
 import os
+import shutil
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -558,3 +559,47 @@ def test_invalid_arguments_raise_invalid_before_a_put_is_sent(kind: Any, cluster
             Client("http://h:1", patience_s=patience_s)
     with pytest.raises(Invalid, match="together"):
         Client("http://h:1", access_key="only")
+
+
+def test_a_download_is_read_in_pieces_of_any_size_although_it_breaks(kind: Any, cluster: FakeCluster) -> None:
+    with open_client(kind, cluster, patience_s=30.0) as client:
+        client.put("box", "k", BIG)
+        for peer in cluster.peers:
+            peer.plan("cut-body")
+        download, at = client.get("box", "k"), 0
+        for size in (3, 0, 1_000_000, 1, len(BIG), 5):
+            assert download.read(size) == BIG[at : at + size]
+            at += size
+        for peer in cluster.peers:
+            peer.plan("flip")
+        download = client.get("box", "k")
+        download.read(len(BIG) - 1)
+        with pytest.raises(Corrupt):
+            download.read(1)
+
+
+def test_a_download_is_a_binary_file(cluster: FakeCluster) -> None:
+    text = "één\ntwee\n" * 50_000
+    with open_client(Client, cluster) as client:
+        client.put("box", "k", text.encode())
+        shutil.copyfileobj(client.get("box", "k"), copy := io.BytesIO())
+        assert copy.getvalue() == text.encode()
+        with io.TextIOWrapper(download := client.get("box", "k"), encoding="utf-8") as lines:
+            assert (next(lines), len(list(lines))) == ("één\n", 99_999)
+        assert download.closed
+        assert client.get("box", "k").readlines() == text.encode().splitlines(keepends=True)
+        assert client.get("box", "k", span=(0, 9)).readline() == "één\n".encode()
+        client.put("box", "copy", client.get("box", "k"))
+        assert client.get("box", "copy").read() == text.encode()
+
+
+def test_a_path_is_stored_with_the_type_of_its_name(kind: Any, cluster: FakeCluster, tmp_path: Path) -> None:
+    (page := tmp_path / "index.html").write_text("<p>")
+    cases = [
+        ("a.css", page, None, "text/css"), ("page", page, None, "text/html"), ("a.css", page, "x/y", "x/y"),
+        ("a.css", b"<p>", None, "application/octet-stream"),
+    ]  # fmt: skip
+    with open_client(kind, cluster) as client:
+        for key, data, given, stored in cases:
+            client.put("box", key, data, content_type=given)
+            assert client.stat("box", key).content_type == stored

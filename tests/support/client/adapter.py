@@ -66,8 +66,8 @@ class BlockingDownload:
             except StopAsyncIteration:
                 return
 
-    def read(self) -> bytes:
-        return bytes(self._loop.run_until_complete(self._download.read()))
+    def read(self, *size: int) -> bytes:
+        return bytes(self._loop.run_until_complete(self._download.read(*size)))
 
     def save(self, path: Any, **options: Any) -> int:
         return int(self._loop.run_until_complete(self._download.save(path, **options)))

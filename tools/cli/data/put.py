@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import mimetypes
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
@@ -15,6 +14,7 @@ import click
 from peer.base.filetimes import with_time
 from peer.base.system import is_dir, is_file
 from peer.client.content.bodies import SHRANK
+from peer.client.content.mediatypes import type_of
 from peer.client.content.parts import worth_parts
 from peer.client.model import Stored
 from peer.client.sync import Client
@@ -34,13 +34,6 @@ PARTS_SINGLE_FILE, PARTS_SEVERAL_FILES = 4, 2
 """How many parts of a large file are sent at once: if it is the only file, and if there are several."""
 TRIES = 3
 """Attempts for a file that shrinks while it is read, as logs do."""
-COMPRESSED = {"gzip": "application/gzip", "bzip2": "application/x-bzip2", "xz": "application/x-xz"}
-"""Media types for files whose names end in .gz and so on."""
-WEB_TYPES = {
-    ".js": "text/javascript", ".mjs": "text/javascript", ".wasm": "application/wasm", ".woff": "font/woff",
-    ".woff2": "font/woff2", ".ttf": "font/ttf", ".otf": "font/otf", ".webp": "image/webp", ".avif": "image/avif",
-}  # fmt: skip
-"""Media types that some versions of Python or some systems lack, or have wrong."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,13 +173,6 @@ def _hint_if_interrupted(plan: _Plan) -> Iterator[None]:
         if worth_parts(plan.largest):
             note("the sent parts of large files are kept: run the same command again to continue")
         raise
-
-
-def type_of(name: str) -> str | None:
-    """The media type for a file's name. A compressed file gets the type of the compression, not of the content."""
-    kind, encoding = mimetypes.guess_type(name)
-    kind = WEB_TYPES.get(Path(name).suffix.lower(), kind)
-    return kind if encoding is None else COMPRESSED.get(encoding)
 
 
 class _Plan:

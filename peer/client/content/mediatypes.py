@@ -1,0 +1,27 @@
+"""The media type of a file, by its name."""
+
+from __future__ import annotations
+
+import mimetypes
+import os
+from pathlib import Path
+
+COMPRESSED = {"gzip": "application/gzip", "bzip2": "application/x-bzip2", "xz": "application/x-xz"}
+"""Media types for files whose names end in .gz and so on."""
+WEB_TYPES = {
+    ".js": "text/javascript", ".mjs": "text/javascript", ".wasm": "application/wasm", ".woff": "font/woff",
+    ".woff2": "font/woff2", ".ttf": "font/ttf", ".otf": "font/otf", ".webp": "image/webp", ".avif": "image/avif",
+}  # fmt: skip
+"""Media types that some versions of Python or some systems lack, or have wrong."""
+
+
+def type_of(name: str) -> str | None:
+    """The media type for a file's name. A compressed file gets the type of the compression, not of the content."""
+    kind, encoding = mimetypes.guess_type(name)
+    kind = WEB_TYPES.get(Path(name).suffix.lower(), kind)
+    return kind if encoding is None else COMPRESSED.get(encoding)
+
+
+def type_of_data(key: str, data: object) -> str | None:
+    """The media type for a put that names none. Only a path has one, by the object's name or else by its own."""
+    return type_of(key) or type_of(Path(data).name) if isinstance(data, os.PathLike) else None
