@@ -2,6 +2,12 @@
 
 The event loop reads up to 256 KiB before a protocol can pause it. With TLS, the connection then keeps more than twice that
 much memory until it closes. asyncio has no setting for this, but lets a `BufferedProtocol` choose the size of each read.
+
+With TLS this relies on more than asyncio documents, and `tests/cluster/http/test_http_short_reads.py` checks each point:
+
+- `start_tls` replaces the protocol of the socket's transport before it first waits, and starts the new one with `call_soon`.
+- The socket's transport can still be paused, and given another protocol.
+- The TLS transport has `set_read_buffer_limits`. Without that, a paused connection reads another 256 KiB.
 """
 
 from __future__ import annotations
@@ -20,7 +26,10 @@ class ShortReads(asyncio.BufferedProtocol):
         self._buffer = buffer
         self._inner: Any = asyncio.Protocol()
         self._early: bytearray | None = None  # what has arrived before TLS was ready for it
-        self._shaking: asyncio.Transport | None = None  # the socket's transport, during the handshake
+        self._in_handshake: asyncio.Transport | None = (
+            None  # the socket's transport, until TLS is established
+        )
+        self._lent = memoryview(b"")  # the memory of the current read
         self._is_full = False  # whether the last read has filled its buffer
         self._expect_more: Callable[[], None] = lambda: None
 
@@ -29,12 +38,15 @@ class ShortReads(asyncio.BufferedProtocol):
         transport.set_protocol(self)
 
     async def accept_tls(
-        self, sock: socket.socket, protocol: asyncio.Protocol, context: ssl.SSLContext, **timeouts: Any
+        self,
+        sock: socket.socket,
+        factory: Callable[[], asyncio.Protocol],
+        context: ssl.SSLContext,
+        **timeouts: Any,
     ) -> None:
-        """Like `loop.connect_accepted_socket`, which hides the socket's transport if it is given `ssl`. After a failed
-        handshake, `protocol` may get `connection_lost` without `connection_made`.
+        """Like `loop.connect_accepted_socket`, which hides the socket's transport if it is given `ssl`.
 
-        If `protocol` has a method `expect_more`, it is called before a full read is decrypted, and may pause reading.
+        If the protocol has a method `expect_more`, it is called before a full read is decrypted, and may pause reading.
         """
         loop = asyncio.get_running_loop()
         self._early = bytearray()
@@ -42,22 +54,29 @@ class ShortReads(asyncio.BufferedProtocol):
         try:
             if plain.is_closing():
                 raise ConnectionResetError("closed during the handshake")
-            self._shaking = plain
+            self._in_handshake = plain
             loop.call_soon(self._insert_below_tls, plain)
-            secure: Any = await loop.start_tls(plain, protocol, context, server_side=True, **timeouts)
+            secure: Any = await loop.start_tls(
+                plain, asyncio.Protocol(), context, server_side=True, **timeouts
+            )
+            if plain.is_closing():
+                raise ConnectionResetError("closed at the end of the handshake")
         except BaseException:
             plain.abort()
             raise
         self._resume_handshake()
-        self._shaking, self._expect_more = None, getattr(protocol, "expect_more", self._expect_more)
-        secure.set_read_buffer_limits(high=1, low=0)  # by default TLS reads 256 KiB more after a pause
+        self._in_handshake = None
+        protocol = factory()
+        self._expect_more = getattr(protocol, "expect_more", self._expect_more)
+        secure.set_read_buffer_limits(high=1, low=0)
+        secure.set_protocol(protocol)
         protocol.connection_made(secure)
         if self._is_full:
             self._expect_more()
 
     def _resume_handshake(self) -> None:
-        if self._shaking is not None and not self._shaking.is_closing():
-            self._shaking.resume_reading()
+        if self._in_handshake is not None and not self._in_handshake.is_closing():
+            self._in_handshake.resume_reading()
 
     def _insert_below_tls(self, transport: asyncio.Transport) -> None:
         """`start_tls` has replaced the transport's protocol by now, and starts it in this iteration of the loop."""
@@ -83,9 +102,9 @@ class ShortReads(asyncio.BufferedProtocol):
         if self._is_full:
             self._expect_more()
         self._pass_on(self._lent[:nbytes])
-        if self._is_full and self._shaking is not None and not self._shaking.is_closing():
+        if self._is_full and self._in_handshake is not None and not self._in_handshake.is_closing():
             # A request may follow the handshake at once, and its protocol cannot pause before `connection_made`.
-            self._shaking.pause_reading()
+            self._in_handshake.pause_reading()
             asyncio.get_running_loop().call_soon(self._resume_handshake)
 
     def _pass_on(self, data: memoryview) -> None:

@@ -223,8 +223,6 @@ class Connection(RequestHandler):
         super().connection_made(transport)
 
     def connection_lost(self, exc: BaseException | None) -> None:
-        if not hasattr(self, "outflow"):  # its TLS handshake has failed
-            return
         self.inflow.leave_entrance()
         self._outflows.discard(self.outflow)
         self.outflow.lose()

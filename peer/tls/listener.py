@@ -151,7 +151,7 @@ class TlsListener:
         budget, context = self._budget, self._certificates.context
         timeouts: dict[str, Any] = {"ssl_handshake_timeout": HANDSHAKE_S, "ssl_shutdown_timeout": CLOSING_S}
         if budget is not None and budget.connections + self.half_open > FEW_CONNECTIONS:
-            await ShortReads(budget.read_buffer).accept_tls(sock, factory(), context, **timeouts)
+            await ShortReads(budget.read_buffer).accept_tls(sock, factory, context, **timeouts)
         else:
             await asyncio.get_running_loop().connect_accepted_socket(factory, sock, ssl=context, **timeouts)
 
