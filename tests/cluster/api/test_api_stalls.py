@@ -15,6 +15,7 @@ from pathlib import Path
 from time import monotonic
 from types import SimpleNamespace
 from typing import Any, NamedTuple
+from unittest.mock import Mock
 
 import pytest
 import uvloop
@@ -28,7 +29,7 @@ from peer.errors import AtollError, Corrupt, Unavailable
 from peer.http import sending
 from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits
-from peer.http.outflow import WAKING_BYTES
+from peer.http.outflow import WAKING_BYTES, Outflow
 from peer.http.protocol import inflow_of
 from peer.objects.heads import CHUNKS, Found, Head
 from peer.objects.upload import GATHER_BYTES
@@ -544,6 +545,26 @@ def test_stalled_reader_is_cut(clock: Clock) -> None:
         writer.close()
 
     serve(store, act)
+
+
+def test_the_readers_who_stall_longest_are_cut_when_too_many_answers_wait(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("peer.http.bodies.MAX_QUEUED_BYTES", 250)
+    context = context_of(Mock(), Store(), HttpLimits(idle_body_s=60.0))
+
+    def cut(*readers: tuple[float, int]) -> list[bool]:
+        """Each reader has stalled for a multiple of `pressed_body_s`, and has so many bytes queued."""
+        outflows = [Mock(Outflow, queued_bytes=size, is_delivered=False) for _, size in readers]
+        for outflow, (stalled, _) in zip(outflows, readers, strict=True):
+            outflow.stalled_s.return_value = stalled * context.limits.pressed_body_s
+        context.transfers.outflows = outflows
+        context.transfers.cut_idle()
+        return [outflow.abort.called for outflow in outflows]
+
+    assert cut((2, 100), (3, 150)) == [False, False]
+    assert cut((0.5, 200), (0.9, 200)) == [False, False]
+    assert cut((4, 100), (2, 100), (5, 0), (3, 100), (0.5, 100)) == [True, False, False, True, False]
 
 
 def test_a_reader_of_events_that_stalls_is_dropped(clock: Clock) -> None:
