@@ -9,9 +9,12 @@ import hashlib
 import json
 import os
 import random
+import socket
 import ssl
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -19,6 +22,7 @@ import boto3
 import pytest
 from PIL import Image
 
+from peer.base.client_budget import FEW_CONNECTIONS
 from tests.support.console.media import heic, video
 from tests.support.console.photos import saved
 from tests.support.ports import free_base
@@ -35,6 +39,16 @@ SIZES = (0, 1, 24 * KIB, 24 * KIB + 1, 30_000, 128 * KIB, 256 * KIB + 1, 4 * MIB
 PICTURES = ("jpeg", "png", "gif", "webp", "avif", "bmp", "tiff")
 READS = 30
 """More than a peer has buffers."""
+
+
+@contextmanager
+def crowd(port: int, trust: ssl.SSLContext) -> Iterator[None]:
+    """Hold so many connections that the peer reads further ones through `ShortReads`."""
+    with ExitStack() as stack:
+        for _ in range(FEW_CONNECTIONS):
+            plain = stack.enter_context(socket.create_connection(("127.0.0.1", port), timeout=300))
+            stack.enter_context(trust.wrap_socket(plain, server_hostname="127.0.0.1"))
+        yield
 
 
 def test_this_python_has_every_name_that_the_source_takes_from_the_system() -> None:
@@ -78,16 +92,17 @@ def test_a_local_cluster_stores_every_size_and_outlives_a_peer(tmp_path: Path) -
             "s3", "us-east-1", endpoint_url=f"https://127.0.0.1:{port}", verify=str(data / "peer-1" / "ca.pem"),
             aws_access_key_id=key["access_key"], aws_secret_access_key=key["secret_key"],
         )  # fmt: skip
+        trust = ssl.create_default_context(cafile=data / "peer-1" / "ca.pem")
         for size in SIZES:
             sent = random.randbytes(size)
             (tmp_path / "sent").write_bytes(sent)
-            s3.upload_file(str(tmp_path / "sent"), "tour", f"s3/{size}")
+            with crowd(port, trust):
+                s3.upload_file(str(tmp_path / "sent"), "tour", f"s3/{size}")
             for _ in range(READS if size == 128 * KIB else 1):
                 assert s3.get_object(Bucket="tour", Key=f"s3/{size}")["Body"].read() == sent
         shown = {f"a.{kind}": saved(Image.new("RGB", (640, 480)), kind) for kind in PICTURES}
         shown |= {"a.heic": heic(), "a.mov": video()}
         link = atoll("share", "tour").split()[0].decode()
-        trust = ssl.create_default_context(cafile=data / "peer-1" / "ca.pem")
         for name, content in (shown | {"a.md": "# A\n[ä](http://bücher.example) &amp; <b>".encode()}).items():
             s3.put_object(Bucket="tour", Key=name, Body=content)  # a confined worker can import nothing more
             with urlopen(f"{link}/{name}?preview=large", context=trust, timeout=300) as answer:
