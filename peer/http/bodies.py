@@ -198,7 +198,7 @@ class Body(Transfer):
         content = self._request.content
         if content.is_eof() or not self.collects_bytes or self._place_user is not None:
             return False
-        return content.total_bytes > FREE_BYTES
+        return content.total_raw_bytes > FREE_BYTES
 
     async def make_room(self) -> None:
         """Wait for a place, which lasts until the upload gets a buffer or the handler returns. Raises Unavailable."""

@@ -45,6 +45,8 @@ MAX_HEAD_BYTES = 128 * 1024
 """The limit for the request line and headers together. aiohttp limits each line, but buffers all of them."""
 LARGE_REQUEST_BYTES = 32 * 1024
 """About what a connection retains after any large request."""
+MAX_UNREAD_BYTES = 128 * 1024
+"""How much of a body may wait for its handler. With four times this, a hundred uploads took 130 MiB more and were no faster."""
 TOO_LARGE = 431, "RequestHeaderFieldsTooLarge"
 _END_WITHOUT_TRAILER = b"\n0\r\n\r\n"
 _OFFER = re.compile(rb"\r\nUpgrade: (?:h2c|TLS/1\.2)(?=\r\n)")
@@ -139,7 +141,9 @@ class HttpServer(web.Server):
         }
 
     def __call__(self) -> RequestHandler:
-        return Connection(self, loop=self._loop, **self._options)
+        unread_bytes = min(MAX_UNREAD_BYTES, self.budget.read_bytes)  # BUDGET-1
+        # aiohttp stops reading a body at twice `read_bufsize`.
+        return Connection(self, loop=self._loop, read_bufsize=unread_bytes // 2, **self._options)
 
     def _request(
         self, message: Any, content: StreamReader, connection: RequestHandler, writer: Any, task: Any
@@ -299,18 +303,16 @@ class Connection(RequestHandler):
             self._enter()
 
     def _enter(self) -> None:
-        self.keep_alive(
-            self._keepalive
-        )  # stops the timer for idle connections, as the wait is not the client's fault
+        # This stops the timer for idle connections, as the wait is not the client's fault.
+        self.keep_alive(self._keepalive)
         self.inflow.enter()
 
     def _limit_input(self) -> None:
-        """Stop reading if the connection holds all that it may (BUDGET-1). aiohttp resumes when the body is read."""
-        inflow, body = self.inflow, self._newest_body
-        if FREE_BYTES < self._head_bytes <= MAX_HEAD_BYTES and inflow.entry is None:
+        """Stop reading if the request needs a place that it does not have (BUDGET-1)."""
+        if FREE_BYTES < self._head_bytes <= MAX_HEAD_BYTES and self.inflow.entry is None:
             self._enter()
-        elif inflow.is_waiting or (body and not body.is_eof() and body._size > self._budget.read_bytes):
-            inflow.pause()
+        elif self.inflow.is_waiting:  # aiohttp has resumed reading meanwhile
+            self.inflow.pause()
 
     def _detect_missing_trailer(self, data: bytes) -> None:
         """Record whether the current body ended without a trailer, because aiohttp does not report trailers."""

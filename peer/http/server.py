@@ -46,9 +46,6 @@ log = logging.getLogger(__name__)
 
 REQUEST_ID = istr("x-request-id")
 SWEEP_S = 0.25  # how often to look for stalled clients
-READ_BUFFER_BYTES = 64 * 1024
-"""aiohttp stops reading a body when twice this many bytes wait. The socket is read 256 KiB at a time in any case: with four
-times this size a hundred uploads took 130 MiB more memory and were no faster."""
 CLOSE_WAIT_S = 0.3
 """How long a stopping server waits for clients to close their connections (`HttpServer.wait_for_close`). A client that sends
 requests at shorter intervals than this learns in time that the connection ends."""
@@ -107,7 +104,6 @@ class Server(ABC, Generic[ContextT]):
             self._refuse,
             self.context.budget,
             access_log=None,
-            read_bufsize=READ_BUFFER_BYTES,
             keepalive_timeout=limits.idle_connection_s,
         )
         self.context.transfers.outflows = self._server.outflows
