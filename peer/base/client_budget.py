@@ -6,7 +6,7 @@ wait. Anything more needs a place. Without one the request waits unread, and use
 `entrance`     places for reading a large head, and in a crowd for beginning any large request
 `bodies`       places for bodies that are collected in memory, by their announced size (`peer.http.inflow`)
 `work`         places for building a page of a listing, and for fetching a chunk of a download
-`read_bytes`   how much a connection reads at once, and may have unread (`short_reads`)
+`read_bytes`   how much a connection reads at once (`short_reads`), and how much of a body a new one may have unread
 `may_keep`     whether a connection may stay open after a large head or answer
 
 Chunks have pools of their own (`buffers`), and `peer.http.bodies` limits the answers that clients have yet to read.
@@ -28,16 +28,19 @@ from peer.base.turns import Turns
 
 FREE_BYTES = 8 * 1024
 ENTRANCE_PLACES, ENTRANCE_RESERVE = 96, 16
+"""Each reserve is for users who have no place yet (TURN-2)."""
 BODIES_BYTES, BODIES_RESERVE_BYTES = 16 << 20, 4 << 20
 """A body takes about twice its size once it is parsed."""
 WORK_PLACES, WORK_RESERVE = 64, 8
 """More than the buffers for clients, so that downloads still notice a shortage of those (SEND-2)."""
 FEW_CONNECTIONS = 16
-"""So many connections read as much at once as the event loop likes, which is faster."""
+"""Up to this number, connections do without `short_reads`, which is faster."""
 CROWD_CONNECTIONS = 512
 """Above this, even the first TLS record of each large request would take too much memory."""
 MIN_READ_BYTES, ALL_READ_BYTES = 4096, 4 << 20
+"""Connections divide ALL_READ_BYTES among them, but each reads at least MIN_READ_BYTES at once."""
 KEPT_BYTES = 32 << 20
+"""What idle connections may retain together (`may_keep`)."""
 
 T = TypeVar("T")
 
@@ -61,7 +64,7 @@ class ClientBudget:
         return self._buffer[: self.read_bytes]
 
     def may_keep(self, size_bytes: int) -> bool:
-        """An idle connection retains its last request and answer, and TLS the memory of its largest write."""
+        """Whether a connection may stay open after a head or a write of this size, whose memory it would retain."""
         return self.connections <= FEW_CONNECTIONS or size_bytes * self.connections <= KEPT_BYTES
 
     async def work(self, user: Hashable, do: Callable[[], Awaitable[T]]) -> T:

@@ -16,7 +16,7 @@ PRESSED_TICKS, MAX_TICKS = 12, 240
 
 
 class Inflow:
-    """The connection is not read while it waits for a place."""
+    """Takes and holds the places of one connection, which is not read while it waits for one."""
 
     def __init__(self, transport: asyncio.Transport, budget: ClientBudget) -> None:
         self._transport = transport
@@ -24,7 +24,7 @@ class Inflow:
         self.bodies = budget.bodies
         self.is_waiting = False
         self.entry: asyncio.Task[None] | None = None
-        """Awaits and then holds a place at the entrance."""
+        """The task that waits for a place at the entrance, and holds it until it is cancelled."""
         self._has_head = False
         self._end_body: Callable[[], None] | None = None
 
@@ -39,6 +39,7 @@ class Inflow:
         self.entry = asyncio.create_task(self._hold_entrance(), name="large request")
 
     def end_head(self, *, has_body: bool) -> None:
+        """A request without a body needs its place no longer. Neither does one whose head came before its turn."""
         self._has_head = True
         if self.is_waiting or not has_body:
             self.leave_entrance()

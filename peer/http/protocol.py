@@ -46,7 +46,8 @@ MAX_HEAD_BYTES = 128 * 1024
 LARGE_REQUEST_BYTES = 32 * 1024
 """About what a connection retains after any large request."""
 MAX_UNREAD_BYTES = 128 * 1024
-"""How much of a body may wait for its handler. With four times this, a hundred uploads took 130 MiB more and were no faster."""
+"""How much of a body may wait for its handler. With four times this, a hundred uploads took 130 MiB more memory
+and were no faster."""
 TOO_LARGE = 431, "RequestHeaderFieldsTooLarge"
 _END_WITHOUT_TRAILER = b"\n0\r\n\r\n"
 _OFFER = re.compile(rb"\r\nUpgrade: (?:h2c|TLS/1\.2)(?=\r\n)")
