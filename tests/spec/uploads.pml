@@ -5,7 +5,7 @@
    - An upload makes one object at most.
    - A completion succeeds only with the object of the parts that it named.
    - After an abort has succeeded there is no object. After any answer to an abort, none is made any more.
-   - A part is not accepted if the object was made before it was sent.
+   - A part is not accepted if the object was made before the part was stored.
    - A try that `settle` calls unmade has made no object, and never will.
 
    Faults: every request may stop, or stall for any time, between two steps. Clocks decide nothing here, so a try may count
@@ -43,7 +43,8 @@ mtype:rule = {
     COMPLETE_4_ROW,     /* ...and a head without a row has no age. */
     COMPLETE_5_JOIN,    /* A request joins only a try with the same parts. */
     COMPLETE_5_ANSWER,  /* It answers only with an object of these parts. */
-    UPLOAD_2_PART,      /* A part settles a try before it is stored. */
+    UPLOAD_2_PART,      /* A part settles a try before it is stored... */
+    UPLOAD_2_AFTER,     /* ...and one that it finds afterwards. */
     UPLOAD_2_ABORT      /* So does an abort before it removes the upload. */
 };
 mtype:goal = { BOTH_SUCCEED, NEW_BYTES_AFTER_REOPENING, UNMADE_DESPITE_PURGE, ABORT_CANCELS };
@@ -198,7 +199,7 @@ stop:
     atomic { forget_row(); named = 0; read_at = 0; runs = 0; is_exclusive = false }
 }
 
-/* Multipart._check_open, then the part's row. */
+/* Multipart._check_open, then _commit_part. */
 proctype Part() {
     Row seen;
     mtype:answer outcome;
@@ -207,7 +208,10 @@ proctype Part() {
     atomic { is_late = made_of; read_row() }
     WHEN(seen.state == COMPLETING && ON(UPLOAD_2_PART), settle(); atomic { read_row() });
     seen.state == OPEN || seen.state == COMPLETING && !ON(UPLOAD_2_PART);
-    atomic { assert(!is_late); part = NEW }
+    atomic { assert(!is_late); part = NEW; is_late = made_of; forget_row() }
+    atomic { read_row() }
+    WHEN(seen.state == COMPLETING && ON(UPLOAD_2_AFTER), settle(); atomic { read_row() });
+    atomic { assert(seen.state == GONE || !is_late); is_late = false; forget_row() }
 }
 
 proctype Abort() {

@@ -233,6 +233,8 @@ class Completion:
                     if made := await self._find_object(wanted):
                         return made
                 raise
+        if made := await self._find_object(wanted):
+            return made
         raise try_again("other requests keep interrupting the completion of this upload; send it alone")
 
     async def _try(self, snapshot: _Snapshot, wanted: Sequence[RequestedPart] | None) -> Head:

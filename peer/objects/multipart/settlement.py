@@ -11,11 +11,13 @@ so for STALE_S. Settling is safe at any time, so clocks do not decide what is st
 
 from __future__ import annotations
 
+import contextlib
 from enum import Enum, auto
 from typing import Final
 
 from blake3 import blake3
 
+from peer.errors import AtollError
 from peer.objects.multipart.parts import OPEN, UploadRecord, UploadRows
 from peer.replication.ballot import NONE, counter_of
 from peer.replication.env import Env
@@ -61,7 +63,8 @@ async def settle(rows: UploadRows, record: UploadRecord) -> Outcome:
     while (now := await rows.read()) is not None and now.is_same_try(record):
         await rows.swap(now, now._replace(state=OPEN) if outcome is Outcome.UNMADE else None)
     if now is None:
-        await rows.drop_parts()
+        with contextlib.suppress(AtollError):  # upkeep removes what is left
+            await rows.drop_parts()
     return outcome
 
 

@@ -8,7 +8,8 @@
 UPLOAD-1  A part's row is written first, then the upload's row is read again. If the upload is gone, the part is
     removed. So a part outlives its upload only if a peer dies in between. `tidy` removes such parts.
 UPLOAD-2  Only an open upload accepts a part or an abort. A try to complete it is settled first (`settlement`): at once by
-    an abort, and by a part or by upkeep when it is stale.
+    an abort, and by a part or by upkeep when it is stale. A part that finds a try only after its row is written settles it
+    at once, since the object may have been made without that part.
 """
 
 from __future__ import annotations
@@ -73,6 +74,8 @@ log = logging.getLogger(__name__)
 
 MAX_DROPPING = 16
 """How many ended uploads have their parts removed at the same time. The parts of others are left to upkeep."""
+MAX_ABORT_STEPS = 32
+"""How often an abort reads the upload's row. Each try of a concurrent completion costs it up to two readings."""
 
 T = TypeVar("T")
 
@@ -273,21 +276,16 @@ class Multipart:
         self, rows: UploadRows, found: UploadRecord | None, customer: CustomerKey | None
     ) -> tuple[Bucket, bytes]:
         """Raise unless the upload accepts parts. Return its bucket and payer."""
-        record = await self._settled(rows, found)
+        record = found or await rows.read()
+        if record is not None and record.state == COMPLETING and is_stale(record, self._env):
+            await settle(rows, record)
+            record = await rows.read()
         if record is None:
             raise no_such_upload()
         if record.state == COMPLETING:
             raise _being_completed()
         check(envelope_in(record.more), customer)
         return rows.known, record.payer
-
-    async def _settled(self, rows: UploadRows, found: UploadRecord | None = None) -> UploadRecord | None:
-        """Return the upload's row, after settling a stale try (UPLOAD-2)."""
-        record = found or await rows.read()
-        if record is None or record.state == OPEN or not is_stale(record, self._env):
-            return record
-        await settle(rows, record)
-        return await rows.read()
 
     async def _commit_part(
         self, stored_for: Bucket, key: bytes, upload: bytes, number: int, record: PartRecord
@@ -300,7 +298,11 @@ class Multipart:
             await rows.put_part(number, record)
 
         async def remove_if_orphaned(rows: UploadRows) -> None:
-            if await self._settled(rows) is None:
+            row = await rows.read()
+            if row is not None and row.state == COMPLETING:  # UPLOAD-2
+                await settle(rows, row)
+                row = await rows.read()
+            if row is None:
                 await rows.put_part(number, None)
                 raise no_such_upload()
 
@@ -440,20 +442,23 @@ class Multipart:
         self._drop_parts(rows)
 
     async def abort(self, bucket: str, key: bytes, upload: str, *, expired: bool = False) -> None:
-        """Remove an upload, and its parts in the background. Whatever the answer, no object is made afterwards.
+        """Remove an upload, and its parts in the background. After that, or after NotFound, no object is made.
 
-        An upload that has only `expired` is not taken from a completion in progress: Conflict is raised.
+        Raises Conflict if new completions keep coming, or if the upload has only `expired` and one is in progress.
         """
 
         async def remove(rows: UploadRows) -> None:
-            while (record := await rows.read()) is not None:
+            for _ in range(MAX_ABORT_STEPS):
+                record = await rows.read()
+                if record is None:
+                    raise no_such_upload()
                 if record.state == COMPLETING:
                     if expired and not is_stale(record, self._env):
                         raise _being_completed()
                     await settle(rows, record)
                 elif await rows.swap(record, None):
                     return self._drop_parts(rows)
-            raise no_such_upload()
+            raise _being_completed()
 
         await self._in_upload(bucket, key, upload_in(upload), remove)
 

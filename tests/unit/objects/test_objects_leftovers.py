@@ -11,6 +11,7 @@ import pytest
 from peer.errors import AtollError, Invalid, NotFound
 from peer.objects.heads import ENABLED, Head
 from peer.objects.layout import named_in, names_in_head, names_in_manifest
+from peer.objects.multipart.completion import Claim
 from peer.objects.multipart.parts import PartRecord, UploadRows, upload_in
 from peer.objects.references import NAMING
 from peer.objects.store import Objects
@@ -157,24 +158,31 @@ def test_concurrent_completions_leave_only_the_references_of_the_winner() -> Non
 
 
 @pytest.mark.parametrize("gone", [False, True], ids=["its old bytes are there", "its old bytes are gone"])
-def test_replacing_a_part_during_completion_never_leaves_an_object_without_chunks(gone: bool) -> None:
-    """Goal: a part is replaced after the completion has read its row. Either the object has the old bytes or, if these are
-    gone, the completion is refused. There is never an object without its chunks."""
+def test_replacing_a_part_during_completion_never_leaves_an_object_without_chunks(
+    gone: bool, monkeypatch
+) -> None:
+    """Goal: a part is replaced after the completion has read its row, and before it claims the upload. Either the object
+    has the old bytes or, if these are gone, the completion is refused. There is never an object without its chunks."""
 
     async def scenario(it: Tidy) -> None:
         first = await it.put(1, CONTENT[:CHUNK])
-        refer = it.a.chunks.refer_all
+        refer, take, replaced = it.a.chunks.refer_all, Claim._take, asyncio.Event()
+
+        async def take_late(*args: Any) -> None:
+            await replaced.wait()
+            await take(*args)
 
         async def late(names: list[bytes], attempt: bytes, back: bytes) -> None:
             it.a.chunks.refer_all = refer  # type: ignore[method-assign]
-            it.b.multipart._check_open = _taking  # type: ignore[method-assign]
             await it.put(1, b"newer", it.b)
+            replaced.set()
             if gone:
                 chunk = names[0]
                 await until(lambda: not any(one.store.holds(chunk) for one in it.peers), 60)
             await refer(names, attempt, back)
 
         it.a.chunks.refer_all = late  # type: ignore[method-assign]
+        monkeypatch.setattr(Claim, "_take", take_late)
         request = it.complete(first)
         if gone:
             assert isinstance(await error_of(request), Invalid)
@@ -186,11 +194,6 @@ def test_replacing_a_part_during_completion_never_leaves_an_object_without_chunk
             await it.leaves(head)
 
     simulate(scenario)
-
-
-async def _taking(rows: UploadRows, found: object, customer: object) -> Any:
-    """Let a part through as if it had begun before the completion."""
-    return rows.known, b""
 
 
 def test_a_completion_and_a_deletion_of_its_bucket_never_both_succeed() -> None:

@@ -8,7 +8,7 @@ import itertools
 from collections.abc import Awaitable, Callable, Coroutine
 from hashlib import md5
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -708,6 +708,58 @@ def test_an_upload_whose_abort_was_interrupted_can_be_completed() -> None:
         assert await it.read() == CONTENT
         with pytest.raises(Cancelled):
             await make()
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("is_made", [False, True])
+def test_a_part_that_a_completion_overtakes_is_accepted_only_if_no_object_was_made(
+    is_made: bool, monkeypatch
+) -> None:
+    """Goal (UPLOAD-2): the upload is open when the part begins. Its row is written after a completing peer has died."""
+
+    async def scenario(it: Uploading) -> None:
+        await it.put(1, CONTENT)
+        write = UploadRows.put_part
+
+        async def overtaken(*args: Any) -> None:
+            monkeypatch.undo()
+            make = await _claims_and_dies(it)
+            if is_made:
+                await make()
+            await write(*args)
+
+        monkeypatch.setattr(UploadRows, "put_part", overtaken)
+        if is_made:
+            assert (await error_of(it.put(1, b"other", it.b))).code == "NoSuchUpload"
+        else:
+            await it.put(1, b"other", it.b)
+        await it.complete(by=it.c)
+        assert await it.read() == (CONTENT if is_made else b"other")
+
+    simulate(scenario)
+
+
+def test_an_abort_gives_up_if_the_upload_keeps_changing(monkeypatch) -> None:
+    async def scenario(it: Uploading) -> None:
+        monkeypatch.setattr(UploadRows, "swap", AsyncMock(return_value=False))
+        assert isinstance(await error_of(it.b.multipart.abort(BUCKET, KEY, it.upload)), Conflict)
+
+    simulate(scenario)
+
+
+def test_a_completion_finds_the_object_that_its_last_try_has_made(monkeypatch) -> None:
+    async def scenario(it: Uploading) -> None:
+        part = await it.put(1, CONTENT)
+        commit = Completion._commit
+
+        async def forgotten(*args: Any) -> None:
+            await commit(*args)
+            raise Forgotten("the history is too short")
+
+        monkeypatch.setattr("peer.objects.multipart.completion.MAX_TRIES", 1)
+        monkeypatch.setattr(Completion, "_commit", forgotten)
+        assert await it.complete(part) == (await it.b.find(BUCKET, KEY)).head
 
     simulate(scenario)
 
