@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from axe_playwright_python.base import AXE_SCRIPT, AxeResults
-from playwright.sync_api import Browser, Page, Route, expect, sync_playwright
+from playwright.sync_api import Browser, Page, Route, WebError, expect, sync_playwright
 
 from tests import ROOT
 
@@ -26,26 +26,41 @@ PLAIN_CHOOSER = "delete window.showOpenFilePicker"
 FRUGAL = ("--disable-gpu", "--disable-software-rasterizer", "--js-flags=--no-turbofan --no-maglev")
 """Pages live too briefly for V8's optimising compilers to pay."""
 os.environ.setdefault("NODE_COMPILE_CACHE", str(Path(__file__).with_name("__pycache__")))  # for Playwright
+_uncaught: list[str] = []
+
+
+def _note(error: WebError) -> None:
+    _uncaught.append(f"{error.page.url if error.page else ''}: {error.error.stack or error.error.message}")
+
+
+def assert_nothing_uncaught() -> None:
+    """Fail if a script on any page of any browser has raised an error since the last call."""
+    errors = _uncaught.copy()
+    _uncaught.clear()
+    assert not errors, "uncaught errors:\n" + "\n".join(errors)
 
 
 @contextmanager
 def browsers(*more: str) -> Iterator[Browser]:
-    """Yield a browser that is closed with the block, or skip the test. `more`: further options of Chromium."""
+    """Yield a browser that is closed with the block, or skip the test. Fail if a script on any of its pages
+    raises an error. `more`: further options of Chromium."""
     if not CHROMIUM:
         pytest.skip("chromium is not installed; `make test-deps` installs it")
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=[*FRUGAL, *more])
+        browser.on("context", lambda context: context.on("weberror", _note))
         try:
             yield browser
         finally:
             browser.close()
+            assert_nothing_uncaught()  # also after a failure, which such an error often explains
 
 
 @contextmanager
 def page_of(
     browser: Browser, url: str, width: int = 1440, *, dark: bool = False, locale: str = "en-GB"
 ) -> Iterator[Page]:
-    """Yield a page with its own cookies. Fail if a script on it raises an error, or its security policy blocks anything."""
+    """Yield a page with its own cookies. Fail if its security policy blocks anything."""
     context = browser.new_context(
         viewport={"width": width, "height": 900},
         color_scheme="dark" if dark else "light",
@@ -56,7 +71,6 @@ def page_of(
     page = context.new_page()
     page.set_default_timeout(PATIENCE_S * 1000)
     wrong: list[str] = []
-    page.on("pageerror", lambda error: wrong.append(str(error)))
     page.on(
         "console", lambda message: "Content Security Policy" in message.text and wrong.append(message.text)
     )
