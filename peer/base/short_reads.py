@@ -54,6 +54,7 @@ class ShortReads(asyncio.BufferedProtocol):
         try:
             if plain.is_closing():
                 raise ConnectionResetError("closed during the handshake")
+            plain.set_write_buffer_limits(high=0)  # or it would hide 64 KiB for each slow reader below TLS
             self._in_handshake = plain
             loop.call_soon(self._insert_below_tls, plain)
             secure: Any = await loop.start_tls(

@@ -66,7 +66,7 @@ class Transfers:
         While requests wait for buffers, also abort uploads that hold a buffer and stall for `pressed_body_s`. That timeout
         drops to a fifth once the shortage has lasted `pressed_body_s`, so that many stalled clients are cleared quickly.
         While requests wait for places, abort the bodies that hold one and stall for `pressed_body_s` (BUDGET-3).
-        Above MAX_QUEUED_BYTES, abort the readers that have stalled longest, provided that is over `pressed_body_s`.
+        Above MAX_QUEUED_BYTES, abort the readers that have stalled longest, provided that they have stopped reading.
         """
         limits = self.limits
         starved_s = self._objects.uploads.starved_s if self.active else None
@@ -79,16 +79,16 @@ class Transfers:
                 self._cut(client, f"no byte of the body came for {limits.idle_body_s:g} s")
             elif isinstance(client, Outflow):
                 queued_bytes += (own_bytes := client.queued_bytes)
-                if own_bytes and queued_bytes > MAX_QUEUED_BYTES and waited_s > limits.pressed_body_s:
-                    self._cut(client)
+                if own_bytes and queued_bytes > MAX_QUEUED_BYTES:
+                    self.cut_if_stalled(client)
             elif client.wastes_place(limits.pressed_body_s):
                 self._cut(client, "the body came too slowly while other requests waited for its memory")
             elif starved_s is not None and client.has_buffer and client.stalls(pressed_s):
                 self._cut(client, "the body came too slowly while other requests waited for its buffer")
 
     def cut_if_stalled(self, outflow: Outflow) -> bool:
-        """Abort a download whose memory another request needs, if it has stalled for `pressed_body_s`."""
-        if stalls := outflow.stalled_s(time.monotonic()) > self.limits.pressed_body_s:
+        """Abort a download whose memory another request needs, if it has stopped reading (`Outflow.stalls`)."""
+        if stalls := outflow.stalls(time.monotonic(), self.limits.pressed_body_s):
             self._cut(outflow)
         return stalls
 

@@ -18,10 +18,13 @@ from peer.base.tcpinfo import tcp_info
 WAKING_BYTES = 4096
 """Copied to the transport when the socket is full. A transport only reports writability while it has bytes to send."""
 TLS_HIDDEN_BYTES = 64 * 1024
-"""What the transport below TLS buffers before it pauses. It holds one more write, too, and reports neither."""
+"""The most that the transport below TLS buffers before it pauses. It holds one more write, too, and reports neither."""
 UNSENT_BYTES, PROVEN_BYTES = 256 * 1024, 2 * 1024 * 1024
 """The kernel queues only UNSENT_BYTES for a client until it has accepted PROVEN_BYTES. Otherwise a client that never reads
 would cost 4 MiB of disk reads, and as much of the memory that all sockets share."""
+MIN_CLIENT_READ_BYTES, MAX_CLIENT_STEP_BYTES = 64 * 1024, 256 * 1024
+"""What a client must read in each `limit_s` of `stalls`, and the most that it may read without acknowledging anything.
+Without that maximum, a client that has once accepted much could hold memory for long."""
 READ_GRACE_S = 0.1
 """Time for a client to read what has arrived. Some systems discard it at a reset."""
 INVALID_TLS_RECORD = b"\x17\x03\x03\x00\x20" + bytes(32)
@@ -121,6 +124,14 @@ class Outflow:
         if self._progress is None or self._progress[0] != acknowledged:
             self._progress = acknowledged, now_s
         return now_s - self._progress[1]
+
+    def stalls(self, now_s: float, limit_s: float) -> bool:
+        """Whether the client has stopped reading, judged after one to four times `limit_s` without progress. Its system
+        acknowledges nothing while it empties its receive buffer, so it gets time to read what it has accepted."""
+        if (stalled_s := self.stalled_s(now_s)) <= limit_s or self._progress is None:
+            return False
+        acknowledged, _ = self._progress
+        return stalled_s > limit_s * min(acknowledged, MAX_CLIENT_STEP_BYTES) / MIN_CLIENT_READ_BYTES
 
     @property
     def queued_bytes(self) -> int:

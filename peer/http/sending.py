@@ -35,7 +35,7 @@ SMALL_BYTES = 256 * 1024
 HOLD_S, STALL_S = 0.05, 2.0
 MIN_ROUND_BYTES, FULL_ROUND_BYTES = 64 * 1024, 512 * 1024
 COPIES_BYTES = 16 * 1024 * 1024
-MIN_TLS_BYTES, MAX_TLS_BYTES, ALL_TLS_BYTES = 32 * 1024, 256 * 1024, 2 * 1024 * 1024
+MIN_TLS_BYTES, MAX_TLS_BYTES, ALL_TLS_BYTES = 8 * 1024, 256 * 1024, 2 * 1024 * 1024
 """The size of a TLS write is a share of ALL_TLS_BYTES, because a connection retains the memory of its largest write."""
 HEADERS_304 = ("ETag", "Last-Modified", "Cache-Control", "Expires")
 """The headers that let a client update its cached copy (RFC 9110, section 15.4.5)."""

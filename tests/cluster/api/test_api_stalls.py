@@ -558,6 +558,7 @@ def test_the_readers_who_stall_longest_are_cut_when_too_many_answers_wait(
         outflows = [Mock(Outflow, queued_bytes=size, is_delivered=False) for _, size in readers]
         for outflow, (stalled, _) in zip(outflows, readers, strict=True):
             outflow.stalled_s.return_value = stalled * context.limits.pressed_body_s
+            outflow.stalls.return_value = stalled > 1
         context.transfers.outflows = outflows
         context.transfers.cut_idle()
         return [outflow.abort.called for outflow in outflows]

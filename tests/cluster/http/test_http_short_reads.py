@@ -74,3 +74,30 @@ def test_input_behind_a_handshake_stays_in_the_socket_until_the_protocol_reads(
             protocol.transport.abort()
 
     run(scenario())
+
+
+def test_what_the_socket_does_not_take_is_not_hidden_below_tls(
+    run: Callable[[Any], None], tmp_path: Path
+) -> None:
+    authority = new_authority()
+    context = Certificates(Files(*put_pair(tmp_path, authority.issue("127.0.0.1")))).context
+    trust, protocol = ssl.create_default_context(cadata=authority.pem.decode()), Paused()
+    reads = ShortReads(lambda: memoryview(bytearray(READ_BYTES)))
+
+    async def scenario() -> None:
+        server, client = socket.socketpair()
+        server.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 8192)  # the kernel doubles it
+        client.setblocking(False)
+        with client:
+            async with asyncio.timeout(DEADLINE_S):
+                await asyncio.gather(
+                    send_with_handshake(client, trust), reads.accept_tls(server, lambda: protocol, context)
+                )
+            for _ in range(12):
+                protocol.transport.write(bytes(4096))
+                await asyncio.sleep(0)
+            queued_bytes = protocol.transport.get_write_buffer_size()
+            protocol.transport.abort()
+            assert queued_bytes > 0
+
+    run(scenario())

@@ -65,6 +65,7 @@ LOADS = {
     "listings, API": Load("api", 2000, "GET /v1/buckets/crowd/objects?prefix=listed/", status=200),
     "listings, S3": Load("s3", 2000, "GET /crowd?list-type=2&prefix=listed%2F", status=200),
     "listings, WebDAV": Load("api", 2000, "PROPFIND /dav/crowd/listed/", status=207),
+    "downloads, S3": Load("s3", 2000, "GET /crowd/large", status=200),
     "unfinished heads, web UI": Load("api", 2000, "GET /", padding_bytes=120_000),
     "unfinished heads, S3": Load("s3", 2000, "GET /crowd", padding_bytes=120_000),
     "idle connections": Load("api", 2000),
@@ -80,6 +81,7 @@ def world(tmp_path: Path) -> Iterator[ClusterWorld]:
         root = Account(world.place(0).s3_url, *world.credentials, tls=world.trust())
         assert root.send("PUT", "crowd").status == 200
         store_through([root], "crowd", (f"listed/{number}" for number in range(200)), 100)
+        assert root.send("PUT", "crowd/large", body=content(3, 1024 * KIB)).status == 200
         yield world
     resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 

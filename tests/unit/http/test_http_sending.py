@@ -8,6 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from peer.base.tcpinfo import TcpInfo
+from peer.http.bodies import MAX_QUEUED_BYTES, Transfers
+from peer.http.limits import HttpLimits
 from peer.http.outflow import Outflow
 from peer.http.sending import COPIES_BYTES, FULL_ROUND_BYTES, MIN_ROUND_BYTES, copy_bytes, next_round_bytes
 
@@ -47,3 +50,28 @@ def test_a_transport_that_keeps_what_it_is_given_never_sees_a_reused_buffer(extr
     assert Outflow(transport).offer(memoryview(buffer), tls_bytes=4) == 4
     buffer[:] = b"your"
     assert b"".join(kept) == b"mine"
+
+
+@pytest.mark.parametrize("for_zip", [False, True], ids=["crowd", "zip"])
+@pytest.mark.parametrize(
+    ("accepted_kib", "silent_s", "is_cut"),
+    [(4, 4, False), (4, 6, True), (128, 9, False), (128, 11, True), (10**6, 19, False), (10**6, 21, True)],
+)
+def test_a_client_has_time_to_read_what_it_has_accepted_before_others_get_its_memory(
+    monkeypatch: pytest.MonkeyPatch, for_zip: bool, accepted_kib: int, silent_s: int, is_cut: bool
+) -> None:
+    """At 15 KiB/s, a client needs 9 s to empty a receive buffer of 128 KiB. Its system acknowledges nothing meanwhile."""
+    monkeypatch.setattr("peer.http.outflow.tcp_info", lambda _: TcpInfo(acknowledged=accepted_kib * 1024))
+    monkeypatch.setattr("peer.http.bodies.time", Mock(monotonic=lambda: silent_s))
+    transport = Mock(
+        get_extra_info={}.get, is_closing=lambda: False, get_write_buffer_size=lambda: MAX_QUEUED_BYTES + 1
+    )
+    outflow, transfers = Outflow(transport), Transfers(Mock(), Mock(idle_bodies=0), HttpLimits())
+    transfers.outflows = [outflow]
+    outflow.pause()
+    outflow.stalled_s(0)
+    if for_zip:
+        transfers.cut_if_stalled(outflow)
+    else:
+        transfers.cut_idle()
+    assert transport.abort.called == is_cut
