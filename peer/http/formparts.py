@@ -32,6 +32,7 @@ class Form:
             part = await self._reader.next()
         except RuntimeError as error:  # a long `_charset_`
             raise ValueError(str(error)) from error
+        self._lines = 0  # aiohttp also reads the line break after the content
         self._body.end_wait()
         return part
 

@@ -164,12 +164,12 @@ NESTED = "--form\r\nContent-Type: multipart/mixed; boundary=form\r\n\r\n"
 
 
 @pytest.mark.parametrize(
-    "start", ["\r\n" * 1000, NESTED * 1000, FIELD.format("_charset_", "a" * 100)], ids=len
+    "start", ["\r\n" * 198, NESTED * 1000, FIELD.format("_charset_", "a" * 100)], ids=len
 )
 def test_a_form_with_too_much_before_a_field_is_refused(dav, start):
     kind = "multipart/form-data; boundary=form"
     dav.s3.ask("PUT", "/own?acl", {"x-amz-acl": "public-read-write"})
-    for before, is_refused in (("\r\n" * 10, False), (start, True)):
+    for before, is_refused in (("\r\n" * 197, False), (start, True)):  # with the field's own: 200 lines
         body = (before + FIELD.format("key", "a") + FIELD.format("file", "text") + "--form--\r\n").encode()
         assert dav.s3.ask("POST", "/own", {"content-type": kind}, body).status == (400 if is_refused else 204)
         answer = dav.ask("POST", "/v1/buckets/box/upload", body, content_type=kind)
