@@ -1,7 +1,7 @@
 """The format levels: what each allows, and what a peer needs for it. Every package may import this table.
 
-The epoch carries the ring's level, which `atoll ring upgrade` raises once every member reads the next one. Nothing may be
-stored or sent that needs a higher level than the epoch's. A level that brought unrelated features has a name for each.
+The epoch carries the ring's level, which the ring raises by itself (`peer.replication.agreement.raising`). Every level
+is read, and only FLOOR and READS are written. Nothing may be stored that needs a higher level than the epoch's.
 """
 
 from __future__ import annotations
@@ -95,6 +95,8 @@ SHARE_IDS_LEVEL = _level(17, since="0.36.0", database=19, wire=19)
 """Ids that tie links and shares to their files (`fields.SHARE_ID`). Earlier software passes them on to copies, and drops
 them at an overwrite."""
 
+FLOOR: Final = 16
+"""The level of the release before this one, which is the oldest that may run beside it."""
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""
 

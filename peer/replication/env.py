@@ -88,6 +88,9 @@ class Network(Protocol):
     def wire_level(self, member_id: str) -> int:
         """The wire level of another member; 0 if it is not known now."""
 
+    def readable_level(self, member_id: str) -> int:
+        """The highest format level that another member has announced in gossip, even if it is dead; 0 if unknown."""
+
     def runs_at_least(self, member_id: str, release: tuple[int, int]) -> bool:
         """Whether a member is known to run this version or a later one. It may just have been downgraded."""
 

@@ -57,6 +57,7 @@ _WHAT = {
     b"damage/found": "when damage was last found",
     b"garbage/walk": "how far garbage was looked for",
     b"upkeep/walk": "how far its buckets were looked after",
+    b"probation": "how long all members have run this version",
     b"growth": "the used space of the last days",
     b"alerts": "what the operator was last told",
     b"access/widened": "which policies to point out after an upgrade",

@@ -31,6 +31,7 @@ from peer.replication.agreement.epochs import Epochs
 from peer.replication.agreement.identity import ASK_S, MEMBERS_KEPT, Amnesia, Identity
 from peer.replication.agreement.progress import CLEAN, Progress
 from peer.replication.agreement.proposals import Proposals, RingRefused
+from peer.replication.agreement.raising import Raising
 from peer.replication.agreement.sizes import copy_size
 from peer.replication.copying.reconcile import Copies
 from peer.replication.copying.registersync import RegisterDataset
@@ -143,6 +144,7 @@ class Replica:
             env, rows, me, self.send, self._holds_rows, self._epoch_installed, listeners.level
         )
         self.proposals = Proposals(env, me, boot, self.epochs, self.send, self._holds_rows)
+        self.raising = Raising(self, net)
         self.progress = Progress(rows)
         self.tickets = TicketQueues(env, self.is_far, self.knows_tickets)
         self.registers = Registers(env, me, boot, self, self.send, listeners.missed)
@@ -197,6 +199,8 @@ class Replica:
     async def begin(self) -> None:
         """Record this start durably. Call it before any message is sent. Raises AtollError if the commit fails."""
         await self.identity.begin()
+        if self.raising.is_pending:
+            await self.raising.store()
 
     async def confirm(self) -> None:
         """Return once this peer may vote, and start its regular reports to the voters (`Identity.report`). Waits
@@ -204,6 +208,8 @@ class Replica:
         assert self.epochs.current is not None, "found or join first"
         await self.identity.confirm(lambda: self.epoch)
         self.env.spawn_loop(partial(self.identity.report, lambda: list(self.epoch.voters())), "boot reports")
+        if self.raising.is_pending:
+            self.env.spawn_loop(self.raising.run, "format level")
 
     def serve(self, kind: Kind[M, R], handler: Handler[M, R], *, votes: bool = True) -> None:
         """Set the `handler` for messages of this kind. With `votes`, it gets only messages with the tag of this peer's
@@ -266,6 +272,10 @@ class Replica:
         """Whether this peer is a member of the ring that it knows; in a joint epoch, an old or a new one. If not, it
         coordinates no changes."""
         return self.me in self._zones
+
+    @property
+    def is_below_floor(self) -> bool:
+        return self.epoch.format_level < self.raising.floor
 
     @property
     def is_leaving(self) -> bool:

@@ -669,6 +669,14 @@ class RoundTrips(TypedDict):
     message: str
 
 
+class PendingLevel(TypedDict):
+    level: FormatLevel
+    waits_for: list[str]
+    """The members that are not known to run a version which reads the level."""
+    left_s: float
+    """How much longer the members must run before the ring raises its level, once it waits for none of them."""
+
+
 class ClusterFacts(Health):
     cluster_id: Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
     time: Time
@@ -682,6 +690,8 @@ class ClusterFacts(Health):
     chunk_bytes: Count
     format_level: FormatLevel
     upgrade_to: UpgradeTo
+    pending_level: NotRequired[PendingLevel]
+    """Present while the ring has yet to raise its format level."""
     nodes: list[Node]
     machines: NotRequired[Machines]
     """Present if peers run under `atoll serve`, or if there are several zones and one has several peers."""

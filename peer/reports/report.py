@@ -304,6 +304,13 @@ class SpaceReport(TypedDict):
     """Present if it is much."""
 
 
+class ProbationReport(TypedDict):
+    left_s: float
+    """How much longer it must run before it agrees to the newest format level."""
+    blockers: list[str]
+    """The members that it does not know to read that level."""
+
+
 class Report(TypedDict, total=False):
     """Any field may be missing: older versions send fewer, and {} stands for a member that has not answered."""
 
@@ -349,6 +356,8 @@ class Report(TypedDict, total=False):
     """Only in the answer to a check of links: whether its process has begun to stop."""
     resigning: bool | None
     """Whether it will end by itself; None unless it has found its disk read-only or hanging."""
+    probation: ProbationReport
+    """Present while the ring's format level is below the newest that it reads."""
     dev: bool
     """Whether `atoll dev` runs it."""
     arriving: dict[str, str]

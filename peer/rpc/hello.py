@@ -121,7 +121,7 @@ def dial(key: bytes, mine: Hello, kind: str, wanted: str, where: str) -> Steps:
     if type(fields) is not list or len(fields) != 7 or fields[0] is not True:
         raise ProtocolError(f"the peer at {where} sent a malformed answer to the hello")
     theirs = _parse(fields[1:])
-    if refused := refusal_of(mine, theirs, wanted):
+    if refused := refusal_of(mine, theirs, wanted) or _too_old(kind, mine, theirs, "it"):
         raise Refused(f"we refuse the peer at {where}: {refused}", code=refused.code)
     return Session(kind, mine, theirs, True, send, receive, where, key)
 
@@ -156,7 +156,11 @@ def answer(
     if kind not in KINDS or type(wanted) is not str:
         raise ProtocolError(f"{where} asked for a connection of an unknown kind")
     mine = hello()
-    refused = refusal_of(theirs, mine, wanted) or refuse(kind, theirs)
+    refused = (
+        refusal_of(theirs, mine, wanted)
+        or _too_old(kind, mine, theirs, "the peer that connects")
+        or refuse(kind, theirs)
+    )
     if refused:
         yield _framed(send.seal(_pack((False, frames.describe(refused)))))
         raise refused
@@ -199,18 +203,18 @@ def refusal_of(dialler: Hello, listener: Hello, wanted: str) -> Refused | None:
         )
     if wanted and wanted != listener.member_id:
         return Refused(f"this is peer {listener.member_id or '(new)'}, not {wanted}", code="WrongMember")
-    if dialler.wire_level < listener.least_level:
-        return outdated("the peer that connects")
-    if listener.wire_level < dialler.least_level:
-        return outdated("it")
     return None
+
+
+def _too_old(kind: str, mine: Hello, theirs: Hello, who: str) -> Refused | None:
+    """Gossip is exempt, so that peers of any two versions see each other alive, and neither evicts the other."""
+    return outdated(who) if kind != "gossip" and theirs.wire_level < mine.least_level else None
 
 
 def outdated(who: str) -> Refused:
     """The error for a peer whose wire level is below `Hello.least_level`. `who` is the subject of its text."""
     return Refused(
-        f"{who} runs an old version of Atoll, which cannot read what this cluster stores since `atoll ring upgrade`; start"
-        " it with the version that the other peers run",
+        f"{who} runs an old version of Atoll, which cannot work with this one; upgrade it",
         code=OUTDATED,
     )
 

@@ -54,6 +54,11 @@ class Network:
     def wire_level(self, member_id: str) -> int:
         return self._peers.wire_level(member_id)
 
+    def readable_level(self, member_id: str) -> int:
+        members = self._running.membership
+        view = members.get(member_id) if members is not None else None
+        return view.format_level if view is not None else 0
+
     def runs_at_least(self, member_id: str, release: tuple[int, int]) -> bool:
         members = self._running.membership
         view = members.get(member_id) if members is not None else None
@@ -92,10 +97,10 @@ class Network:
         names no cluster and no member id."""
         epochs = self._replica.epochs
         epoch = epochs.current
+        least_level = levels.needs(max(epochs.level, levels.FLOOR)).wire
         if epoch is None:
-            return Hello("", "", 0, WIRE_LEVEL, 0)
+            return Hello("", "", 0, WIRE_LEVEL, 0, least_level=least_level)
         boot, power = self._replica.identity.boot, epoch.partition_power
-        least_level = levels.needs(epochs.level).wire
         return Hello(epoch.cluster_id, self._replica.me, boot, WIRE_LEVEL, power, epochs.mark, least_level)
 
     def address_of(self, member_id: str) -> tuple[str, int] | None:

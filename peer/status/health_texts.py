@@ -498,9 +498,22 @@ OLD_VERSION = _code(
 
 def old_version(peer: str, version: str) -> Reason:
     return OLD_VERSION(
-        f"{peer} runs version {version}, which cannot read what this cluster stores since `atoll ring upgrade`;"
-        " start it with the version of the others",
+        f"{peer} runs version {version}, which is too old for this cluster; start it with the version of the others",
         node=peer,
+    )
+
+
+WRITES_WAIT = _code(
+    "writes_wait",
+    "Start all peers, so that the change of the ring can end, or cancel it with `atoll ring abort`.",
+    _serious(161, "Writes wait for a change of the ring"),
+)
+
+
+def writes_wait() -> Reason:
+    return WRITES_WAIT(
+        "writes fail until the change of the ring has ended, because this version needs a newer storage format, and the"
+        " ring cannot take that on meanwhile"
     )
 
 

@@ -13,7 +13,7 @@ from statistics import median_low
 from peer.base.addresses import address_text
 from peer.base.words import names
 from peer.membership.service import MemberView
-from peer.reports.records import Addresses
+from peer.reports.records import Addresses, PendingLevel
 from peer.reports.report import Report
 from peer.status.backups import BackupHealth, evaluate_backups
 from peer.status.local.vitals import IDLE
@@ -21,7 +21,7 @@ from peer.status.member_states import MemberStates
 from peer.status.tolerance import misplaced
 from peer.status.tolerance.reach import CUT_S, Place, Reach
 from ring.epoch import Epoch
-from ring.levels import READS
+from ring.levels import FLOOR, READS
 from ring.members import Member
 
 TLS = "tls"
@@ -155,10 +155,9 @@ class Snapshot(MemberStates):
 
     @cached_property
     def outdated(self) -> tuple[Member, ...]:
-        """Living members whose version cannot read the ring's format level. The others do not communicate with them."""
-        return tuple(
-            member for member in self.living if self.readable_level(member.id) < self.epoch.format_level
-        )
+        """Living members whose version is too old for the ring, or for this peer. The others only gossip with them."""
+        level = max(self.epoch.format_level, FLOOR)
+        return tuple(member for member in self.living if self.readable_level(member.id) < level)
 
     @cached_property
     def upgrade_to(self) -> int | None:
@@ -166,6 +165,15 @@ class Snapshot(MemberStates):
         no higher one, or while the ring is being changed."""
         level = min(READS, *(self.readable_level(member.id) for member in self.epoch.members))
         return level if level > self.epoch.format_level and not self._is_ring_changing else None
+
+    @cached_property
+    def pending_level(self) -> PendingLevel | None:
+        """When the ring will raise its level by itself, or who prevents that. None if it has the newest level."""
+        own = self.info(self.me).get("probation")
+        if own is None or self.epoch.format_level >= READS:
+            return None
+        left_s = max(self.info(member.id).get("probation", own)["left_s"] for member in self.answering)
+        return {"level": READS, "waits_for": self.display_names(own["blockers"]), "left_s": left_s}
 
     @property
     def _is_ring_changing(self) -> bool:

@@ -77,6 +77,8 @@ class Overview:
             "nodes": nodes,
             "add_machine": advice(peer_remedies.add_machine(snapshot))["remedy"],  # how to add one, in words
         }
+        if pending_level := snapshot.pending_level:
+            facts["pending_level"] = pending_level
         # While a member is dead, it may still have the data of the damaged objects.
         if facts["losses"]["objects"] and not snapshot.dead:
             facts["redundancy"]["message"] = (

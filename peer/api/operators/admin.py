@@ -124,7 +124,7 @@ async def set_code(call: Call, body: Later[WantedCode], *, plan: Plan = False) -
 
 @ring_route("POST /v1/cluster/ring/upgrade", id="upgradeRing")
 async def upgrade(call: Call, *, plan: Plan = False) -> RingChange:
-    """Raise the cluster's format level to the highest that the answering peer can read.
+    """Raise the cluster's format level to the highest that the answering peer can read, without waiting for a week.
 
     The request is refused (409 OldVersion) unless every member can read that level. Afterwards no peer can go back to an
     earlier version.

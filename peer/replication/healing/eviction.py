@@ -1,8 +1,9 @@
 """Removes members from the ring that have been dead for too long. `ring.eviction` decides which ones, and gives the
 reason if a dead member stays.
 
-REMOVE-1  Before a member is removed, this peer calls it once more. If it answers, it stays, whatever gossip says. It also
-    stays while another member of its zone is silent but not yet declared dead, because the whole machine may be dead.
+REMOVE-1  Before a member is removed, this peer calls it once more. If it answers, it stays, whatever gossip says and
+    whatever its version is. It also stays while another member of its zone is silent but not yet declared dead, because
+    the whole machine may be dead.
 REMOVE-2  A removal is decided for one epoch, and changes only that epoch. So of two removals proposed at once, one
     takes effect.
 REMOVE-3  A member's report of missing chunks (EVICT-8) counts for as long as the wait before a removal, because the member
@@ -249,7 +250,8 @@ class Eviction(Worker):
         neighbors = [m.id for m in epoch.members if m.zone in zones and m.id not in dead]
         poll = Poll(self.env, self._send, messages.EpochGet(0), [*due, *neighbors], CALL_S)
         await poll.run()
-        answered = {member for member, _ in poll.oks}
+        too_old = (member for member, error in poll.silent if error.code == "OldVersion")
+        answered = {*too_old, *(member for member, _ in poll.oks)}
         if alive := [member for member in due if member in answered]:
             for member in alive:
                 self._sightings.answered(member)

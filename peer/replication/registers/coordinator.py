@@ -56,7 +56,7 @@ from peer.replication.record import Array
 from peer.replication.registers.acceptor import FULL_FOR_S, needs_room
 from peer.replication.registers.gates import GateRefused
 from peer.replication.registers.refusals import Ring as Ring
-from peer.replication.registers.refusals import SomeFull, disks_full, error_of, wait_to_retry
+from peer.replication.registers.refusals import SomeFull, disks_full, error_of, wait_for_floor, wait_to_retry
 from peer.replication.registers.tickets import Ticket
 from peer.replication.registers.turns import Turn, busy_key
 from peer.replication.selection import DISK_ANSWER_S, SILENT_S
@@ -69,7 +69,6 @@ from peer.replication.value import (
     reaches_back_to,
     wrap,
 )
-from ring.levels import DIGEST_LEVEL
 
 BUDGET_S = 4.5
 """The time for a change or read, so that a client has its answer in 5 s. Waiting for the key (WAITING-1), for a congested
@@ -451,10 +450,12 @@ class _Change:
         )
         action = self.judge(current)
         if isinstance(action, Assign):
+            if self.shared.ring.is_below_floor:  # RAISE-1
+                await wait_for_floor(self.shared.env, self.shared.ring, self.until_s)
+                return None
             if not self.in_doubt and (refusal := await self._full_disk_error(action.payload, ballot)):
                 raise refusal  # nothing changed: no accept of this change is in doubt (REG-3)
-            with_digest = self.shared.ring.epoch.format_level >= DIGEST_LEVEL
-            value = wrap(action.payload, best.value, self.op_id, with_digest=with_digest)
+            value = wrap(action.payload, best.value, self.op_id, with_digest=True)
             if await self._accept(ballot, value, action.side, base=best.value):
                 return Current(ballot, action.payload, action.side, current.payload, done=True, value=value)
             return None

@@ -30,6 +30,10 @@ class Ring(Cluster, Protocol):
         """Whether this peer is a member of the epoch in force; in a joint epoch, an old or a new one."""
 
     @property
+    def is_below_floor(self) -> bool:
+        """Whether the ring's format level must be raised before a value is assigned (RAISE-1)."""
+
+    @property
     def spin_ups(self) -> SpinUps: ...
 
     def owners_of_row(self, row_key: bytes) -> Owners:
@@ -39,6 +43,18 @@ class Ring(Cluster, Protocol):
 
     async def lift_fence(self) -> None:
         """Try to have the next epoch decided, because fenced owners refuse rows until then. A failure is not raised."""
+
+
+async def wait_for_floor(env: Env, ring: Ring, until_s: float) -> None:
+    """Return once the ring has been raised to the floor. Raises Unavailable if that cannot be expected in time."""
+    while ring.is_below_floor:
+        if ring.epoch.kind == "joint":
+            raise Unavailable("writes wait until the change of the ring has ended; `atoll status` says why")
+        if env.awake.now() >= until_s:
+            raise Unavailable(
+                "writes wait until a majority of the peers has stored the new format; try again"
+            )
+        await env.sleep(PAUSE_S)
 
 
 async def wait_to_retry(env: Env, ring: Ring, tag: int, rounds: Sequence[Answers]) -> bool:

@@ -92,6 +92,7 @@ def about(sources: Sources) -> Report:
         "mirrors": running.mirrors,  # in a cluster of two disks: this one could continue alone
         "resigning": running.resigning,  # its disk has failed, and it will exit
         "dispensable": running.dispensable,  # its disk has failed, and the others can do without it
+        **replica.raising.report(),
         "dev": running.is_dev,
         "arriving": ARRIVALS.expected(),  # peers that wait to be admitted
         "journal": list(sources.journal.newest),

@@ -23,6 +23,7 @@ from peer.status.verdict.clocks import wrong_clocks
 from peer.status.verdict.losses import losses, may_lose_data, with_losses
 from peer.status.verdict.service import failing_requests
 from ring.eviction import duration_text
+from ring.levels import FLOOR
 from ring.members import Member
 
 Rule = Callable[[Assessment], Iterable[Reason]]
@@ -115,6 +116,8 @@ def _removal_outlook(cluster: Assessment, member: str) -> str | None:
 def _old_versions(cluster: Assessment) -> Iterator[Reason]:
     for member in cluster.snapshot.outdated:
         yield texts.old_version(member.name, cluster.snapshot.views[member.id].version)
+    if cluster.snapshot.epoch.format_level < FLOOR and cluster.snapshot.epoch.kind == "joint":
+        yield texts.writes_wait()
 
 
 def _no_quorum(cluster: Assessment) -> Iterator[Reason]:

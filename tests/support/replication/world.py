@@ -34,6 +34,7 @@ from ring.levels import READS
 from ring.members import Member
 from ring.placement import place
 from ring.table import Table
+from tools.lab.sim.cluster.releases import run_earlier_release, run_this_release
 from tools.lab.sim.machine.disk import SimDisk, SimRows
 from tools.lab.sim.machine.env import SimEnv
 from tools.lab.sim.machine.loop import VirtualLoop
@@ -109,6 +110,7 @@ class Peer:
         self.id = self.member.id
         self.disk = SimDisk()
         self.starts = 0
+        self.is_earlier = False  # whether its processes are of the release before this one
         self.open()
 
     def open(self, disk: SimDisk | None = None, attach: bool = True) -> None:
@@ -132,6 +134,10 @@ class Peer:
         )
         link = world.network.link(self.id, self.env)
         self.replica = Replica(self.env, link, self.rows, self.id, listeners)
+        if self.is_earlier:
+            run_earlier_release(self.replica, world.network)
+        elif world.probation_s is not None:
+            run_this_release(self.replica, world.network, world.probation_s)
         if attach:
             world.network.attach(self.id, self.env, partial(answer, self.replica))
 
@@ -241,12 +247,17 @@ class SimPeers:
         self.network = SimNetwork(self.loop, random.Random(1), self.story)
         self.network.rule = self._rule
         self.failures: list[str] = []
+        self.probation_s: float | None = None  # if set, peers that start announce their level
         self._meddlings: list[Meddling] = []
         self.peers = [Peer(self, index + 1) for index in range(peers)]
 
     async def found(self, *peers: Peer, level: int = READS) -> None:
-        """Start these peers, by default all, on an epoch of this format level with all of them as members."""
+        """Start these peers, by default all, on an epoch of this format level with all of them as members. Below
+        the newest level they run the earlier release, and so keep the level."""
         founders = peers or tuple(self.peers)
+        for peer in self.peers if level < READS else ():
+            peer.is_earlier = True
+            run_earlier_release(peer.replica, self.network)
         epoch = replace(ring_of(*(peer.member for peer in founders)), format_level=level)
         await asyncio.gather(*(peer.start(epoch) for peer in founders))
 

@@ -148,6 +148,11 @@ def test_an_outdated_peer_is_refused_by_either_side() -> None:
     assert dialler.error and dialler.error.code == "WrongMember"
 
 
+def test_an_outdated_peer_may_still_gossip() -> None:
+    new, old = replace(B, wire_level=3, least_level=3), replace(A, wire_level=2)
+    assert all(end.session for end in (*meet(old, new, kind="gossip"), *meet(new, old, kind="gossip")))
+
+
 def test_a_refusal_by_the_listeners_own_check_reaches_the_dialler() -> None:
     """Goal: a refusal by the listener's own check reaches the dialling end with its class and code."""
     dialler, _ = meet(refuse=lambda kind, hello: Refused(f"no {kind} for {hello.member_id}", code="Removed"))

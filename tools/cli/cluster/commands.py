@@ -12,7 +12,7 @@ from peer.errors import Unavailable
 from peer.status.node_status import free_bytes
 from tools.cli.cluster import ringchange
 from tools.cli.cluster.rotate_key import rotate_key
-from tools.cli.cluster.text import CHUNK_TITLES, chunk_cells, upgrade
+from tools.cli.cluster.text import CHUNK_TITLES, chunk_cells
 from tools.cli.cluster.text import epoch as epoch_text
 from tools.clikit.candidates import objects, peers
 from tools.clikit.common_options import connects, current, lists
@@ -118,8 +118,8 @@ def ring_show(partitions: bool) -> None:
         *([("code", answer["code"])] if "code" in answer else []),
         ("format level", str(answer.get("format_level", "?"))),
     ]
-    if possible := upgrade(answer):
-        lines.append(("upgrade", possible))
+    if level := answer.get("upgrade_to"):
+        lines.append(("upgrade", f"all peers read format level {level}"))
     if current().output != "table":
         emit_one(answer, epoch_text(answer.get("epoch")), lines)
         return

@@ -132,8 +132,7 @@ def set_code(code: tuple[str, ...], plan: bool) -> None:
 @click.command()
 @_plan_options
 def upgrade(plan: bool) -> None:
-    """Let the peers use a newer storage format. It is needed for features such as old versions, uploads in parts, tags,
-    accounts, encryption, object lock and erasure coding.
+    """Use the newest storage format now. Otherwise the ring does so by itself, a week after the last peer was upgraded.
 
     It is refused until all peers, even dead ones, are known to read the new format. After the upgrade, no peer can go
     back to the earlier version.

@@ -12,6 +12,7 @@ from peer.base.words import counted, rate_text, seconds_text, share_text, size_t
 from peer.client.model import parse_time
 from peer.status.node_status import DOWN_WORDS, fragments_to_show, free_bytes
 from peer.status.summary.facts import is_only_moving, repeats_tolerance
+from ring.eviction import duration_text
 from tools.clikit.output import time_text
 
 if TYPE_CHECKING:
@@ -142,10 +143,15 @@ def ring(cluster: Cluster) -> str:
     return epoch(cluster.get("epoch")) + (f", format level {level}" if level else "")
 
 
-def upgrade(state: Mapping[str, object]) -> str:
-    """A sentence if the ring's format level can be raised, otherwise "". `state` is the JSON of the cluster or the ring."""
-    level = state.get("upgrade_to")
-    return f"all peers read format level {level}: `atoll ring upgrade` lets them use it" if level else ""
+def upgrade(cluster: Cluster) -> str:
+    """When the ring will raise its format level, or who prevents that; "" if it has the newest level."""
+    pending = cluster.get("pending_level")
+    if pending is None:
+        return ""
+    if pending["waits_for"]:
+        return f"format level {pending['level']} waits for the upgrade of {', '.join(pending['waits_for'])}"
+    when = f"in {duration_text(pending['left_s'])}" if pending["left_s"] else "soon"
+    return f"format level {pending['level']} begins {when}, or with `atoll ring upgrade`; then no peer can go back"
 
 
 def summary(cluster: Cluster, *, for_people: bool = False) -> Iterator[str]:
@@ -206,7 +212,7 @@ def everything(cluster: Cluster) -> Iterator[str]:
     yield f"P{partitions(cluster)[1:]}."
     yield f"Epoch {ring(cluster)}, {cluster['replicas']} replicas."
     if possible := upgrade(cluster):
-        yield f"A{possible[1:]}."
+        yield f"F{possible[1:]}."
     yield "All of this is what {name} sees, version {version}.".format_map(cluster["peer"])
     for machine in cluster["machines"]["each"] if "machines" in cluster else ():
         tail = "" if machine["down"] else "; it may fail" if machine["may_fail"] else "; it must not fail now"

@@ -32,7 +32,7 @@ from ring.changes import joined
 from ring.epoch import Epoch
 from ring.levels import READS
 from ring.members import LEAVING
-from tools.lab.sim.cluster import spell
+from tools.lab.sim.cluster import releases, spell
 from tools.lab.sim.cluster.first_ring import REPLICAS, founding_epoch, member
 from tools.lab.sim.judges import linear
 from tools.lab.sim.machine.disk import SimRows
@@ -98,6 +98,8 @@ class SimPeer(ReplicaMachine):
 
     def _opened(self, env: SimEnv, rows: SimRows, replica: Replica) -> None:
         self.refused = ""
+        if self.cluster.level < READS:
+            releases.draw_release(replica, self.network, self.rng)
         if self.network.lines is not None:
             replica.preference.round_trip_s = partial(self.network.lines.round_trip_s, self.id)
         self.cluster.on_start(self)

@@ -376,7 +376,7 @@ class Nemesis(CodeFaults):
             self.note("damaged index", peer, f"a bit of {peer.disk.corrupt(self.rng, INDEX_TABLE)!r} flipped")
 
     async def ring_upgraded(self) -> None:
-        """Raise the format level of a ring that was founded with an earlier one, so that its peers build their indexes."""
+        """Raise the format level by hand, which races with the peers that do it by themselves."""
         newest = self.cluster.newest()
         if newest is not None and newest.format_level < READS:
             self.note("ring upgraded", None, f"to format level {READS}")

@@ -85,6 +85,7 @@ class SimNetwork:
         # (viewer, other): `viewer` cannot reach `other` and believes it dead (`belief`).
         self.given_up: set[tuple[str, str]] = set()
         self.earlier: set[str] = set()  # members that others take for peers of an earlier version
+        self.levels: dict[str, int] = {}  # the format level that each member has announced last
         # Directed schedules: (from, to, kind of request) -> None, or extra delay in seconds, or LOST.
         self.rule: Callable[[str, str, Any], float | None] | None = None
         self.answer_rule: Callable[[str, str, Any], float | None] | None = None  # the same for the answers
@@ -259,6 +260,9 @@ class SimLink:
 
     def wire_level(self, member_id: str) -> int:
         return 0 if member_id in self._network.earlier else WIRE_LEVEL
+
+    def readable_level(self, member_id: str) -> int:
+        return self._network.levels.get(member_id, 0)
 
     def runs_at_least(self, member_id: str, release: tuple[int, int]) -> bool:
         """A peer that stands for an earlier version does not rely on later ones either."""

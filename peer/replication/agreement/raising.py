@@ -1,0 +1,150 @@
+"""Raises the ring's format level without an operator.
+
+RAISE-1  A ring below the floor (`levels.FLOOR`) is raised to it at once, whichever members are dead. Until then no
+    coordinator assigns a value. Reads and healing go on.
+RAISE-2  The newest level shuts out the earlier release, so it waits until every living member has finished its
+    `Probation`. A member that has never announced the level blocks it, dead or alive.
+
+A joint epoch is never raised: new owners record their progress under its tag.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from peer.errors import AtollError
+from peer.replication.agreement.sizes import reports_of
+from peer.replication.env import Network
+from peer.reports.report import Report
+from ring.changes import upgraded
+from ring.epoch import Epoch
+from ring.levels import FLOOR, READS
+
+if TYPE_CHECKING:
+    from peer.replication.replica import Replica
+
+log = logging.getLogger(__name__)
+
+PROBATION_S = 7 * 24 * 3600.0
+RETRY_S = 1.0
+LOOKS, STORES = 7 * 24 * 60, 7 * 24
+"""How often a peer looks at the members during a probation, and how often it wakes its disk to store the count."""
+_NOTE = b"probation"
+
+
+@dataclass(frozen=True, slots=True)
+class Probation:
+    """For how long one peer has run while all members read the newest level. Within it, an operator can go back."""
+
+    ran_s: float = 0.0
+    readers: frozenset[str] = frozenset()
+    """The members whose last announcement was the newest level. Gossip forgets dead members, and this does not."""
+
+    def after(self, elapsed_s: float, announced: Mapping[str, int]) -> Probation:
+        """`announced` has each member's level according to gossip, 0 if it knows none. A member with an earlier level
+        resets the count. One that was never heard of only halts it, as it may be joining."""
+        readers = frozenset(
+            member
+            for member, level in announced.items()
+            if level >= READS or (not level and member in self.readers)
+        )
+        if any(0 < level < READS for level in announced.values()):
+            return Probation(0.0, readers)
+        were_all_readers = readers == self.readers == announced.keys()
+        return Probation(self.ran_s + elapsed_s if were_all_readers else self.ran_s, readers)
+
+
+class Raising:
+    """One peer's part in raising the level."""
+
+    def __init__(self, replica: Replica, network: Network) -> None:
+        self._replica, self._env, self._network = replica, replica.env, network
+        self.floor, self.probation_s = FLOOR, PROBATION_S
+        level, boot, ran_s, readers = replica.notes.load(_NOTE, (0, 0, 0.0, ()))
+        # Every start of this release stores the note, so a gap in the boots is a run of the earlier one.
+        is_unbroken = (level, boot + 1) == (READS, replica.identity.boot)
+        self._probation = Probation(ran_s, frozenset(readers)) if is_unbroken else Probation()
+        self._stored: object = None
+
+    @property
+    def is_pending(self) -> bool:
+        epoch = self._replica.epochs.current
+        return epoch is not None and epoch.format_level < READS
+
+    def blockers(self) -> list[str]:
+        """The members that are not known to read the newest level."""
+        announced = self._announced()
+        return sorted(announced.keys() - self._probation.after(0.0, announced).readers)
+
+    def report(self) -> Report:
+        """This peer's report on its probation, while the level is pending."""
+        if not self.is_pending:
+            return {}
+        return {"probation": {"left_s": self._left_s, "blockers": self.blockers()}}
+
+    async def store(self) -> None:
+        """Store the probation, rounded down to spare the disk. If that fails, the probation only takes longer."""
+        probation, step_s = self._probation, self.probation_s / STORES
+        note = (
+            READS,
+            self._replica.identity.boot,
+            probation.ran_s // step_s * step_s,
+            sorted(probation.readers),
+        )
+        if note != self._stored:
+            with suppress(AtollError):
+                await self._replica.notes.keep(_NOTE, note)
+                self._stored = note
+
+    async def run(self) -> None:
+        """Return once the ring has the newest level."""
+        while self._replica.epoch.format_level < self.floor:
+            if not await self._propose(self._replica.epoch, self.floor):
+                await self._env.sleep(RETRY_S * (0.5 + self._env.rng.random()))
+        looked_s = self._env.now()
+        while self.is_pending:
+            now_s, epoch = self._env.now(), self._replica.epoch
+            self._probation = self._probation.after(min(now_s - looked_s, self._left_s), self._announced())
+            looked_s = now_s
+            await self.store()
+            if not self._left_s and await self._have_all_finished(epoch):
+                await self._propose(epoch, READS)
+            await self._env.sleep(max(RETRY_S, self.probation_s / LOOKS))
+
+    @property
+    def _left_s(self) -> float:
+        return max(0.0, self.probation_s - self._probation.ran_s)
+
+    def _announced(self) -> dict[str, int]:
+        members = (member.id for member in self._replica.epoch.members)
+        return {
+            id_: READS if id_ == self._replica.me else self._network.readable_level(id_) for id_ in members
+        }
+
+    async def _have_all_finished(self, epoch: Epoch) -> bool:
+        """Another member may have gone back and forth while this peer was down, so all are asked (RAISE-2)."""
+        replica = self._replica
+        reports = await reports_of(self._env, replica.send, [member.id for member in epoch.members])
+        for member in epoch.members:
+            if member.id in reports or replica.may_be_alive(member.id):
+                probation = reports.get(member.id, {}).get("probation")
+                if probation is None or probation["left_s"]:
+                    return False
+        return not self.blockers()
+
+    async def _propose(self, epoch: Epoch, level: int) -> bool:
+        """Try to raise `epoch`, and no later one, whose members may be others. Return whether it has a successor now."""
+        if epoch.kind == "final" and self._replica.is_member:
+            with suppress(AtollError):
+                await self._replica.change_ring(partial(_raised, epoch, level))
+                log.info("the ring has format level %d", self._replica.epoch.format_level)
+        return self._replica.epoch.order != epoch.order
+
+
+def _raised(epoch: Epoch, level: int, base: Epoch) -> Epoch:
+    return upgraded(base, level) if base.order == epoch.order else base
