@@ -18,80 +18,43 @@ class Needs(NamedTuple):
     """The first version of Atoll that reads the level."""
 
 
-NEEDS: Final[dict[int, Needs]] = {}
+NEEDS: Final = {
+    1: Needs(database=3, wire=0, since="0.2.0"),
+    2: Needs(database=4, wire=3, since="0.4.0"),
+    3: Needs(database=5, wire=4, since="0.5.0"),
+    4: Needs(database=6, wire=5, since="0.9.0"),
+    5: Needs(database=7, wire=6, since="0.10.0"),
+    6: Needs(database=8, wire=7, since="0.12.0"),
+    7: Needs(database=9, wire=8, since="0.14.0"),
+    8: Needs(database=10, wire=9, since="0.15.0"),
+    9: Needs(database=11, wire=10, since="0.16.0"),
+    10: Needs(database=12, wire=11, since="0.17.0"),
+    11: Needs(database=13, wire=12, since="0.18.0"),
+    12: Needs(database=14, wire=14, since="0.19.0"),
+    13: Needs(database=15, wire=15, since="0.20.0"),
+    14: Needs(database=16, wire=16, since="0.21.0"),
+    15: Needs(database=17, wire=17, since="0.24.0"),
+    16: Needs(database=18, wire=18, since="0.35.0"),
+    17: Needs(database=19, wire=19, since="0.36.0"),
+}
+"""docs/internals/formats.md says what each level has brought."""
 
-CONFIRM_WIRE: Final = 13
-"""The wire level from which peers can write chunks now and confirm them later, at any format level."""
-RANGE_WIRE: Final = 17
-"""The wire level from which peers answer READ_RANGE."""
-
-
-def _level(level: int, *, since: str, database: int, wire: int) -> int:
-    assert level == len(NEEDS) + 1
-    NEEDS[level] = Needs(database, wire, since)
-    return level
-
-
-FIRST_LEVEL = _level(1, since="0.2.0", database=3, wire=0)
-"""Heads of format 1, tables up to OBJECT."""
-
-VERSIONS_LEVEL = _level(2, since="0.4.0", database=4, wire=3)
-"""Heads of format 2 (old versions, tags, checksums), uploads in parts, settings of buckets, the message ADD_REFS, and
-listings that pass tombstones (`Scan.walk`)."""
-PARTS_LEVEL = SETTINGS_LEVEL = ADD_REFS_LEVEL = WALK_LEVEL = VERSIONS_LEVEL
-
-ACCOUNTS_LEVEL = _level(3, since="0.5.0", database=5, wire=4)
-"""Accounts, tenants, quotas, encrypted and locked objects, rights of buckets, notifications, restores. Earlier software
-knows only the root key, stores plain text, removes locked objects, sends no events, and collects a restore's chunks."""
-ENCRYPTION_LEVEL = LOCKS_LEVEL = RIGHTS_LEVEL = EVENTS_LEVEL = RESTORE_LEVEL = ACCOUNTS_LEVEL
-
-MACHINES_LEVEL = GIVEN_LEVEL = _level(4, since="0.9.0", database=6, wire=5)
-"""Epochs with `wanted_replicas`, voters that outlast a machine (VOTE-1, VOTE-2), access keys that are given, notes of what
-`serve --apply` has applied. Earlier software refuses such keys, and does not keep them revoked."""
-
-CODES_LEVEL = _level(5, since="0.10.0", database=7, wire=6)
-"""An erasure code, and fragments. Earlier software mistakes their records for free space."""
-
-IDENTITY_LEVEL = _level(6, since="0.12.0", database=8, wire=7)
-"""Policies of users, groups and keys, temporary keys, providers, another root key or none. Earlier software ignores them."""
-
-SEEKS_LEVEL = _level(7, since="0.14.0", database=9, wire=8)
-"""Records with block checksums, and messages for ranges and for the key index, all of which save disk seeks. Earlier
-software treats such records as lost, and does not maintain the index."""
-
-CLUSTER_KEY_LEVEL = LAPSE_LEVEL = VOCABULARY_LEVEL = _level(8, since="0.15.0", database=10, wire=9)
-"""Another cluster key (`Epoch.key_record`), sign-ins that lapse, more names in policies. Earlier software does not read such
-an epoch, opens no secret that a former key has sealed, and lets lapsed keys in."""
-
-SHARES_LEVEL = _level(9, since="0.16.0", database=11, wire=10)
-"""Shares with people, and links that receive files. Earlier software mistakes them for links that show files."""
-
-CONTENT_LEVEL = _level(10, since="0.17.0", database=12, wire=11)
-"""SSE-C, compressed chunks, websites, storage classes. Earlier software serves ciphertext as the object, and mistakes
-compressed chunks for garbage."""
-
-SERIALS_LEVEL = _level(11, since="0.18.0", database=13, wire=12)
-"""A serial for every claim of a backup. Earlier software claims without one, and writes to a backup that is held."""
-
-TLS_VERSION_LEVEL = _level(12, since="0.19.0", database=14, wire=14)
-"""s3:TlsVersion in bucket policies. Earlier software cannot read such a policy, and fails the requests to its bucket."""
-
-MOVES_LEVEL = DAV_LOCKS_LEVEL = _level(13, since="0.20.0", database=15, wire=15)
-"""Moves that the cluster finishes, and WebDAV locks. Earlier software neither takes moves over nor says which writes
-preceded them, and removes no expired locks."""
-
-CLOSED_LEVEL = _level(14, since="0.21.0", database=16, wire=16)
-"""Buckets that are closed while they are restored. Earlier software serves them half filled."""
-
-TAGS_LEVEL = XXH3_LEVEL = TOMBSTONES_LEVEL = _level(15, since="0.24.0", database=17, wire=17)
-"""Chunks that are encrypted in blocks, each with a tag, and fragments whose sums are XXH3. Earlier software treats both
-as damaged. It also refuses a listing that asks for packed tombstones."""
-
-DIGEST_LEVEL = _level(16, since="0.35.0", database=18, wire=18)
-"""A digest in the history of a register (`peer.replication.value`). Earlier software mistakes it for an operation id, and
-then cannot tell the outcome of writes."""
-
-SHARE_IDS_LEVEL = _level(17, since="0.36.0", database=19, wire=19)
+# Below the floor, only code that runs before the ring is raised needs a level: epochs, reads and healing.
+MACHINES_LEVEL: Final = 4
+"""Epochs with `wanted_replicas`, and voters that outlast a machine (VOTE-1, VOTE-2)."""
+CODES_LEVEL: Final = 5
+"""An erasure code, and fragments."""
+SEEKS_LEVEL: Final = 7
+"""Records with block checksums, and the key index."""
+CLUSTER_KEY_LEVEL: Final = 8
+"""Another cluster key (`Epoch.key_record`)."""
+SHARES_LEVEL: Final = 9
+"""Shares with people, and links that receive files. Backups mark them with this level."""
+SERIALS_LEVEL: Final = 11
+CLOSED_LEVEL: Final = 14
+XXH3_LEVEL: Final = 15
+"""Fragments whose sums are XXH3."""
+SHARE_IDS_LEVEL: Final = 17
 """Ids that tie links and shares to their files (`fields.SHARE_ID`). Earlier software passes them on to copies, and drops
 them at an overwrite."""
 

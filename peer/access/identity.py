@@ -38,9 +38,7 @@ from peer.access.policy import (
 from peer.access.vocabulary import (
     ACTION,
     DENIABLE,
-    KEY,
     LACKING,
-    LEVEL,
     VARIABLE,
     WORKS,
     is_other_service,
@@ -49,19 +47,13 @@ from peer.access.vocabulary import (
 )
 from peer.base.denials import undenied_versions
 from peer.errors import Invalid
-from peer.objects.levels import Leveled, need
 from peer.objects.names import check_bucket_name
 
 MAX_SESSION_BYTES: Final = 4096
 """The longest policy of a temporary key, which each of its requests carries."""
-OTHER_SERVICES: Final = frozenset(
-    ("admin", "glue", "iam", "kms", "s3-object-lambda", "s3express", "s3tables", "s3vectors", "sts")
-)
-"""The services besides S3 that a policy may name below LEVEL."""
 MAX_WARNINGS: Final = 3
 _BUCKETLESS_ACTIONS: Final = frozenset(("s3:listallmybuckets",))
 _WORKING, _DENIABLE = names(ACTION, WORKS), names(ACTION, DENIABLE)
-_BEFORE_LEVEL: Final = names(ACTION, later=False)
 _IN_BUCKET: Final = re.compile(r"arn:(?:aws[a-z-]*|\*):s3:::([^/].*)", re.DOTALL)
 _NO_BUCKET: Final = re.compile(
     r"arn:[^:]*:s3:[^:]*:[^:]+:(accesspoint|access-grants|async-request|job|storage-lens)\b"
@@ -103,36 +95,6 @@ def check_policy(text: str, *, session: bool = False, new: bool = True) -> None:
             raise malformed(f"this statement {lack}")
     if not session:
         account_denials(text, "name", strict=True)
-
-
-def need_level(epoch: Leveled, text: str, *, session: bool = False) -> None:
-    """Raise unless all peers enforce this valid identity or bucket policy alike (NAMES-2)."""
-    if epoch.format_level < LEVEL and any(_needs_level(raw, session) for raw in _raw_statements(text)):
-        need(epoch, LEVEL)
-
-
-def _needs_level(raw: dict[str, Any], session: bool) -> bool:
-    if not session and _denies_by_name(raw):
-        return True
-    actions = [
-        text for text in _values(raw, "Action") if text.lower().partition(":")[0] not in OTHER_SERVICES
-    ]
-    if not all(_matches_any(text, _BEFORE_LEVEL) for text in actions):
-        return True
-    if not actions and "Action" in raw:
-        return False
-    resources, conditions = _values(raw, "Resource"), list(written_conditions(raw.get("Condition") or {}))
-    texts = [*resources, *(text for _, _, values in conditions for text in values)]
-    rows = [row_of(VARIABLE, match[1]) for text in texts for match in _VARIABLE.finditer(text)]
-    rows += [row_of(KEY, key) for _, key, _ in conditions]
-    return (
-        any(row is None or row.later for row in rows)
-        or any(operator.startswith(("For", "Arn", "Binary")) for operator, _, _ in conditions)
-        or not all(
-            text == "*" or _IN_BUCKET.fullmatch(text) or _service_in(text) in OTHER_SERVICES
-            for text in resources
-        )
-    )
 
 
 def warning_about(text: str) -> str:

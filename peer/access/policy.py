@@ -25,7 +25,6 @@ from urllib.parse import quote, unquote_to_bytes
 from peer.access.vocabulary import ACTION, DENIABLE, KEY, LACKING, OF_BUCKET, OF_SENDER, WORKS, names, row_of
 from peer.base.documents import BadDocument, parse_json, read_each
 from peer.errors import Invalid
-from ring.levels import RIGHTS_LEVEL, TLS_VERSION_LEVEL
 
 ALLOW: Final = "Allow"
 DENY: Final = "Deny"
@@ -35,7 +34,6 @@ ARN: Final = "arn:aws:s3:::"
 VERSIONS: Final = ("2012-10-17", "2008-10-17")
 EVERYBODY: Final = "*"
 USERNAME: Final = "aws:username"
-TLS_VERSION: Final = "s3:tlsversion"
 LITERAL: Final = {ord("*"): "\ud800", ord("?"): "\ud801"}
 """For `str.translate`: how a Pattern spells a `*` or `?` that is no wildcard. No UTF-8 text has these surrogates."""
 _UNQUOTED: Final = {ord(spelling): re.escape(chr(sign)) for sign, spelling in LITERAL.items()}
@@ -395,8 +393,6 @@ class Policy:
         self.needs_tags = any(key.startswith(OBJECT_TAG) for key in self.keys)
         self.needs_headers = any(key.startswith(HEADER_KEYS) for key in self.keys)
         """Whether a condition is about a header of S3."""
-        self.level = TLS_VERSION_LEVEL if TLS_VERSION in self.keys else RIGHTS_LEVEL
-        """The format level that it needs, besides that of `identity.need_level` (NAMES-2)."""
 
     @staticmethod
     def parse(text: str, bucket: str, principals: Mapping[str, str]) -> Policy:

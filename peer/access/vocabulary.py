@@ -1,7 +1,6 @@
 """The names that policies of AWS and MinIO use, and how Atoll treats each.
 
 NAMES-1  A Deny is obeyed, or refused when it is set. An Allow of what Atoll lacks allows nothing.
-NAMES-2  A policy is stored only if all peers obey it alike. What earlier peers would refuse or ignore waits for LEVEL.
 NAMES-3  Earlier versions stored some Denies that NAMES-1 refuses. A file of `--apply` may repeat them, or its machine would
     not start after an upgrade. So only a text that differs from the stored one is checked as `new`.
 
@@ -14,9 +13,7 @@ import re
 from typing import Final, NamedTuple
 
 from peer.access.actions import NOT_IN_POLICIES, Action
-from ring.levels import VOCABULARY_LEVEL
 
-LEVEL: Final = VOCABULARY_LEVEL
 ACTION, KEY, VARIABLE = "action", "condition key", "variable"
 WORKS, OF_SENDER, DENIABLE, LACKING = "works", "of sender", "deniable", "lacking"
 """OF_SENDER works, except in a bucket's policy. DENIABLE needs no Allow, and obeys a Deny."""
@@ -38,24 +35,15 @@ class Row(NamedTuple):
     treatment: str
     prefix: str
     names: str
-    later: bool = False
-    """Whether they need LEVEL."""
 
 
-_LATER: Final = (Action.DeleteBucketCors, Action.PutBucketTitle)
 _S3_ACTIONS: Final = sorted(
-    {
-        one.policy_name(version)[3:]
-        for one in Action
-        if one not in (*NOT_IN_POLICIES, *_LATER)
-        for version in (None, "")
-    }
+    {one.policy_name(version)[3:] for one in Action if one not in NOT_IN_POLICIES for version in (None, "")}
 )
 TABLE: Final = (
     Row(ACTION, WORKS, "s3:", " ".join(_S3_ACTIONS)),
-    Row(ACTION, WORKS, "s3:", " ".join(one.name for one in _LATER), later=True),
-    Row(ACTION, DENIABLE, "", f"{ASSUME} {ASSUME_BY_TOKEN} {MAKE_KEY}", later=True),
-    Row(ACTION, DENIABLE, "", f"{LIST_KEYS} {REVOKE_KEY} {CHANGE_PASSWORD}", later=True),
+    Row(ACTION, DENIABLE, "", f"{ASSUME} {ASSUME_BY_TOKEN} {MAKE_KEY}"),
+    Row(ACTION, DENIABLE, "", f"{LIST_KEYS} {REVOKE_KEY} {CHANGE_PASSWORD}"),
     Row(ACTION, LACKING, "s3:", """
     CreateBucketMetadataTableConfiguration DeleteBucketMetadataTableConfiguration
     DeleteObjectAnnotation ForceDeleteBucket GetBucketAbac GetBucketMetadataTableConfiguration GetObjectAnnotation
@@ -91,21 +79,21 @@ TABLE: Final = (
     PutMultiRegionAccessPointPolicy PutObjectVersionAnnotation PutStorageLensConfiguration
     PutStorageLensConfigurationTagging ReplicateObjectAnnotation SubmitMultiRegionAccessPointRoutes
     UpdateAccessGrantsLocation UpdateJobPriority UpdateJobStatus UpdateStorageLensGroup
-    """, later=True),
+    """),
     Row(KEY, WORKS, "aws:", "SourceIp SecureTransport Referer UserAgent CurrentTime EpochTime"),
     Row(KEY, WORKS, "s3:", "prefix delimiter max-keys VersionId ExistingObjectTag/ RequestObjectTag/"),
     Row(KEY, WORKS, "s3:", """
     RequestObjectTagKeys authType signatureversion signatureAge object-lock-mode object-lock-legal-hold
     object-lock-retain-until-date object-lock-remaining-retention-days
-    """, later=True),
+    """),
     Row(KEY, WORKS, "s3:x-amz-", """
     acl content-sha256 copy-source metadata-directive storage-class server-side-encryption
     server-side-encryption-aws-kms-key-id server-side-encryption-customer-algorithm grant-read grant-write
     grant-read-acp grant-write-acp grant-full-control
     """),
-    Row(KEY, OF_BUCKET, "s3:", "TlsVersion", later=True),
+    Row(KEY, OF_BUCKET, "s3:", "TlsVersion"),
     Row(KEY, OF_SENDER, "", "aws:username"),
-    Row(KEY, OF_SENDER, "", "aws:userid sts:DurationSeconds", later=True),
+    Row(KEY, OF_SENDER, "", "aws:userid sts:DurationSeconds"),
     Row(KEY, LACKING, "aws:", """
     AssumedRoot CalledVia CalledViaAWSMCP CalledViaFirst CalledViaLast ChatbotSourceArn Ec2InstanceSourcePrivateIPv4
     Ec2InstanceSourceVpc FederatedProvider IsMcpServiceAction MultiFactorAuthAge MultiFactorAuthPresent
@@ -114,7 +102,7 @@ TABLE: Final = (
     ResourceOrgPaths ResourceTag/ SourceAccount SourceArn SourceIdentity SourceOrgID SourceOrgPaths SourceOwner
     SourceVpc SourceVpcArn SourceVpce TagKeys TokenIssueTime ViaAWSMCPService ViaAWSService VpcSourceIp VpceAccount
     VpceOrgID VpceOrgPaths groups
-    """, later=True),
+    """),
     Row(KEY, LACKING, "s3:", """
     AccessGrantScope AccessGrantsInstanceArn AccessGrantsLocationScope AccessPointNetworkOrigin AccessPointTag/
     BucketTag/ DataAccessPointAccount DataAccessPointArn ExistingJobOperation ExistingJobPriority
@@ -123,20 +111,18 @@ TABLE: Final = (
     isReplicationPauseRequest locationconstraint logType max-annotation-results object-lock-event-hold
     object-lock-event-hold-duration-days resourceArnBeingAuthorized x-amz-annotation-directive x-amz-bucket-namespace
     x-amz-object-annotation-directive x-amz-object-if-match x-amz-object-ownership x-amz-website-redirect-location
-    """, later=True),
+    """),
     Row(VARIABLE, OF_SENDER, "", "aws:username * ? $"),
-    Row(VARIABLE, OF_SENDER, "", "aws:userid jwt:preferred_username ldap:username", later=True),
+    Row(VARIABLE, OF_SENDER, "", "aws:userid jwt:preferred_username ldap:username"),
 )  # fmt: skip
 _ROWS: Final = {(row.kind, (row.prefix + name).lower()): row for row in TABLE for name in row.names.split()}
-_OTHER: Final = Row("", LACKING, "", "", later=True)
+_OTHER: Final = Row("", LACKING, "", "")
 
 
-def names(kind: str, treatment: str = "", *, later: bool | None = None) -> frozenset[str]:
-    """The names of a kind in lower case; if given, only those of rows with this treatment or this `later`."""
+def names(kind: str, treatment: str = "") -> frozenset[str]:
+    """The names of a kind in lower case; if given, only those of rows with this treatment."""
     return frozenset(
-        name
-        for (of, name), row in _ROWS.items()
-        if of == kind and treatment in ("", row.treatment) and later in (None, row.later)
+        name for (of, name), row in _ROWS.items() if of == kind and treatment in ("", row.treatment)
     )
 
 

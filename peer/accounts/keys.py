@@ -45,10 +45,8 @@ from peer.accounts.tables import Page, Tables, in_batches
 from peer.base.times import SECOND_US
 from peer.base.words import is_one_line
 from peer.errors import AtollError, Conflict, Denied, NotFound, Unavailable, invalid_argument
-from peer.objects.levels import need
 from peer.objects.names import check_bucket_name
 from peer.replication.replica import Replica
-from ring.levels import GIVEN_LEVEL, IDENTITY_LEVEL
 
 MAX_USER_KEYS: Final = 100
 MAX_ROWS: Final = 100_000
@@ -195,7 +193,6 @@ class AccessKeys:
         """
         check_given(given.id, given.secret)
         check_key(given.label or "", *(given.rights or (None, None)))
-        need(self._replica.epoch, IDENTITY_LEVEL if given.policies or given.policy else GIVEN_LEVEL)
         await self._check_id(given.id)
         number = GIVEN + given.id.encode()
         row, sealed = given.user + number, self._sealer.seal(given.secret.encode(), given.user + number)

@@ -8,7 +8,7 @@ GUEST-3  Each request for a whole object is a download. A request with a Range h
     began a download of the same version within RESUME_WINDOW_S: it continues that one. Otherwise it is a download, too.
 GUEST-4  For a link without a limit, downloads are only counted to inform its user. The count is written FLUSH_DELAY_S later,
     and leaves out requests with a Range header. A peer that dies loses its last counts.
-GUEST-7  From SEEKS_LEVEL on, the index `tables.makers` lists a user under a bucket before any link of that user points
+GUEST-7  The index `tables.makers` lists a user under a bucket before any link of that user points
     into it. One scan backfills older links, and then writes a sentinel row. The sentinel contains the ring's generation,
     because an override may have lost entries.
 
@@ -54,7 +54,6 @@ from peer.errors import AtollError, Conflict, Denied, NotFound, invalid_argument
 from peer.objects.callers import ID_BYTES
 from peer.objects.heads import Bucket
 from peer.replication.env import Env
-from ring.levels import SEEKS_LEVEL
 
 SECRET_BYTES: Final = 16
 UPLOAD_SECRET_BYTES: Final = 19
@@ -77,8 +76,6 @@ MAX_VERIFIED: Final = 10_000
 MAX_PER_BUCKET: Final = 20_000
 """Links into one bucket, of all users."""
 MAX_CREATORS: Final = 1_000_000
-SCAN_TTL_S: Final = 30.0
-"""Below SEEKS_LEVEL there is no index, so a peer scans all links and caches the result for this long."""
 
 
 class LinkTarget(NamedTuple):
@@ -115,9 +112,6 @@ class Links:
         """HMACs of verified passwords. A page takes many requests, and only the first needs the slow hash."""
         self._pending: dict[bytes, int] = {}
         """Downloads of links without a limit that are still to be added to their records (GUEST-4)."""
-        self._creators: dict[bytes, set[bytes]] = {}
-        """Bucket id -> the users who had links into it at the last scan."""
-        self._scanned_s = float("-inf")
         self._scanning = asyncio.Lock()
 
     # --- managing links
@@ -219,18 +213,10 @@ class Links:
 
     # --- following moves and deletions
 
-    async def into(self, bucket: Bucket, user: bytes, *, fresh: bool) -> list[Link]:
-        """All links that point into a bucket, or are moving to it. Below SEEKS_LEVEL and unless `fresh`, the links of
-        anybody but `user` may be missing for SCAN_TTL_S after that person's first link into the bucket."""
-        if self._is_indexed:
-            await self._backfill_index()
-            users = [entry.id for entry in await self._index.all(bucket.id, MAX_CREATORS)]
-        else:
-            wanted_s = self._env.now() - (0 if fresh else SCAN_TTL_S)
-            async with self._scanning:
-                if self._scanned_s <= wanted_s:
-                    await self._scan()
-            users = list({user, *self._creators.get(bucket.id, ())})
+    async def into(self, bucket: Bucket) -> list[Link]:
+        """All links that point into a bucket, or are moving to it."""
+        await self._backfill_index()
+        users = [entry.id for entry in await self._index.all(bucket.id, MAX_CREATORS)]
         matching: list[Link] = []
         for at in range(0, len(users), READ_CONCURRENCY):
             for links in await asyncio.gather(*map(self.of, users[at : at + READ_CONCURRENCY])):
@@ -242,21 +228,13 @@ class Links:
                 )  # fmt: skip
         return matching
 
-    @property
-    def _is_indexed(self) -> bool:
-        return self._index.epoch.format_level >= SEEKS_LEVEL
-
     @contextlib.asynccontextmanager
     async def indexing(self, link: Link) -> AsyncIterator[None]:
         """Maintain the indexes around a block that stores a link which may point into a new bucket (GUEST-7)."""
-        entries = [(bucket, link.user) for bucket in _buckets_of(link)]
-        was_indexed = self._is_indexed
-        await self._index_creators(entries)
+        await self._index_creators([(bucket, link.user) for bucket in _buckets_of(link)])
         await self._index_recipients(link)
         yield
         await self._index_recipients(link)  # the sweep removes an entry whose share is not there yet
-        if not was_indexed:  # the level may have been raised meanwhile
-            await self._index_creators(entries)
 
     async def _index_recipients(self, link: Link) -> None:
         for key in recipient_keys(link):
@@ -265,9 +243,7 @@ class Links:
     async def _index_creators(self, entries: list[tuple[bytes, bytes]]) -> None:
         async def enter(entry: tuple[bytes, bytes]) -> None:
             bucket, user = entry
-            if not self._is_indexed:
-                self._creators.setdefault(bucket, set()).add(user)
-            elif await self._index.get(bucket + user) is None:
+            if await self._index.get(bucket + user) is None:
                 await self._index.change(bucket + user, lambda _: Reference(user))
 
         await in_batches(enter, entries)
@@ -276,20 +252,13 @@ class Links:
         sentinel = bytes(ID_BYTES) + self._index.epoch.generation.to_bytes(8, "big")
         async with self._scanning:
             if self._sentinel != sentinel and await self._index.get(sentinel) is None:
-                await self._scan()
-                await self._index_creators(
-                    [(bucket, user) for bucket, users in self._creators.items() for user in users]
-                )
+                await (
+                    self._index.wait_for_floor()
+                )  # below it, the earlier release makes links without entries
+                entries = {(id_, link.user) async for link in self._table.each() for id_ in _buckets_of(link)}
+                await self._index_creators(sorted(entries))
                 await self._index.change(sentinel, lambda _: Reference(ROOT_USER))
-            self._sentinel, self._creators = sentinel, {}
-
-    async def _scan(self) -> None:
-        creators: dict[bytes, set[bytes]] = {}
-        began_s = self._env.now()
-        async for link in self._table.each():
-            for bucket_id in _buckets_of(link):
-                creators.setdefault(bucket_id, set()).add(link.user)
-        self._creators, self._scanned_s = creators, began_s
+            self._sentinel = sentinel
 
     async def announce(self, link: Link, moving: Moving) -> None:
         """Record that the link's files are about to be moved or deleted (GUEST-5)."""

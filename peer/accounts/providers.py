@@ -22,9 +22,7 @@ from peer.accounts.signin.throttles import signed_in_us
 from peer.accounts.tables import Table
 from peer.base.times import SECOND_US
 from peer.errors import Conflict, NotFound
-from peer.objects.levels import need
 from peer.replication.replica import Replica
-from ring.levels import IDENTITY_LEVEL, LAPSE_LEVEL
 
 SPACE: Final = 23
 SUBJECTS_SPACE: Final = 24
@@ -174,8 +172,8 @@ class Providers:
     def __init__(self, replica: Replica, sealer: Sealer) -> None:
         self._replica = replica
         self._sealer = sealer
-        self.table = Table(replica, SPACE, Provider, 0, IDENTITY_LEVEL)
-        self.subjects = Table(replica, SUBJECTS_SPACE, Reference, None, IDENTITY_LEVEL)
+        self.table = Table(replica, SPACE, Provider, 0)
+        self.subjects = Table(replica, SUBJECTS_SPACE, Reference, None)
         """The user of each issuer and subject."""
         self.fresh = RecordCache(replica.env, self._by_name)
         self.last: Sequence[Provider] = ()
@@ -183,8 +181,6 @@ class Providers:
 
     async def all(self) -> list[Provider]:
         """The providers as they are now, in the order of their names."""
-        if self._replica.epoch.format_level < IDENTITY_LEVEL:
-            return []
         self.last = providers = await self.table.all(b"", 2 * MAX_PROVIDERS)
         return providers
 
@@ -232,7 +228,6 @@ class Providers:
 
     async def put(self, provider: Provider) -> None:
         """Store a provider that was checked. Raises Conflict if there are too many others."""
-        need(self._replica.epoch, LAPSE_LEVEL if (provider.more or {}).get(LAPSE) else IDENTITY_LEVEL)
         if sum(entry.name != provider.name for entry in await self.all()) >= MAX_PROVIDERS:
             raise Conflict(
                 f"there are {MAX_PROVIDERS} providers; delete one first", code="TooManyProviders", status=409

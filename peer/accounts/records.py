@@ -38,7 +38,7 @@ TO, EDIT = "to", "edit"
 RECEIVE: Final = "receive"
 """The optional field of a link that receives files and shows nothing (`peer.accounts.intake`)."""
 SHARES_LEVEL_FIELDS: Final = (TO, RECEIVE)
-"""The optional fields of a `Link` that versions below SHARES_LEVEL must not see, as they would ignore them."""
+"""The optional fields of a `Link` that versions below format level 9 must not see, as they would ignore them."""
 POLICIES, GROUPS, CONFINED = "policies", "groups", "confined"
 """Optional fields of a user; `peer.accounts.schema` describes them."""
 NARROWING: Final = (POLICIES, GROUPS, CONFINED)

@@ -24,7 +24,6 @@ from peer.errors import AtollError, Conflict, Invalid, NotFound
 from peer.objects.callers import ID_BYTES, Caller
 from peer.objects.heads import Bucket
 from peer.replication.env import Env
-from ring.levels import SHARES_LEVEL
 
 MAX_PER_RECIPIENT: Final = 100
 """Shares with one user or group in one bucket. Each of their requests for the bucket reads them all."""
@@ -58,7 +57,7 @@ class Shares:
         return await self._read(await self._recipients(caller), bucket.id)
 
     async def _recipients(self, caller: Caller) -> list[Recipient]:
-        if not (caller.user and caller.has_record) or self._index.epoch.format_level < SHARES_LEVEL:
+        if not (caller.user and caller.has_record):
             return []
         if (user := await self._users.fresh.get(caller.user)) is None:
             return []

@@ -35,7 +35,6 @@ from peer.replication.env import RowStore, warm_rows
 from peer.replication.keys import PREFIX_BYTES
 from peer.replication.ownrows import ROWS_A_PAGE, OwnRows
 from peer.replication.replica import Replica
-from ring.levels import ACCOUNTS_LEVEL
 
 PASS_EVERY_S: Final = 3600.0
 PASSES: Final = 24
@@ -141,7 +140,7 @@ class Sweep(PassWorker):
 
     async def step(self) -> bool:
         epoch = self._replica.epoch
-        if epoch.previous is not None or epoch.format_level < ACCOUNTS_LEVEL or not self._enter_pass():
+        if epoch.previous is not None or not self._enter_pass():
             return False  # while owners change, a new one may not have its rows yet
         if self._rule == len(self._rules):
             self._end()

@@ -48,22 +48,18 @@ from peer.accounts.records import (
     User,
     decode,
     encode,
-    has_policies,
-    needs_shares_level,
 )
 from peer.errors import AtollError
 from peer.objects.callers import ID_BYTES
-from peer.objects.levels import need
 from peer.replication.keys import SYSTEM, Space, prefix_end
 from peer.replication.messages import NO_GATE
-from peer.replication.registers.coordinator import Assign, Current, Keep
+from peer.replication.registers.coordinator import BUDGET_S, Assign, Current, Keep
+from peer.replication.registers.refusals import wait_for_floor
 from peer.replication.replica import Replica
 from ring.epoch import Epoch
-from ring.levels import ACCOUNTS_LEVEL, GIVEN_LEVEL, IDENTITY_LEVEL, SEEKS_LEVEL, SHARES_LEVEL
 
 SHARDS: Final = 64
 READ_CONCURRENCY: Final = 16
-LEVEL: Final = ACCOUNTS_LEVEL  # released name
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -81,13 +77,6 @@ async def in_batches(work: Callable[[A], Awaitable[T]], items: Sequence[A]) -> l
     return results
 
 
-def level_of(record: object) -> int:
-    """The format level that the optional fields of a record need."""
-    if needs_shares_level(record):
-        return SHARES_LEVEL
-    return IDENTITY_LEVEL if has_policies(record) else ACCOUNTS_LEVEL
-
-
 class Page(NamedTuple, Generic[R]):
     """Records in the order of their keys. `next`: the start of the next page, None at the end."""
 
@@ -98,40 +87,31 @@ class Page(NamedTuple, Generic[R]):
 class Table(Generic[R]):
     """The records of one kind."""
 
-    def __init__(
-        self,
-        replica: Replica,
-        space: int,
-        kind: type[R],
-        first: int | None = ID_BYTES,
-        level: int = ACCOUNTS_LEVEL,
-    ) -> None:
+    def __init__(self, replica: Replica, space: int, kind: type[R], first: int | None = ID_BYTES) -> None:
         """`space`: the kind's number in the module's table. `first`: the length in bytes of the key's first field,
-        which decides the shard; None: the whole key decides it. `level`: the format level that changes need."""
+        which decides the shard; None: the whole key decides it."""
         self._replica = replica
         self._id = space.to_bytes(8, "big")
         self.kind = kind
         self._first = first
-        self._level = level
+
+    async def wait_for_floor(self) -> None:
+        env = self._replica.env
+        await wait_for_floor(env, self._replica, env.awake.now() + BUDGET_S)
 
     async def get(self, key: bytes) -> R | None:
         current = await self._replica.registers.read(self.row(key))
         return None if current.payload is None else self.decode(current.payload)
 
     async def change(self, key: bytes, change: Change[R]) -> R | None:
-        """Apply `change` atomically, and return the new record, or None. Raises the error that `change` returns, the
-        register's errors (such as UnknownOutcome), and 501 below the table's or the record's format level."""
-        need(self._replica.epoch, self._level)
+        """Apply `change` atomically, and return the new record, or None. Raises the error that `change` returns, and
+        the register's errors, such as UnknownOutcome."""
 
         def update(current: Current) -> Assign | type[Keep] | AtollError:
             known = None if current.payload is None else self.decode(current.payload)
             wanted = change(known)
             if isinstance(wanted, AtollError):
                 return wanted
-            try:
-                need(self._replica.epoch, level_of(wanted))
-            except AtollError as error:
-                return error
             return Keep if wanted == known else Assign(None if wanted is None else encode(wanted))
 
         stored = await self._replica.registers.change(self.row(key), update)
@@ -202,9 +182,9 @@ class Tables:
         self.names = Table(replica, 12, Reference, None)
         self.proofs = Table(replica, 13, Proof)
         self.tries = Table(replica, 14, Tries)
-        self.given = Table(replica, 17, Reference, None, GIVEN_LEVEL)
-        self.applied = Table(replica, 18, Applied, None, GIVEN_LEVEL)
-        self.policies = Table(replica, 21, Policy, level=IDENTITY_LEVEL)
-        self.groups = Table(replica, 22, Group, level=IDENTITY_LEVEL)
-        self.makers = Table(replica, 26, Reference, level=SEEKS_LEVEL)
-        self.recipients = Table(replica, 29, Reference, level=SHARES_LEVEL)
+        self.given = Table(replica, 17, Reference, None)
+        self.applied = Table(replica, 18, Applied, None)
+        self.policies = Table(replica, 21, Policy)
+        self.groups = Table(replica, 22, Group)
+        self.makers = Table(replica, 26, Reference)
+        self.recipients = Table(replica, 29, Reference)

@@ -34,9 +34,7 @@ from peer.accounts.users import Users
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import Corrupt, Denied
 from peer.objects.callers import ID_BYTES, Caller
-from peer.objects.levels import need
 from peer.replication.replica import Replica
-from ring.levels import IDENTITY_LEVEL
 
 MIN_LIFE_S: Final = 900
 DEFAULT_LIFE_S: Final = 3600
@@ -148,7 +146,6 @@ class TemporaryKeys:
         person: bytes = b"",
         latest_us: int = 0,
     ) -> Issued:
-        need(self._replica.epoch, IDENTITY_LEVEL)
         packed = None if policy is None else zlib.compress(policy.encode())
         access_key = TEMPORARY + base64.b32encode(secrets.token_bytes(15)).decode()
         secret = base64.b32encode(secrets.token_bytes(25)).decode()

@@ -52,7 +52,6 @@ from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, NotFound, invalid_argument
 from peer.objects.callers import ID_BYTES, OPERATORS
 from peer.replication.env import Env
-from ring.levels import GIVEN_LEVEL
 
 KIND: Final = b"user\0"
 NEW_FOR_S: Final = 86_400
@@ -346,7 +345,7 @@ class Users:
 
     async def delete(self, user: User) -> None:
         """Delete a user with its keys, sessions, links and proofs, and retire its name. Its tenant and the buckets stay."""
-        if user.state != NEW and self._tables.given.epoch.format_level >= GIVEN_LEVEL:
+        if user.state != NEW:
             await self._tables.given.change(KIND + folded(user.name), lambda _: Reference(user.id))  # USER-5
         await self._tables.users.delete(user.id)
         self.fresh.forget(user.id)

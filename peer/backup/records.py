@@ -27,11 +27,8 @@ from peer.backup.target.store import Credentials
 from peer.errors import NotFound
 from peer.replication.keys import PREFIX_BYTES
 from peer.replication.replica import Replica
-from ring.levels import FIRST_LEVEL
 
 SPACE: Final = 20
-LEVEL: Final = FIRST_LEVEL
-"""The oldest storage format suffices: a peer of an earlier version stores these rows, and never decodes them."""
 MAX_ROWS: Final = 1000
 _SPACE_ID: Final = SPACE.to_bytes(8, "big")
 _SPACE_OFFSET: Final = 3
@@ -278,11 +275,11 @@ class BackupTable:
     """Nothing is cached. A `change` function gets the current record and returns the new one; it may run several times."""
 
     def __init__(self, replica: Replica) -> None:
-        self._backups = Table(replica, SPACE, Backup, _SHARD_BYTES, LEVEL)
-        self._progress = Table(replica, SPACE, Progress, _SHARD_BYTES, LEVEL)
-        self._ledgers = Table(replica, SPACE, Ledger, _SHARD_BYTES, LEVEL)
-        self._restored = Table(replica, SPACE, Restored, _SHARD_BYTES, LEVEL)
-        self._heartbeats = Table(replica, SPACE, RestoreHeartbeat, _SHARD_BYTES, LEVEL)
+        self._backups = Table(replica, SPACE, Backup, _SHARD_BYTES)
+        self._progress = Table(replica, SPACE, Progress, _SHARD_BYTES)
+        self._ledgers = Table(replica, SPACE, Ledger, _SHARD_BYTES)
+        self._restored = Table(replica, SPACE, Restored, _SHARD_BYTES)
+        self._heartbeats = Table(replica, SPACE, RestoreHeartbeat, _SHARD_BYTES)
 
     @property
     def prefix(self) -> bytes:

@@ -1,6 +1,6 @@
 """The settings of buckets, each described once. Start at `table`.
 
-    table      every setting: its name, type, check, format level, actions, and where it is stored
+    table      every setting: its name, type, check, actions, and where it is stored
     setting    what an entry of the table is, and how it is read and changed
     places     where settings are stored: in the bucket's record, among its rights, in a register
     policies   checks a policy, and resolves its principals

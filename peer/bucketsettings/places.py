@@ -11,7 +11,6 @@ from peer.objects.buckets import Buckets
 from peer.objects.heads import Bucket
 from peer.objects.lifecycle.rules import SETTING, Lifecycle
 from peer.objects.store import Objects
-from ring.levels import RIGHTS_LEVEL
 
 COPIED_MOST: Final = 32 << 10
 
@@ -89,7 +88,7 @@ class ForUpkeep:
     """Lifecycle rules, in the register that `upkeep` reads.
 
     A copy is among the bucket's rights, which requests read anyway, so that answers can say when an object expires. There is
-    none of rules longer than COPIED_MOST, nor below the format level of rights.
+    none of rules longer than COPIED_MOST.
     """
 
     async def read(self, objects: Objects, bucket: Bucket) -> bytes | None:
@@ -97,6 +96,5 @@ class ForUpkeep:
 
     async def write(self, change: Change, stored: Lifecycle | None) -> None:
         await InRegister(SETTING).write(change, None if stored is None else stored.encode())
-        if change.parts.replica.epoch.format_level >= RIGHTS_LEVEL:
-            told = "" if stored is None else json.dumps(stored.to_map())
-            await InRights(SETTING).write(change, told if 0 < len(told) <= COPIED_MOST else None)
+        told = "" if stored is None else json.dumps(stored.to_map())
+        await InRights(SETTING).write(change, told if 0 < len(told) <= COPIED_MOST else None)

@@ -7,14 +7,12 @@ import json
 from msgspec import Struct
 
 from peer.access.gate import need_grantable
-from peer.access.identity import need_level
 from peer.access.layers import opened_by
 from peer.access.policy import Policy, check_actions, check_json, malformed, names_in
 from peer.access.rules import BLOCK_POLICY, blocks, owner_of, read_policy
 from peer.base.documents import located
 from peer.bucketsettings.setting import Change, Parts
 from peer.errors import Denied, Invalid, NotFound
-from peer.objects.levels import need
 
 
 class BucketPolicy(Struct):
@@ -30,8 +28,6 @@ async def check(wanted: BucketPolicy, change: Change) -> tuple[str, str]:
     check_json(text)
     principals = json.dumps({name: await _id_of(change.parts, name) for name in sorted(names_in(text))})
     policy = checked(text, bucket, principals)
-    need(change.parts.replica.epoch, policy.level)
-    need_level(change.parts.replica.epoch, text)
     await need_grantable(bucket, opened_by(policy, bucket))
     _, rights = await change.objects.rights.judging(bucket, cached=True)
     if policy.is_public and BLOCK_POLICY in blocks(rights):

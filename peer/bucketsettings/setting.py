@@ -12,7 +12,6 @@ from peer.access.actions import Action
 from peer.accounts.service import Accounts
 from peer.notifications.targets import Targets
 from peer.objects.heads import Bucket
-from peer.objects.levels import need
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
 
@@ -65,8 +64,6 @@ class Setting(Generic[T]):
     """The last part of its route, and what `atoll bucket setting` calls it."""
     type: type[Struct] | None
     """Its JSON, whose docstring also describes its routes. None if it has no routes of its own."""
-    level: int
-    """The format level from which all peers obey it."""
     place: Place
     check: Callable[[T, Change], Awaitable[Any]]
     """Refuses a bad value. For a good one, returns what `place` stores."""
@@ -88,9 +85,8 @@ class Setting(Generic[T]):
 
     async def change(self, objects: Objects, parts: Parts, bucket: str, value: T | None) -> None:
         """Check and store a value; None removes the setting. After Unavailable the setting may have changed."""
-        need(parts.replica.epoch, self.level)
         await objects.buckets.update(bucket, lambda known: self.store(Change(objects, parts, known), value))
 
     async def store(self, change: Change, value: T | None) -> None:
-        """As `change`, for a caller that has checked the format level, and made the value from `change.bucket`."""
+        """As `change`, for a caller that has made the value from `change.bucket`."""
         await self.place.write(change, None if value is None else await self.check(value, change))

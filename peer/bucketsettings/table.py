@@ -30,16 +30,6 @@ from peer.objects.encryption.blocking import BLOCKED
 from peer.objects.lifecycle.rules import Lifecycle
 from peer.objects.tags import MAX_NAME_LENGTH, MAX_VALUE_LENGTH, check_tags
 from peer.objects.versions import locks
-from ring.levels import (
-    ACCOUNTS_LEVEL,
-    CONTENT_LEVEL,
-    ENCRYPTION_LEVEL,
-    EVENTS_LEVEL,
-    LOCKS_LEVEL,
-    RIGHTS_LEVEL,
-    SETTINGS_LEVEL,
-    VERSIONS_LEVEL,
-)
 
 # --- versioning
 
@@ -65,7 +55,7 @@ async def _versioning(wanted: Versioning, _: Change) -> int:
 
 
 VERSIONING: Final = Setting[Versioning](
-    name="versioning", type=Versioning, level=VERSIONS_LEVEL, place=InField("versioning", Buckets.set_versioning),
+    name="versioning", type=Versioning, place=InField("versioning", Buckets.set_versioning),
     check=_versioning, load=lambda state: Versioning(STATES[state]),
     get=Action.GetBucketVersioning, put=Action.PutBucketVersioning,
     conflict="InvalidBucketState: a bucket with object lock must keep its versions.",
@@ -100,7 +90,7 @@ async def _lock(wanted: Retention, change: Change) -> list[Any]:
 
 
 LOCK: Final = Setting[Retention](
-    name="lock", type=Retention, level=LOCKS_LEVEL, place=InRecord(locks.LOCK),
+    name="lock", type=Retention, place=InRecord(locks.LOCK),
     check=_lock, load=lambda stored: Retention(*stored),
     get=Action.GetBucketObjectLockConfiguration, put=Action.PutBucketObjectLockConfiguration,
     missing=Missing(code="ObjectLockConfigurationNotFoundError", what="object lock"),
@@ -129,7 +119,7 @@ async def _encryption(wanted: Encrypted, _: Change) -> bool:
 
 
 ENCRYPTION: Final = Setting[Encrypted](
-    name="encryption", type=Encrypted, level=ENCRYPTION_LEVEL,
+    name="encryption", type=Encrypted,
     place=InField("key_number", lambda buckets, name, _: buckets.encrypt(name)),
     check=_encryption, load=lambda key_number: Encrypted(key_number != 0),
     get=Action.GetEncryptionConfiguration, put=Action.PutEncryptionConfiguration,
@@ -153,7 +143,7 @@ async def _blocked(wanted: CustomerKeys, _: Change) -> bool:
 
 
 SSE_C: Final = Setting[CustomerKeys](
-    name="sse-c", type=CustomerKeys, level=CONTENT_LEVEL, place=InRecord(BLOCKED), check=_blocked, load=CustomerKeys,
+    name="sse-c", type=CustomerKeys, place=InRecord(BLOCKED), check=_blocked, load=CustomerKeys,
     get=Action.GetEncryptionConfiguration, put=Action.PutEncryptionConfiguration,
     delete=Action.PutEncryptionConfiguration,
     missing=Missing(code="ServerSideEncryptionConfigurationNotFoundError", what="setting for SSE-C"),
@@ -177,7 +167,7 @@ async def _compression(wanted: Compressed, _: Change) -> bool | None:
 
 
 COMPRESSION: Final = Setting[Compressed](
-    name="compression", type=Compressed, level=CONTENT_LEVEL, place=InRecord(heads.COMPRESS),
+    name="compression", type=Compressed, place=InRecord(heads.COMPRESS),
     check=_compression, load=lambda stored: Compressed(stored is not None),
     get=Action.GetEncryptionConfiguration, put=Action.PutEncryptionConfiguration,
 )  # fmt: skip
@@ -190,7 +180,7 @@ async def _as_it_is(wanted: object, _: Change) -> object:
 
 
 LIFECYCLE: Final = Setting[Lifecycle](
-    name="lifecycle", type=rules.Lifecycle, json=OwnJson(Lifecycle.parse, Lifecycle.to_map), level=SETTINGS_LEVEL,
+    name="lifecycle", type=rules.Lifecycle, json=OwnJson(Lifecycle.parse, Lifecycle.to_map),
     place=ForUpkeep(),
     check=_as_it_is, load=Lifecycle.decode,  # only `Lifecycle.parse` makes rules, and checks them
     get=Action.GetLifecycleConfiguration, put=Action.PutLifecycleConfiguration,
@@ -208,14 +198,14 @@ async def _notifications(wanted: Sequence[notifications.Rule], change: Change) -
 
 NOTIFICATIONS: Final = Setting[Sequence[notifications.Rule]](
     name="notifications", type=rules.Notifications, json=OwnJson(notifications.parse, notifications.to_map),
-    level=EVENTS_LEVEL, place=InRecord(notifications.RULES), check=_notifications, load=notifications.loaded,
+    place=InRecord(notifications.RULES), check=_notifications, load=notifications.loaded,
     get=Action.GetBucketNotification, put=Action.PutBucketNotification,
 )  # fmt: skip
 
 # --- policy and CORS
 
 POLICY: Final = Setting[policies.BucketPolicy](
-    name="policy", type=policies.BucketPolicy, level=RIGHTS_LEVEL,
+    name="policy", type=policies.BucketPolicy,
     place=InRightsWith(rights.POLICY, rights.PRINCIPALS),
     check=policies.check, load=policies.BucketPolicy,
     get=Action.GetBucketPolicy, put=Action.PutBucketPolicy, delete=Action.DeleteBucketPolicy,
@@ -223,7 +213,7 @@ POLICY: Final = Setting[policies.BucketPolicy](
 )  # fmt: skip
 
 CORS: Final = Setting[cors.Cors](
-    name="cors", type=cors.Cors, level=RIGHTS_LEVEL, place=InRights(cors.NAME), check=cors.check, load=cors.load,
+    name="cors", type=cors.Cors, place=InRights(cors.NAME), check=cors.check, load=cors.load,
     get=Action.GetBucketCORS, put=Action.PutBucketCORS, delete=Action.DeleteBucketCors,
     missing=Missing(code="NoSuchCORSConfiguration", what="CORS rules"),
 )  # fmt: skip
@@ -231,7 +221,7 @@ CORS: Final = Setting[cors.Cors](
 # --- website
 
 WEBSITE: Final = Setting[website.Website](
-    name="website", type=website.Website, level=CONTENT_LEVEL, place=InRights(website.NAME),
+    name="website", type=website.Website, place=InRights(website.NAME),
     check=website.check, load=website.load,
     get=Action.GetBucketWebsite, put=Action.PutBucketWebsite, delete=Action.DeleteBucketWebsite,
     missing=Missing(code="NoSuchWebsiteConfiguration", what="website"),
@@ -265,7 +255,7 @@ async def _block(wanted: PublicAccessBlock, _: Change) -> str:
 
 
 BLOCK: Final = Setting[PublicAccessBlock](
-    name="public-access-block", type=PublicAccessBlock, level=RIGHTS_LEVEL, place=InRights(rights.BLOCK),
+    name="public-access-block", type=PublicAccessBlock, place=InRights(rights.BLOCK),
     check=_block, load=lambda on: PublicAccessBlock(*(name in on.split() for name in SWITCHES)),
     get=Action.GetBucketPublicAccessBlock, put=Action.PutBucketPublicAccessBlock,
     delete=Action.PutBucketPublicAccessBlock,
@@ -289,7 +279,7 @@ async def _tags(wanted: BucketTags, _: Change) -> bytes:
 
 
 TAGGING: Final = Setting[BucketTags](
-    name="tagging", type=BucketTags, level=SETTINGS_LEVEL, place=InRegister("tagging"),
+    name="tagging", type=BucketTags, place=InRegister("tagging"),
     check=_tags, load=lambda stored: BucketTags(json.loads(stored)),
     get=Action.GetBucketTagging, put=Action.PutBucketTagging, delete=Action.PutBucketTagging,
     missing=Missing(code="NoSuchTagSet", what="tags"),
@@ -304,7 +294,7 @@ async def _acl(wanted: str, change: Change) -> str:
 
 
 ACL: Final = Setting[str](
-    name="acl", type=None, level=RIGHTS_LEVEL, place=InRights(heads.ACL),
+    name="acl", type=None, place=InRights(heads.ACL),
     check=_acl, load=lambda acl: acl or "private",  # `peer.s3.subresources.acls` checks it like that of an object
     get=Action.GetBucketAcl, put=Action.PutBucketAcl,
 )  # fmt: skip
@@ -320,7 +310,7 @@ async def _ownership(wanted: str, change: Change) -> str:
 
 
 OWNERSHIP: Final = Setting[str](
-    name="ownership", type=None, level=RIGHTS_LEVEL, place=InRights(rights.OWNERSHIP), check=_ownership, load=str,
+    name="ownership", type=None, place=InRights(rights.OWNERSHIP), check=_ownership, load=str,
     get=Action.GetBucketOwnershipControls, put=Action.PutBucketOwnershipControls,
     delete=Action.PutBucketOwnershipControls,
     missing=Missing(code="OwnershipControlsNotFoundError", what="object ownership"),
@@ -345,7 +335,7 @@ async def _title(wanted: str, _: Change) -> str | None:
 
 
 TITLE: Final = Setting[str](
-    name="title", type=None, level=SETTINGS_LEVEL, place=InRecord("title", obeyed=False),
+    name="title", type=None, place=InRecord("title", obeyed=False),
     check=_title, load=lambda title: title or "", get=Action.DescribeBucket, put=Action.PutBucketTitle,
 )  # fmt: skip
 
@@ -355,7 +345,7 @@ async def _limits(wanted: Limits, _: Change) -> list[int] | None:
 
 
 LIMITS: Final = Setting[Limits](
-    name="limits", type=None, level=ACCOUNTS_LEVEL, place=InRecord(heads.LIMITS),
+    name="limits", type=None, place=InRecord(heads.LIMITS),
     check=_limits, load=lambda stored: Limits(*stored or UNLIMITED), get=Action.DescribeBucket, put=Action.ManageBucket,
 )  # fmt: skip
 

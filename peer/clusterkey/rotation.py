@@ -19,13 +19,11 @@ from peer.clusterkey.held import GRACE_S, ClusterKeys
 from peer.clusterkey.stored import RESEALED, SEALED, reseal_page
 from peer.errors import AtollError, Conflict, StartupError, Unavailable, invalid_argument
 from peer.jobs.loops import every
-from peer.objects.levels import need
 from peer.replication import messages
 from peer.replication.env import Reply
 from peer.replication.quorum import ask
 from peer.replication.replica import Replica
 from ring.changes import with_cluster_key
-from ring.levels import CLUSTER_KEY_LEVEL
 
 ANSWER_S: Final = 5.0
 SETTLE_S: Final = GRACE_S + 15.0
@@ -81,9 +79,8 @@ class Rotation:
         reply(Report(fingerprint_of(keys.in_use), top, keys.is_settled, problem))
 
     async def plan(self) -> Plan:
-        """Step 1. Raises Conflict if the members' files are not ready, and 501 below CLUSTER_KEY_LEVEL."""
+        """Step 1. Raises Conflict if the members' files are not ready."""
         epoch = self._replica.epoch
-        need(epoch, CLUSTER_KEY_LEVEL)
         reports = await self._reports()
         mine = reports[self._replica.me]
         for member, report in reports.items():
@@ -127,7 +124,6 @@ class Rotation:
 
     async def reseal(self, start: bytes) -> tuple[Counter[str], bytes | None]:
         """Step 4, for about RESEAL_S. Return the counts of `reseal_page`, and the next `start`; None at the end."""
-        need(self._replica.epoch, CLUSTER_KEY_LEVEL)
         if start and start[0] >= len(SEALED):
             raise invalid_argument("`start` is not the `next` of an earlier answer")
         counts: Counter[str] = Counter()

@@ -33,7 +33,7 @@ class Sealed(NamedTuple):
 
 
 def _of_backups(record: type[Any], prefix: bytes, id_field: str) -> Sealed:
-    kind = Kind(b"", backups.SPACE, record, len(prefix), backups.LEVEL)
+    kind = Kind(b"", backups.SPACE, record, len(prefix))
     return Sealed(kind, lambda _, one: backups.sealed_about(getattr(one, id_field)), prefix=prefix)
 
 

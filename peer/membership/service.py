@@ -227,11 +227,6 @@ class Membership:
         """All known members, this peer first."""
         return [self._own_view(), *map(self._view, self._swim.members.known.values())]
 
-    def versions(self) -> set[str]:
-        """Those of the living members, with this peer."""
-        known = self._swim.members.known.values()
-        return {self._swim.me.version, *(member.record.version for member in known if member.is_living)}
-
     def stats(self) -> dict[str, int]:
         """Counters since the start, for metrics. Also `health` (the local score; 0 is best), `members` (the living
         ones, with this peer) and `known` (all other members, in any state)."""

@@ -95,7 +95,7 @@ async def concerned(
     ctx: LinkContext, user: bytes, source: Bucket, names: Collection[bytes]
 ) -> dict[Follower, bytes]:
     """Settle the links into a bucket. Return those whose files are all under one of `names`, with that name."""
-    links = await ctx.accounts.links.into(source, user, fresh=True)
+    links = await ctx.accounts.links.into(source)
     followers = await all_settled(ctx, [link for link in links if _may_concern(names, link)])
     present = [f for f in followers if f.link.bucket_id == source.id and not f.link.lost_files]
     return {f: name for f in present if (name := covering_name(names, f.link)) is not None}

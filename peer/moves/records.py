@@ -17,7 +17,6 @@ from peer.moves.cutoff import Cutoff
 from peer.objects.heads import fields_in
 from peer.objects.names import MAX_KEY_BYTES, check_key
 from peer.replication.replica import Replica
-from ring.levels import MOVES_LEVEL
 
 RUNNING_SPACE, ENDED_SPACE = 40, 41
 MAX_NAMES_BYTES: Final = 32_000
@@ -168,8 +167,8 @@ class Records:
 
     def __init__(self, replica: Replica) -> None:
         self._env = replica.env
-        self.running = MoveTable(replica, RUNNING_SPACE, Move, 0, MOVES_LEVEL)
-        self.ended = MoveTable(replica, ENDED_SPACE, Move, level=MOVES_LEVEL)
+        self.running = MoveTable(replica, RUNNING_SPACE, Move, 0)
+        self.ended = MoveTable(replica, ENDED_SPACE, Move)
         self.expiry = sweep.Rule(table=self.ended, over=sweep.ended())
 
     async def get(self, row: bytes) -> Move | None:

@@ -42,14 +42,12 @@ from peer.moves.records import (
 from peer.moves.runner import LEASE_S, Host, OnFile, Run
 from peer.moves.sender import Sender
 from peer.objects.conditions import try_again
-from peer.objects.levels import need
 from peer.objects.store import Objects
 from peer.objects.versions.locks import Lock
 from peer.replication.env import RowStore, warm_rows
 from peer.replication.keys import PREFIX_BYTES
 from peer.replication.ownrows import OwnRows
 from peer.replication.replica import Replica
-from ring.levels import MOVES_LEVEL
 
 WATCH_S: Final = 2.0
 POLL_S: Final = 0.25
@@ -105,7 +103,6 @@ class Mover:
         steps: Sequence[Step],
     ) -> Order:
         """Bind a request to its credential, and to the ids of source and target. `facts` are all facts of `request`."""
-        need(self._replica.epoch, MOVES_LEVEL)
         source, target = [
             await links.reached(LinkContext(*self._parts, request), principal, name) for name in buckets
         ]
@@ -203,7 +200,7 @@ class Mover:
         for name in sorted(names):
             if shared_name([*tops[-1:], name]) is None:
                 tops.append(name)
-        if tops and self._replica.epoch.format_level >= MOVES_LEVEL:
+        if tops:
             for move in await self.records.running.all(b"", 2 * MAX_RUNNING):
                 if shared_name(tops + move.order.names) is not None:
                     raise _in_progress()
@@ -217,8 +214,6 @@ class Mover:
     # --- following and stopping
 
     async def all(self, principal: Principal) -> list[Move]:
-        if self._replica.epoch.format_level < MOVES_LEVEL:
-            return []
         return [move for move in await self.records.of(_user(principal)) if _may_see(principal, move)]
 
     async def status_of(self, principal: Principal, id: bytes, wait_s: float = 0.0) -> Move | None:

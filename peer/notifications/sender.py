@@ -53,7 +53,6 @@ from peer.replication.registers import judges
 from peer.replication.replica import Replica
 from peer.replication.value import KIND_SLICE, TOMBSTONES
 from peer.reports.report import Backlog
-from ring.levels import EVENTS_LEVEL
 
 log = logging.getLogger(__name__)
 
@@ -284,10 +283,10 @@ class Sender(Worker):
     async def step(self) -> bool:
         """Look once for events in the lanes that this peer serves, and start sending them, or settle or drop them. An
         AtollError in serving one lane goes to `last_error`, and the others are still served. `last_error` is cleared if
-        no event is known to wait or be under way. Does nothing below EVENTS_LEVEL. Always returns False: the next
+        no event is known to wait or be under way. Always returns False: the next
         look is due after the worker's pause."""
-        epoch, now_s = self._replica.epoch, self.env.now()
-        if epoch.format_level < EVENTS_LEVEL or self._is_idle():
+        now_s = self.env.now()
+        if self._is_idle():
             return False
         if self._replica.tag != self._tag or now_s >= self._whole_s:
             # Another owner may have served the lanes until now, and rows may have appeared late.

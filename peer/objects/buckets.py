@@ -39,7 +39,6 @@ from peer.objects import callers
 from peer.objects.callers import CALLER, JUDGED, OPERATORS
 from peer.objects.encryption.bucketkeys import BucketKeys, KeyId
 from peer.objects.heads import ACTIVE, DELETING, ENABLED, NEVER, Bucket, bucket_names
-from peer.objects.levels import need
 from peer.objects.names import check_bucket_name
 from peer.objects.versions.history import History
 from peer.objects.versions.locks import LOCK
@@ -50,7 +49,6 @@ from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.registers.gates import BEHIND, CLOSED, OPEN, GateRefused, gate_payload
 from peer.replication.replica import Replica
 from peer.replication.value import REMOVING
-from ring.levels import ACCOUNTS_LEVEL, ENCRYPTION_LEVEL, VERSIONS_LEVEL
 
 log = logging.getLogger(__name__)
 
@@ -265,7 +263,6 @@ class Buckets:
 
     async def set_versioning(self, name: str, versioning: int) -> Bucket:
         """Enable or suspend versioning. When this returns, no peer writes with the old setting."""
-        need(self._replica.epoch, VERSIONS_LEVEL)
 
         async def change(bucket: Bucket) -> Bucket:
             if LOCK in (bucket.more or {}) and versioning != ENABLED:
@@ -280,7 +277,6 @@ class Buckets:
 
     async def set_tenant(self, name: str, tenant: bytes) -> Bucket:
         """Transfer a bucket. When this returns, the old tenant cannot reach its objects, even through a stale cache."""
-        need(self._replica.epoch, ACCOUNTS_LEVEL)
         return await self.update(name, partial(self._transfer, tenant))
 
     async def _transfer(self, tenant: bytes, bucket: Bucket) -> Bucket:
@@ -294,7 +290,6 @@ class Buckets:
 
     async def encrypt(self, name: str) -> Bucket:
         """Turn on encryption. When this returns, no peer adds plaintext objects; `upkeep` encrypts the existing ones."""
-        need(self._replica.epoch, ENCRYPTION_LEVEL)
         return await self.update(name, self._encrypt)
 
     async def _encrypt(self, bucket: Bucket) -> Bucket:

@@ -128,7 +128,7 @@ class Copies:
                 await allowance.need(source.head.size, 1)
             attempt = attempts.enter_context(writes.replica.attempts.one())
             now_us = await writes.replica.env.clocks.stamp_us()
-            head = writes.allowed(self._new_head(source.head, changes, attempt)._replace(modified_us=now_us))
+            head = self._new_head(source.head, changes, attempt)._replace(modified_us=now_us)
             restores = NONE
             if (source.bucket_id, source.key) == (known.id, key):  # a restored file is the same file
                 head, restores = head.with_share_id(source.head.share_id), source.head.place
@@ -137,13 +137,12 @@ class Copies:
                 if isinstance(source.customer, CustomerKey):  # the copy keeps that key
                     side = source.customer.stream(head.envelope).update(side or b"")
                 side, salt = await writes.rekeying.inline(side or b"", new)
-                head = writes.allowed(head._replace(key_number=new.number, salt=salt))
+                head = head._replace(key_number=new.number, salt=salt)
             elif not old.matches(new):
                 compress = writes.rekeying.compresses(known, needs_key=head.needs_key)
                 head, side = await self._reporting_loss(
                     source, writes.rekeying.head(head, None, old, new, attempt, back, compress=compress)
                 )
-                writes.allowed(head)
             accepted: Head | None = None
             try:
                 if head.kind != INLINE and old.matches(new):

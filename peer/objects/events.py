@@ -46,7 +46,6 @@ from peer.replication.keys import SYSTEM, Space
 from peer.replication.registers.coordinator import Assign, Current, Forgotten, Keep
 from peer.replication.replica import Replica
 from peer.replication.value import last_operations, operations_since, without_payload
-from ring.levels import DIGEST_LEVEL
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -309,7 +308,7 @@ class Announcement:
         return False
 
     def _last_operations(self, value: bytes) -> bytes:
-        return last_operations(value, with_digest=self._events.replica.epoch.format_level >= DIGEST_LEVEL)
+        return last_operations(value, with_digest=True)
 
     def made(self, value: bytes) -> None:
         """Note the head's value that this change made; b"" if it is not known."""

@@ -160,11 +160,6 @@ class Head(NamedTuple):
             return Head(*fields_in(payload, (9, 15), "an object's head"))
 
     @property
-    def needs_level_2(self) -> bool:
-        """Whether peers of the first release cannot read it."""
-        return self[8:] != _PLAIN or self.kind > MANIFEST
-
-    @property
     def place(self) -> bytes:
         """The version's place (VERSION-1): 20 bytes that order the versions of a key, and compare with ballots."""
         return place_of(self.attempt)

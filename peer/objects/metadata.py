@@ -36,11 +36,6 @@ def split(metadata: Mapping[str, str] | None) -> tuple[dict[str, str], dict[str,
     return headers, user
 
 
-def has_redirect(metadata: Mapping[str, str] | None) -> bool:
-    """Whether the map has a website redirect, which needs CONTENT_LEVEL."""
-    return metadata is not None and RESERVED_PREFIX + REDIRECT in metadata
-
-
 def with_user_metadata(
     metadata: dict[str, str] | None, user: Mapping[str, str] | None
 ) -> dict[str, str] | None:

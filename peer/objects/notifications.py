@@ -20,9 +20,7 @@ import msgpack
 
 from peer.errors import Invalid, invalid_argument
 from peer.objects.heads import Bucket
-from ring.levels import EVENTS_LEVEL
 
-LEVEL: Final = EVENTS_LEVEL  # released name
 RULES: Final = "notify"
 """The optional field of a bucket's record that holds its rules."""
 MAX_RULES: Final = 100

@@ -61,7 +61,6 @@ from peer.objects.versions.locks import LOCKED, Default, Lock
 from peer.objects.writes import Writes
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.registers.coordinator import Assign, Current, Keep
-from ring.levels import VERSIONS_LEVEL
 
 RENAMES_ID: Final = (19).to_bytes(8, "big")
 SHARDS: Final = 64
@@ -126,14 +125,10 @@ class Renames:
         more: fields.More | None = None,
     ) -> Moved:
         """Rename a current version, or finish an interrupted rename to this target. After NotFound, try `repeated`.
-        `source` and `conditions` are as for `Copies.copy`. At format level 1 this is a move that keeps the time."""
+        `source` and `conditions` are as for `Copies.copy`."""
         check_move(source, bucket, key)
         head = source.head
         changes = Changes(content_type, metadata_with_time(head), more=more, by=By.RENAME)
-        if self._replica.epoch.format_level < VERSIONS_LEVEL:
-            return await self._copies.move(
-                source, bucket, key, changes, conditions=conditions, operation=operation
-            )
         self._check_lock(head)
         if head.origin is not None:
             await self.resume(head.origin.attempt)

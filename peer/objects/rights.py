@@ -26,12 +26,9 @@ from peer.errors import Unavailable
 from peer.objects.buckets import MAX_CHANGES, RIGHTS, BucketChanged, Buckets, rights_id
 from peer.objects.callers import JUDGED
 from peer.objects.heads import Bucket
-from peer.objects.levels import need
 from peer.objects.settings import Settings
 from peer.replication.replica import Replica
-from ring.levels import RIGHTS_LEVEL
 
-LEVEL: Final = RIGHTS_LEVEL  # released name
 CACHE_SIZE: Final = 1000
 NONE: Final[Mapping[str, str]] = {}
 
@@ -72,7 +69,6 @@ class Rights:
     async def change(self, name: str, changes: Mapping[str, str | None]) -> None:
         """Set these entries of a bucket's rights; None removes one. When this returns, every peer obeys the change.
         After Unavailable it may have taken effect."""
-        need(self._replica.epoch, RIGHTS_LEVEL)
         if (judged := (JUDGED.get() or {}).get(name)) is not None:
             judged.rights_id = None  # so that this request does not fail because of its own change
         for _ in range(MAX_CHANGES):

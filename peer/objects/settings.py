@@ -16,11 +16,9 @@ import msgpack
 from peer.errors import Corrupt, Invalid
 from peer.objects.buckets import Buckets
 from peer.objects.heads import Bucket
-from peer.objects.levels import need
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.registers.coordinator import Assign, Current
 from peer.replication.replica import Replica
-from ring.levels import SETTINGS_LEVEL
 
 SETTINGS_ID: Final = (9).to_bytes(8, "big")
 SHARDS: Final = 64
@@ -53,7 +51,6 @@ class Settings:
                 f"the setting {name!r} has {len(content):,} bytes; at most {MAX_BYTES:,} are kept with a bucket",
                 code="EntityTooLarge",
             )
-        need(self._replica.epoch, SETTINGS_LEVEL)
         known = await self._buckets.find(bucket)
         wanted = Assign(None) if content is None else Assign(_PAYLOAD, content)
 

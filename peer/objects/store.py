@@ -34,7 +34,6 @@ from peer.objects.encryption.rekeying import Rekeying
 from peer.objects.fields import More
 from peer.objects.heads import INLINE, NEVER, NULL, Attributes, Bucket, Found, Head
 from peer.objects.layout import ManifestCache, Pieces, too_large
-from peer.objects.levels import need
 from peer.objects.lifecycle import rules as lifecycle
 from peer.objects.multipart.uploads import Multipart
 from peer.objects.names import check_key
@@ -66,7 +65,6 @@ from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.readahead import Fetch, ReadAhead
 from peer.replication.env import Work, here
 from peer.replication.replica import Replica
-from ring.levels import CONTENT_LEVEL, VERSIONS_LEVEL
 
 INLINE_MAX = 24 * 1024
 REPAIR_HINT = "`atoll repair damaged` lists all damaged objects, and how to mend them"
@@ -174,7 +172,6 @@ class Objects:
         check_key(key)
         size, customer, encrypted = put.size, put.customer, None
         if customer is not None:
-            need(self._replica.epoch, CONTENT_LEVEL)
             body = encrypted = CustomerBody(body, customer, self.uploads.work)
         known, cipher = await self._writes.find_with_cipher(bucket)
         if size is not None and size > self.uploads.largest:
@@ -222,7 +219,7 @@ class Objects:
                     more=self._optional_fields(attributes.more, sealed, user),
                 )  # fmt: skip
                 change = HeadChange(
-                    self._writes.allowed(head), stored.inline, put.conditions, put.operation, how=put.how,
+                    head, stored.inline, put.conditions, put.operation, how=put.how,
                     same_bytes=None if customer is None else partial(_same_sums, customer, head),
                     gains=gains, silent=put.silent,
                 )  # fmt: skip
@@ -237,9 +234,8 @@ class Objects:
                     self._writes.abandon(attempt, upload.back, upload.names())
 
     def _optional_fields(self, more: More | None, sealed: Sealed, user: bytes) -> More | None:
-        """Add checksums and user to the writer's optional fields. Checksums are left out at format level 1."""
-        if self._replica.epoch.format_level >= VERSIONS_LEVEL:
-            more = sealed.into(more)
+        """Add checksums and user to the writer's optional fields."""
+        more = sealed.into(more)
         if user != callers.user():
             more = fields.AUTHOR.into(more, callers.author())
         more = fields.USER.into(more, user) if user else more
@@ -369,9 +365,7 @@ class Objects:
         check_key(key)
 
         async def describe(known: Bucket) -> Head:
-            change = partial(
-                self.history(known, key).describe, version, lambda head: self._writes.allowed(changed(head))
-            )
+            change = partial(self.history(known, key).describe, version, changed)
             stored = await self._writes.events.describing(known, key, kind, version or "", change)
             return self._require(stored, bucket, key, version).head
 

@@ -40,7 +40,6 @@ from peer.objects.layout import NO_SALT, Lists, Piece, largest
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.window import Window
 from peer.replication.env import Env, Ring, Work, here
-from ring.levels import CONTENT_LEVEL, TAGS_LEVEL
 
 GATHER_BYTES = 256 * 1024
 SLOW_BYTES_S = 1024 * 1024
@@ -281,8 +280,8 @@ class Uploads:
         return self.chunks.window(attempt, back)
 
     def compresses(self, bucket: Bucket, *, needs_key: bool) -> bool:
-        """SSE-C ciphertext is never compressed. The level is checked because a restored bucket may bring the setting."""
-        return bucket.compresses and not needs_key and self._ring.epoch.format_level >= CONTENT_LEVEL
+        """SSE-C ciphertext is never compressed."""
+        return bucket.compresses and not needs_key
 
     async def put(
         self, lease: Lease, cipher: BucketCipher | None, attempt: bytes, back: bytes, *, compress: bool = False,
@@ -298,12 +297,9 @@ class Uploads:
         if packed is not None:
             lease.fill(packed[0])
             digest, packed = packed[1], None  # frees the frame
-        size, tagged = lease.length, cipher is not None and self._ring.epoch.format_level >= TAGS_LEVEL
+        size, tagged = lease.length, cipher is not None
         if cipher is not None:
-            if tagged:
-                seal = partial(cipher.seal_blocks, lease.select(tagged_bytes(size)), size, size < length)
-            else:
-                seal = partial(cipher.seal, lease.data)
+            seal = partial(cipher.seal_blocks, lease.select(tagged_bytes(size)), size, size < length)
             hashed, salt = await self.work(size, seal)
             digest = digest or hashed
         end_turn = await self.queues.disks.take(CALLER.get(), size)

@@ -24,15 +24,12 @@ from peer.objects.encryption.rekeying import Rekeying
 from peer.objects.events import Events
 from peer.objects.heads import INLINE, LIMITS, NEVER, Bucket, Head
 from peer.objects.layout import is_packed, named_in, names_in_manifest
-from peer.objects.levels import need
-from peer.objects.metadata import has_redirect
 from peer.objects.notifications import COPY
 from peer.objects.versions.history import GarbageSink, History
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import split_names
 from peer.replication.registers.gates import GateRefused
 from peer.replication.replica import Replica
-from ring.levels import CONTENT_LEVEL, VERSIONS_LEVEL
 
 log = logging.getLogger(__name__)
 
@@ -105,14 +102,6 @@ class Writes:
 
     def history(self, known: Bucket, key: bytes) -> History:
         return History(self.replica, known, key, self.garbage)
-
-    def allowed(self, head: Head) -> Head:
-        """Raise 501 if the ring's format level is too low for the head. Features of level 3 are not checked here."""
-        if head.needs_level_2:
-            need(self.replica.epoch, VERSIONS_LEVEL)
-        if has_redirect(head.metadata):
-            need(self.replica.epoch, CONTENT_LEVEL)
-        return head
 
     async def commit(
         self, bucket: str, key: bytes, change: HeadChange, attempts: contextlib.ExitStack, referred: Bucket | None = None

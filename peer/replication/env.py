@@ -85,14 +85,11 @@ class Network(Protocol):
         """Send a message. `done` runs after this has returned, within about `deadline_s` from now. After Unavailable the
         member may or may not have acted on the message."""
 
-    def wire_level(self, member_id: str) -> int:
-        """The wire level of another member; 0 if it is not known now."""
+    def is_linked(self, member_id: str) -> bool:
+        """Whether a connection with another member is open."""
 
     def readable_level(self, member_id: str) -> int:
         """The highest format level that another member has announced in gossip, even if it is dead; 0 if unknown."""
-
-    def runs_at_least(self, member_id: str, release: tuple[int, int]) -> bool:
-        """Whether a member is known to run this version or a later one. It may just have been downgraded."""
 
     def may_be_alive(self, member_id: str) -> bool:
         """False if gossip believes the member dead; True for an unknown member. It only decides which members are

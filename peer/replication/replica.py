@@ -62,7 +62,7 @@ from ring.changes import ChangeRefused
 from ring.circle import Circle
 from ring.epoch import Epoch
 from ring.hashing import partition_of
-from ring.levels import CONFIRM_WIRE, RANGE_WIRE, SEEKS_LEVEL
+from ring.levels import SEEKS_LEVEL
 from ring.members import LEAVING
 from ring.zones import fallbacks_among
 
@@ -146,7 +146,7 @@ class Replica:
         self.proposals = Proposals(env, me, boot, self.epochs, self.send, self._holds_rows)
         self.raising = Raising(self, net)
         self.progress = Progress(rows)
-        self.tickets = TicketQueues(env, self.is_far, self.knows_tickets)
+        self.tickets = TicketQueues(env, self.is_far)
         self.registers = Registers(env, me, boot, self, self.send, listeners.missed)
         self.scans = Scans(env, self, self.registers, self.send)
         activity = Activity(env, lambda: self.asked + self._listed, lambda: self.throttle.disk_waits())
@@ -377,20 +377,9 @@ class Replica:
         """False if gossip believes the member dead. True also for this peer itself, and for an unknown member."""
         return member == self.me or self._net.may_be_alive(member)
 
-    def can_confirm(self, member: str) -> bool:
-        """Whether a member is known to understand writes that are confirmed later (CONFIRM-1)."""
-        return member == self.me or self._net.wire_level(member) >= CONFIRM_WIRE
-
-    def can_read_range(self, member: str) -> bool:
-        """Whether another member is known to answer READ_RANGE."""
-        return self._net.wire_level(member) >= RANGE_WIRE
-
-    def knows_idle_messages(self, member: str) -> bool:
-        """Whether another member is known to answer COPY_MARKS, and to send and answer HINTS_KEPT."""
-        return self._net.runs_at_least(member, (0, 27))
-
-    def knows_tickets(self, member: str) -> bool:
-        return member == self.me or self._net.runs_at_least(member, (0, 33))
+    def is_linked(self, member: str) -> bool:
+        """Whether a call to this member needs no new connection. True for this peer itself."""
+        return member == self.me or self._net.is_linked(member)
 
     def was_late(self, member: str) -> None:
         """Count a hedge that was sent because this member had not answered. For a while other members are asked before
@@ -626,7 +615,7 @@ class Replica:
         voters = self.epoch.voters()
         poll = Poll(self.env, self.send, messages.Lineages(0, gather=False), voters, ASK_S)
         await poll.run()
-        if 2 * len(poll.silent) >= len(voters):  # an earlier version's refusal counts as an answer
+        if 2 * len(poll.silent) >= len(voters):
             return reply(messages.Failed("ServiceUnavailable", "no majority of the voters answers"))
         return reply(messages.Items([known for _, answer in poll.oks for known in answer.items]))
 

@@ -136,14 +136,12 @@ class BulkSocket:
         request_id: str = "",
         on_sealed: Callable[[], None] = lambda: None,
     ) -> None:
-        """Send one transfer: `body` in its header, then `payload`, if any. `request_id` goes along if the other side
-        reads such ids. `seals` lends the memory for the sealed payload while it is being sent; `payload` is not used
-        after `on_sealed`. Raises Invalid if the transfer is too large or cannot be packed, Unavailable if `seals` has no
-        free buffer in time."""
+        """Send one transfer: `body` in its header, then `payload`, if any. `seals` lends the memory for the sealed
+        payload while it is being sent; `payload` is not used after `on_sealed`. Raises Invalid if the transfer is too large
+        or cannot be packed, Unavailable if `seals` has no free buffer in time."""
         size = 0 if payload is None else len(payload)
         try:
-            carries = request_id and self._session.takes_request_ids
-            packed = msgpack.packb((size, body, request_id) if carries else (size, body))
+            packed = msgpack.packb((size, body, request_id) if request_id else (size, body))
         except (TypeError, ValueError, OverflowError) as e:
             raise Invalid(f"a bulk header cannot be packed: {e}") from None
         if len(packed) + TAG_BYTES > MAX_HEADER_BYTES or size > seals.chunk_bytes + TAGS_BYTES:

@@ -35,10 +35,7 @@ MEMBER_ID_DIGITS: Final = 16
 RING_NUMBER_BYTES: Final = 8
 RING_BYTES: Final = 12
 WIRE_LEVEL: Final = NEEDS[READS].wire
-"""The highest level of the peer port's protocol that this version reads. From level REQUEST_IDS on, requests may carry
-the id of a client's request. `ring.levels` says what the higher levels stand for.
-A peer sends only what the receiver's level includes, and refuses peers below `Hello.least_level`."""
-REQUEST_IDS: Final = 2
+"""The level of the peer port's protocol that this version reads. Peers below `Hello.least_level` are refused."""
 OUTDATED: Final = "OldVersion"
 
 Steps = Generator[bytes | int, bytes, "Session"]
@@ -78,11 +75,6 @@ class Session:
     receive: Cipher
     where: str  # the other side's address, for messages
     key: bytes = field(repr=False)  # the cluster key that both sides have proved
-
-    @property
-    def takes_request_ids(self) -> bool:
-        """Whether the other side reads requests that carry the id of a client's request."""
-        return self.theirs.wire_level >= REQUEST_IDS
 
 
 class WrongKeyError(SealError):

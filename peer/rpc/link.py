@@ -54,7 +54,6 @@ class Owner(Protocol):
 
     stats: Stats
     handle: Handle
-    may_extend: Callable[[], bool]
 
     def opened(self, link: Link) -> None:
         """Called when a link is open and can carry calls."""
@@ -94,7 +93,6 @@ class Link(asyncio.Protocol):
         self._we_said_goodbye = False
         self._they_said_goodbye = False
         self._overdue: asyncio.TimerHandle | None = None
-        self._takes_ids = session.takes_request_ids
 
     # -- calls
 
@@ -110,7 +108,7 @@ class Link(asyncio.Protocol):
         ):
             return self._reject(done, request_id)
         try:
-            if request_id and self._takes_ids:
+            if request_id:
                 packed = pack_message((REQUEST, self._next_id, body, request_id))
             else:
                 packed = pack_message((REQUEST, self._next_id, body))
@@ -142,7 +140,6 @@ class Link(asyncio.Protocol):
             late
             and self._transport is not None
             and (grace := grace_s(self._transport.get_extra_info("socket")))
-            and self._owner.may_extend()
         ):
             late = [i for i in late if self.pending[i][0] + grace <= now]
         for call_id in late:

@@ -73,8 +73,6 @@ class Peers:
         """`hello()` returns this peer's hello. `jitter()`, from 0 to 1, varies the
         back-off."""
         self.handle = handle
-        self.may_extend: Callable[[], bool] = lambda: True
-        """Whether calls to far peers may outlast their deadlines (LINK-6)."""
         self.stats = stats or Stats()
         self._hello = hello
         self._keys = keys
@@ -104,12 +102,9 @@ class Peers:
         else:
             self._wait(member_id, message, self._loop.time() + deadline_s, done, request_id)
 
-    def wire_level(self, member_id: str) -> int:
-        """The wire level of a peer; 0 without a link, as it may have been started with another version since."""
+    def is_linked(self, member_id: str) -> bool:
         route = self._routes.get(member_id)
-        if route is None or route.link is None or route.link.dead:
-            return 0
-        return route.link.session.theirs.wire_level
+        return route is not None and route.link is not None and not route.link.dead
 
     def _wait(self, member_id: str, message: Message, deadline: float, done: Done, request_id: str) -> None:
         """Queue a call until there is a link, and dial the peer unless a dial is under way. Fail the call instead

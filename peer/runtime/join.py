@@ -50,14 +50,14 @@ from peer.storage.datadir import KEY_FILE
 from ring.changes import Arrival
 from ring.epoch import Epoch
 from ring.eviction import lost_majorities
-from ring.levels import FIRST_LEVEL, READS
+from ring.levels import READS
 from ring.members import LEAVING, Member
 from ring.placement import place
 
 log = logging.getLogger(__name__)
 
-JOIN_LEVEL = FIRST_LEVEL
-"""The format level in every JOIN message. Seeds of an early version (commit ba79f91) admit no other. The level that the
+JOIN_LEVEL = 1
+"""The format level in every JOIN message. Seeds of 0.35.0 admit no other. The level that the
 joining peer supports is in its hello; a ring of a higher level refuses the peer by that."""
 JOIN_FOR_S = 30.0
 JOIN_PAUSE_S = 0.3

@@ -21,7 +21,6 @@ from peer.objects.encryption.masters import Masters, masters_in, read_masters
 from peer.replication.replica import Replica
 from peer.runtime.settings import PeerConfig, remembered
 from peer.status.cluster import ClusterView
-from ring.levels import ENCRYPTION_LEVEL
 
 log = logging.getLogger(__name__)
 
@@ -71,8 +70,6 @@ def masters_of(config: PeerConfig) -> Masters:
 
 async def find_obstacle(replica: Replica, cluster: ClusterView, master: str) -> str:
     """`BucketKeys.find_obstacle`."""
-    if replica.epoch.format_level < ENCRYPTION_LEVEL:
-        return "the cluster's format is too old; run `atoll ring upgrade`"
     if obstacle := backup_obstacle(await BackupTable(replica).all()):
         return obstacle
     reports = await cluster.poll_reports(force=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import Any
 
 from peer.errors import Unavailable
@@ -17,12 +16,6 @@ from ring import levels
 
 UNMET_S = 30.0
 """Gossip never declares a member dead that was gone before this peer started. Its duties pass to others after this time."""
-LATE_WRITES_SINCE = (0, 27)
-"""The backup leader of an earlier version can miss a write that is acknowledged after its deadline (JOURNAL-2)."""
-
-
-def release_of(version: str) -> tuple[int, ...]:
-    return tuple(map(int, re.findall(r"[0-9]+", version)))
 
 
 class Network:
@@ -44,25 +37,19 @@ class Network:
         """Set the replica that greetings describe, and the links for calls."""
         self._replica = replica
         self._peers = peers
-        peers.may_extend = self._all_expect_late_writes
 
     def call(self, member_id: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
         """Send a message to a member. `done` gets the reply, or an AtollError within about `deadline_s` from now
         (`rpc.peers.Peers.call`)."""
         self._peers.call(member_id, message, deadline_s, done)
 
-    def wire_level(self, member_id: str) -> int:
-        return self._peers.wire_level(member_id)
+    def is_linked(self, member_id: str) -> bool:
+        return self._peers.is_linked(member_id)
 
     def readable_level(self, member_id: str) -> int:
         members = self._running.membership
         view = members.get(member_id) if members is not None else None
         return view.format_level if view is not None else 0
-
-    def runs_at_least(self, member_id: str, release: tuple[int, int]) -> bool:
-        members = self._running.membership
-        view = members.get(member_id) if members is not None else None
-        return view is not None and release_of(view.version) >= release
 
     def may_be_alive(self, member_id: str) -> bool:
         """False if gossip believes that the member is dead or has left, or has not met it within UNMET_S of the first
@@ -87,10 +74,6 @@ class Network:
         if members is None or view is None or view.flags.isdisjoint((FULL, READ_ONLY, SLOW)):
             return False
         return any(other.epoch > view.epoch for other in members.members())
-
-    def _all_expect_late_writes(self) -> bool:
-        members = self._running.membership
-        return members is not None and min(map(release_of, members.versions())) >= LATE_WRITES_SINCE
 
     def hello(self) -> Hello:
         """The greeting in which this peer describes itself when a connection opens. Until the peer has an epoch, it

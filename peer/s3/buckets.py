@@ -14,7 +14,6 @@ from peer.base.tasks import paced
 from peer.bucketsettings.table import LOCK, TAGGING, TAGS_MOST, VERSIONING, BucketTags, Retention, Versioning
 from peer.objects.buckets import MAX_LISTED
 from peer.objects.heads import ACL, Bucket
-from peer.objects.levels import need
 from peer.s3.answers import NO_CONTENT, owner, position_of, time_of, token_of, xml_answer
 from peer.s3.context import REGION, S3Call
 from peer.s3.errors import S3Error
@@ -102,10 +101,6 @@ async def create(call: S3Call) -> web.StreamResponse:
     if acl and ownership == ENFORCED:
         raise S3Error("InvalidBucketAclWithObjectOwnership")
     with_locks = wants_object_lock(call)
-    if with_locks:
-        need(call.context.replica.epoch, LOCK.level)
-    if tags:
-        need(call.context.replica.epoch, TAGGING.level)
     settings = {
         Action.PutBucketAcl: acl,
         Action.PutBucketOwnershipControls: ownership,

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from peer.base.labels import LABELS
 from peer.objects.classes import STANDARD
-from peer.objects.levels import need
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
-from ring.levels import CONTENT_LEVEL
 
 HEADER = "x-amz-storage-class"
 ARCHIVES = ("GLACIER", "DEEP_ARCHIVE")
@@ -16,7 +14,7 @@ ARCHIVES = ("GLACIER", "DEEP_ARCHIVE")
 
 def class_in(call: S3Call) -> str:
     """Return the class in the request's headers; STANDARD if they name none. Raises S3Error for an archive class or
-    an unknown one. Classes other than STANDARD get 501 while the format level is below CONTENT_LEVEL."""
+    an unknown one."""
     name = call.headers.get(HEADER, STANDARD)
     if name == STANDARD:
         return name
@@ -29,5 +27,4 @@ def class_in(call: S3Call) -> str:
     if name not in LABELS:
         message = f"The storage class in {HEADER} is not valid. Name one of {', '.join((STANDARD, *LABELS))}."
         raise S3Error("InvalidStorageClass", message, StorageClassRequested=name[:80])
-    need(call.context.replica.epoch, CONTENT_LEVEL)
     return name

@@ -37,7 +37,6 @@ from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, translated
 from peer.s3.headers import METADATA
 from peer.s3.subresources import cors
-from ring.levels import CONTENT_LEVEL
 
 _UNSIGNED: Final = Signed(None, Payload(), False, CIMultiDict())
 _URL_SAFE: Final = "!#$%&'()*+,/:;=?@[]"
@@ -124,9 +123,7 @@ async def _load_site(call: S3Call, *, cached: bool = False) -> Website | None:
     bucket, rights = await call.context.gate.look(call.bucket, cached=cached)
     if not cached and bucket.is_closed:
         raise BucketClosed
-    # A restore can bring a website into an older ring, whose web UI is not yet protected from websites.
-    is_served = NAME in rights and call.context.replica.epoch.format_level >= CONTENT_LEVEL
-    return load(rights[NAME]) if is_served else None
+    return load(rights[NAME]) if NAME in rights else None
 
 
 async def _find(call: S3Call, site: Website, key: bytes) -> Found:

@@ -183,7 +183,7 @@ def unpack_trailer(payload: bytes | memoryview) -> Trailer:
 
 
 def fragment_sum(fragment: bytes | memoryview, trailer: bytes, *, xxh3: bool = False) -> bytes:
-    """The sum of a fragment whose trailer lies elsewhere. `xxh3` needs XXH3_LEVEL."""
+    """The sum of a fragment whose trailer lies elsewhere. `xxh3` needs format level 15."""
     if not xxh3:
         return blake3(fragment).update(trailer).digest()
     hasher = xxh3_128(fragment)

@@ -130,7 +130,7 @@ def test_missed_fragments_are_rebuilt_with_few_syncs(syncs: Syncs, rests: str) -
 def test_recoding_takes_few_syncs(syncs: Syncs) -> None:
     async def scenario(cluster: Repairing) -> None:
         await cluster.fill(CHUNKS // 2)
-        cluster.cluster.network.earlier.clear()
+        cluster.cluster.network.unlinked.clear()
         for code in ("2+1", "off"):
             syncs.count.clear()
             await cluster.set_code(code)

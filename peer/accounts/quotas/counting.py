@@ -1,6 +1,6 @@
 """The worker that counts what this peer's rows hold, after its start and after changes of the ring.
 
-Afterwards each commit updates the sums, so the worker idles. It does nothing below ACCOUNTS_LEVEL.
+Afterwards each commit updates the sums, so the worker idles.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ from peer.objects.weights import weigh
 from peer.replication.env import read_rows
 from peer.replication.registers.sums import SLICE_ROWS, Sums
 from peer.replication.replica import Replica
-from ring.levels import ACCOUNTS_LEVEL
 
 ROWS_PER_STEP: Final = 1000
 PARTITIONS_PER_STEP: Final = 64
@@ -34,10 +33,10 @@ class Counting(Worker):
 
     @property
     def sums(self) -> Sums | None:
-        """This peer's running totals; None without a ring or below ACCOUNTS_LEVEL. As a side effect, the first access
+        """This peer's running totals; None without a ring. As a side effect, the first access
         makes the acceptor maintain them, and the first after a ring change tells them the owned partitions."""
         epoch = self._replica.epochs.current
-        if epoch is None or epoch.format_level < ACCOUNTS_LEVEL:
+        if epoch is None:
             return None
         acceptor = self._replica.acceptor
         sums = acceptor.sums or acceptor.weigh(weigh)

@@ -40,7 +40,6 @@ from peer.objects.callers import CALLER, PAYER, SYSTEM, as_system, payer
 from peer.objects.heads import Bucket
 from peer.objects.weights import bucket_label, user_label
 from peer.replication.replica import Replica
-from ring.levels import ACCOUNTS_LEVEL
 
 SETTLE_S: Final = 0.5
 SLOT_S: Final = SETTLE_S / 5
@@ -168,7 +167,7 @@ class Quotas:
     ) -> Allowance | None:
         """Return the allowance through which a write reserves space in this bucket, its tenant and `user` (b"" for
         none). None if no limit applies, as for background work. `only_bucket`: tenant and user are already charged."""
-        if CALLER.get() is SYSTEM or self._replica.epoch.format_level < ACCOUNTS_LEVEL:
+        if CALLER.get() is SYSTEM:
             return None
         limited = []
         limits = limits_of(bucket)

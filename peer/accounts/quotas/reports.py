@@ -100,7 +100,7 @@ class Reports:
                     bucket.name,
                     held[at],
                     limits_of(bucket),
-                    details[at] if details else None,
+                    details[at],
                     saved[at].bytes,
                 ),
             )

@@ -18,7 +18,6 @@ from typing import Final, NamedTuple
 from peer.accounts.quotas.counting import Counting
 from peer.errors import Unavailable
 from peer.objects.heads import BUCKET_ID_BYTES
-from peer.objects.levels import need
 from peer.objects.weights import detail_labels
 from peer.replication import messages
 from peer.replication.env import Reply
@@ -26,7 +25,6 @@ from peer.replication.healing.service import Healing
 from peer.replication.messages import STALE, Stale, UsageOk
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
-from ring.levels import ACCOUNTS_LEVEL, SEEKS_LEVEL
 
 POLL_TIMEOUT_S: Final = 1.0
 SKIP_SILENT_S: Final = 5.0
@@ -130,12 +128,8 @@ class Usage:
             complete = complete and totals.complete
         return amounts, complete
 
-    async def old_and_parts(
-        self, buckets: Sequence[bytes]
-    ) -> tuple[list[tuple[Amount, Amount]] | None, bool]:
-        """Like `of`, for each bucket's old versions and upload parts. None below SEEKS_LEVEL: not every peer counts them."""
-        if self._replica.epoch.format_level < SEEKS_LEVEL:
-            return None, True
+    async def old_and_parts(self, buckets: Sequence[bytes]) -> tuple[list[tuple[Amount, Amount]], bool]:
+        """Like `of`, for each bucket's old versions and upload parts."""
         held, complete = await self.of([label for bucket in buckets for label in detail_labels(bucket)])
         return [
             (Amount(*(max(0, a - b) for a, b in zip(history, kept, strict=True))), parts)
@@ -154,9 +148,8 @@ class Usage:
         return totals._replace(held=[total], complete=totals.complete and complete)
 
     async def ask(self, labels: Sequence[bytes], accounts: Sequence[bytes], *, tight: bool = False) -> Totals:
-        """Add up the peers' answers (USAGE-2), skipping dead and silent members. Raises 501 below ACCOUNTS_LEVEL."""
+        """Add up the peers' answers (USAGE-2), skipping dead and silent members."""
         replica = self._replica
-        need(replica.epoch, ACCOUNTS_LEVEL)
         behind = self._behind
         for _ in range(TRIES):
             members = {member.id for member in replica.epoch.everybody}

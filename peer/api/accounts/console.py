@@ -36,7 +36,6 @@ from peer.http.dispositions import disposition_of
 from peer.http.headers import cookie_of
 from peer.http.urls import decode_name, decode_segment
 from peer.objects.names import check_key
-from ring.levels import CONTENT_LEVEL
 
 PAGES: Final = frozenset({"/", "/admin"})
 FAVICON: Final = "/favicon.ico"
@@ -106,16 +105,12 @@ def check_origin(call: Call) -> web.Response | None:
 def _cookie(call: Call) -> tuple[str, str]:
     """Return the name and path of this cluster's session cookie.
 
-    The prefix __Host- keeps a website on a sibling domain from planting its own session. Peers know that name from the
-    format level of websites on. Browsers accept it only over TLS, and only for the path /.
+    The prefix __Host- keeps a website on a sibling domain from planting its own session. Browsers accept
+    it only over TLS, and only for the path /.
     """
     epoch = call.context.replica.epoch
     name = f"atoll-{epoch.cluster_id[:8]}"
-    return (
-        (f"__Host-{name}", "/")
-        if epoch.format_level >= CONTENT_LEVEL and over_tls(call)
-        else (name, "/v1/console")
-    )
+    return (f"__Host-{name}", "/") if over_tls(call) else (name, "/v1/console")
 
 
 class ConsoleMember(Struct):

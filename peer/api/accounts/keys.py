@@ -7,7 +7,7 @@ from typing import Annotated, Any, TypeAlias, TypeVar
 from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.access.identity import check_policy, need_level, warning_about
+from peer.access.identity import check_policy, warning_about
 from peer.access.vocabulary import LIST_KEYS, MAKE_KEY, REVOKE_KEY
 from peer.accounts import records
 from peer.accounts.keys import Given, Made
@@ -91,7 +91,6 @@ async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
             )
     if body.policy is not None:
         check_policy(body.policy)
-        need_level(call.context.replica.epoch, body.policy)
     policies = await accounts.policies.checked(owner.tenant, body.policies)
     limits = narrowing(call.principal, owner.tenant, policies, body.policy or "")
     limits = limits._replace(made_with=call.principal.made_with(owner.id))
@@ -133,7 +132,6 @@ async def give_key(call: Call, access_key: AccessKeyId, body: KeyToGive) -> Give
         # Check only a changed policy: earlier versions stored some that the checks refuse (NAMES-3).
         if existing is None or existing.narrowing.policy != body.policy:
             check_policy(body.policy)
-            need_level(call.context.replica.epoch, body.policy)
     if await accounts.users.of_login(body.user) is None:
         try:
             await accounts.keys.give(given, plan=True)  # errors that a new user would not fix come first

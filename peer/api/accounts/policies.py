@@ -9,7 +9,7 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import UNSET, Struct, UnsetType
 
 from peer.access.actions import Action
-from peer.access.identity import check_policy, need_level, warning_about
+from peer.access.identity import check_policy, warning_about
 from peer.accounts import records
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.named_records import MAX_NAME_BYTES, NamedRecords, R
@@ -80,7 +80,6 @@ async def set_tenant_policy(call: Call, name: Name, body: PolicyToSet, *, tenant
     """Create a policy, or replace its text. Every peer applies the change within 5 s."""
     owner = await _audited_tenant(call, tenant)
     check_policy(body.policy)
-    need_level(call.context.replica.epoch, body.policy)
     policies = call.context.accounts.policies
     is_new = not await policies.has(owner.id, name)
     policy = await policies.set(owner.id, name, body.policy)

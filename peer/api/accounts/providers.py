@@ -19,10 +19,8 @@ from peer.api.context import Call
 from peer.api.declare import route
 from peer.base.shapes import about
 from peer.errors import invalid_argument
-from peer.objects.levels import need
 from peer.oidc import checkup, settings
 from peer.oidc.people import People
-from ring.levels import IDENTITY_LEVEL, LAPSE_LEVEL
 
 MAX_RULES: Final = 200
 MAX_RECORD_BYTES: Final = 48 << 10
@@ -132,7 +130,6 @@ async def set_provider(
     """
     if not plan:
         call.audit("provider.set", name)
-    need(call.context.replica.epoch, IDENTITY_LEVEL)
     accounts, providers = call.context.accounts, call.context.accounts.providers
     others = {provider.name: provider for provider in await providers.all()}
     now_us = call.context.replica.env.wall_us()
@@ -150,8 +147,6 @@ async def set_provider(
     if body.secret not in (None, secret):
         new = new._replace(sealed=providers.seal(name, body.secret or ""))
     new = _with_requested_lapse(new, old, body.lapse_s)
-    if new.has_chosen_lapse and new.lapse_s:
-        need(call.context.replica.epoch, LAPSE_LEVEL)  # also for a plan
     settings.check(new, list(others.values()), old)
     if len(encode(new)) > MAX_RECORD_BYTES:
         raise invalid_argument(f"`ca` and the rules are larger than {MAX_RECORD_BYTES >> 10} KiB")

@@ -50,10 +50,8 @@ from peer.base.shapes import Time, about
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Conflict, invalid_argument
 from peer.objects.callers import OPERATORS
-from peer.objects.levels import need
 from peer.objects.weights import user_label
 from peer.oidc.people import overruled
-from ring.levels import IDENTITY_LEVEL
 
 UserName: TypeAlias = Annotated[str, about("A user name or an e-mail address.")]
 _PLAIN: Final = tuple(name for name in USER_FIELDS if name not in ("email", "role", "tenant"))
@@ -265,8 +263,6 @@ async def _policy_change(
     """Validate the policies and groups for `tenant` (None: a new one), and return a function that applies them."""
     narrowing = await _check_policy_names(call, tenant, narrowing)
     policies, groups = narrowing.get(POLICIES), narrowing.get(GROUPS)
-    if any(narrowing.values()):
-        need(call.context.replica.epoch, IDENTITY_LEVEL)
 
     def apply(now: records.User) -> records.User | AtollError:
         if (policies or groups) and tenant is not None and now.tenant not in (user.tenant, tenant):

@@ -37,7 +37,6 @@ from peer.bucketsettings.table import (
 from peer.errors import NotFound, Unavailable, UnknownArgument, invalid_argument
 from peer.objects import heads
 from peer.objects.buckets import DEFAULT_SHARDS, MAX_LISTED, MAX_SHARDS
-from peer.objects.levels import need
 from peer.objects.versions.locks import Default
 
 PATH: Final = "/v1/buckets/{bucket}"
@@ -153,8 +152,7 @@ async def create_bucket(call: Call, bucket: str, body: NewBucket) -> Reply[Bucke
     """Create a bucket."""
     if (shards := DEFAULT_SHARDS if body.shards is UNSET else body.shards) is None:
         raise invalid_argument("a bucket: shards is a whole number, not null")
-    if title := checked_title(body.title):
-        need(call.context.replica.epoch, TITLE.level)
+    title = checked_title(body.title)
     operation, more = operation_of(call.request.headers), {TITLE.name: title} if title else None
     tenants = call.context.accounts.tenants
     record, created = await tenants.create_bucket(call.objects.buckets, bucket, shards, operation, more)
@@ -176,7 +174,6 @@ async def change_bucket(call: Call, bucket: str, body: BucketChange) -> Bucket:
         await TITLE.change(call.objects, call.context, bucket, body.title)
         return await entry_of(call, await call.objects.buckets.find(bucket))
     permit = call.permit = await call.need(LIMITS.put, bucket)
-    need(call.context.replica.epoch, LIMITS.level)
     if body.title is not UNSET:
         raise UnknownArgument("the bucket: a title is the only field of its request", argument="title")
     buckets, tenants = permit.objects.buckets, call.context.accounts.tenants

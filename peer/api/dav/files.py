@@ -110,7 +110,7 @@ async def put(call: Call, place: Place) -> web.Response:
     with _FileBody(call) as body:
         body.expect(md5_in(headers), sha256_in(headers), owncloud_in(headers))
         is_blank = body.size == 0 and not mtime
-        more = placeholders.mark(call, replaces=bool(old and not fills)) if is_blank else None
+        more = placeholders.mark(replaces=bool(old and not fills)) if is_blank else None
         wanted = ObjectPut(
             Attributes(content_type, metadata, kept.tags, kept.into(fields.merged(more, guard.holder_field))),
             body.size,

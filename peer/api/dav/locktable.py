@@ -21,7 +21,6 @@ from peer.errors import AtollError, Conflict, Corrupt, UnknownOutcome
 from peer.moves.records import is_folder
 from peer.objects.heads import fields_in
 from peer.replication.replica import Replica
-from ring.levels import DAV_LOCKS_LEVEL
 
 SPACE: Final = 42
 MAX_TIMEOUT_S: Final = 3600
@@ -91,7 +90,7 @@ class LockTable(Table[BucketLocks]):
     """Its keys are the ids of buckets."""
 
     def __init__(self, replica: Replica) -> None:
-        super().__init__(replica, SPACE, BucketLocks, level=DAV_LOCKS_LEVEL)
+        super().__init__(replica, SPACE, BucketLocks)
         self._clocks = replica.env.clocks
 
     def decode(self, payload: bytes) -> BucketLocks:

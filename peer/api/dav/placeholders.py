@@ -23,7 +23,6 @@ from peer.objects import fields
 from peer.objects.conditions import Conditions
 from peer.objects.fields import More
 from peer.objects.heads import Attributes, Head
-from ring.levels import VERSIONS_LEVEL
 
 NEW_S: Final = 3600
 """Finder may create all files of a copy before it fills the first."""
@@ -31,10 +30,8 @@ EMPTIED_S: Final = 60
 """Shorter, because a person may have emptied the file on purpose."""
 
 
-def mark(call: Call, *, replaces: bool) -> More | None:
+def mark(*, replaces: bool) -> More | None:
     """The optional fields of a placeholder."""
-    if call.context.replica.epoch.format_level < VERSIONS_LEVEL:
-        return None
     return fields.PLACEHOLDER.into(None, EMPTIED_S if replaces else NEW_S)
 
 
@@ -46,7 +43,7 @@ async def create(call: Call, permit: Permit, kept: Kept = NOTHING) -> bool:
     try:
         await store_empty(
             permit,
-            Attributes(shown_type(key, ""), kept.metadata, kept.tags, kept.into(mark(call, replaces=False))),
+            Attributes(shown_type(key, ""), kept.metadata, kept.tags, kept.into(mark(replaces=False))),
         )
     except Conflict as error:
         if error.retry:

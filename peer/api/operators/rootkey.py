@@ -22,10 +22,8 @@ from peer.api.declare import route
 from peer.api.operators.admin import noted
 from peer.base.shapes import about
 from peer.errors import AtollError, Conflict, invalid_argument
-from peer.objects.levels import need
 from ring.changes import rekeyed
 from ring.epoch import Epoch
-from ring.levels import IDENTITY_LEVEL
 
 _BUSY: Final = "ChangeUnderWay: the ring is being changed. RootKeyChanged: somebody else was first."
 
@@ -95,7 +93,6 @@ async def switch_root_key_off(call: Call) -> RootKeyChanged:
 async def _authenticated_epoch(call: Call) -> Epoch:
     """Return the current epoch, after checking the credentials again, because the body may have arrived slowly."""
     epoch = call.context.replica.epoch
-    need(epoch, IDENTITY_LEVEL)
     await call.context.accounts.credentials.check(call.request.headers.get("Authorization"))
     return epoch
 

@@ -41,11 +41,9 @@ from peer.bucketsettings.table import TITLE
 from peer.errors import Conflict, Denied, Full, KeyNeeded, NotFound, invalid_argument
 from peer.objects.conditions import Conditions
 from peer.objects.heads import ENABLED, Attributes, Bucket
-from peer.objects.levels import need
 from peer.objects.names import check_key
 from peer.objects.store import ObjectPut
 from peer.objects.upload import EmptyBody
-from ring.levels import SHARES_LEVEL
 
 DEFAULT_LIFE_S: Final = 7 * 86_400
 
@@ -76,8 +74,6 @@ async def create_share(call: Call, body: Later[NewShare]) -> Share:
     A link belongs to its file or folder, and ends when that is deleted. A missing folder is created, if you may store it.
     """
     user, spec = _sender_user_id(call), await body()
-    if spec.is_for_people:
-        need(call.context.replica.epoch, SHARES_LEVEL)
     if spec.expires is not None or spec.forever or spec.is_for_people:
         until_us = await _parse_expiry(call, spec.expires)
     else:
@@ -206,7 +202,7 @@ async def list_shares(
         )
     else:
         record = await _own_bucket(call, bucket)
-        followers = await all_settled(link_context(call), await links.into(record, user, fresh=False))
+        followers = await all_settled(link_context(call), await links.into(record))
         followers = [f for f in followers if f.link.bucket_id == record.id and f.opens(record)]
         visibility = Visibility(call.context.gate, call.principal, call)
         followers = [

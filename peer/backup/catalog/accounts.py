@@ -60,7 +60,7 @@ from peer.objects.encryption.bucketkeys import KEYS_ID, Policy, policy_row
 from peer.objects.heads import Bucket
 from peer.replication.keys import PREFIX_BYTES, SYSTEM, Space, bucket_in
 from peer.replication.replica import Replica
-from ring.levels import ACCOUNTS_LEVEL, GIVEN_LEVEL, IDENTITY_LEVEL, SHARES_LEVEL
+from ring.levels import SHARES_LEVEL
 
 ENCRYPTION: Final = b"3/encryption"
 """The key that holds the cluster's policy for encrypting new buckets."""
@@ -86,11 +86,9 @@ class Kind(NamedTuple):
     record: type[Any]
     first: int | None = ID_BYTES
     """How many leading bytes of a column decide its shard; None for all."""
-    level: int = ACCOUNTS_LEVEL
-    """The version of the cluster's storage format from which the table exists."""
 
     def table(self, replica: Replica) -> Table[Any]:
-        return Table(replica, self.space, self.record, self.first, self.level)
+        return Table(replica, self.space, self.record, self.first)
 
     def key_of(self, column: bytes) -> bytes | None:
         """Return the key that holds a row; None for the rows of PROOFS that are short-lived sign-in codes, not backed up."""
@@ -118,12 +116,12 @@ TENANTS: Final = Kind(b"2/tenant-", 2, Tenant)
 KEYS: Final = Kind(b"3/key-", 5, AccessKey)
 PROOFS: Final = Kind(b"3/proof-", 13, Proof)  # second factors: authenticator apps and recovery codes
 TARGETS: Final = Kind(b"3/target-", targets.SPACE, targets.Target, first=None)  # of webhooks
-GIVEN_IDS: Final = Kind(b"3/given-", 17, Reference, first=None, level=GIVEN_LEVEL)
-POLICIES: Final = Kind(b"3/policy-", 21, records.Policy, level=IDENTITY_LEVEL)
-GROUPS: Final = Kind(b"3/group-", 22, records.Group, level=IDENTITY_LEVEL)
+GIVEN_IDS: Final = Kind(b"3/given-", 17, Reference, first=None)
+POLICIES: Final = Kind(b"3/policy-", 21, records.Policy)
+GROUPS: Final = Kind(b"3/group-", 22, records.Group)
 # Single sign-on: the identity providers, and which user belongs to each of their subjects.
-PROVIDERS: Final = Kind(b"3/provider-", providers.SPACE, providers.Provider, first=0, level=IDENTITY_LEVEL)
-SUBJECTS: Final = Kind(b"3/subject-", providers.SUBJECTS_SPACE, Reference, first=None, level=IDENTITY_LEVEL)
+PROVIDERS: Final = Kind(b"3/provider-", providers.SPACE, providers.Provider, first=0)
+SUBJECTS: Final = Kind(b"3/subject-", providers.SUBJECTS_SPACE, Reference, first=None)
 LINKS: Final = Kind(b"4/link-", 7, Link)
 KINDS: Final = (
     USERS,

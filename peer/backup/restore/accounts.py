@@ -16,7 +16,7 @@ from typing import Any, Final
 from peer.accounts import tenants, users
 from peer.accounts.named_records import name_key
 from peer.accounts.names import MAX_CHARACTERS, Index, folded
-from peer.accounts.providers import LAPSE, LAPSE_FROM, Provider
+from peer.accounts.providers import LAPSE_FROM, Provider
 from peer.accounts.records import (
     ROOT_USER,
     AccessKey,
@@ -31,7 +31,7 @@ from peer.accounts.records import (
 )
 from peer.accounts.service import Accounts
 from peer.accounts.signin.proofs import MARKING
-from peer.accounts.tables import Table, level_of
+from peer.accounts.tables import Table
 from peer.backup.catalog.accounts import (
     ENCRYPTION,
     NEEDED_LEVEL,
@@ -47,10 +47,8 @@ from peer.errors import Conflict
 from peer.notifications.targets import Target
 from peer.objects.callers import OPERATORS
 from peer.objects.encryption.masters import MissingMaster
-from peer.objects.levels import need
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
-from ring.levels import LAPSE_LEVEL
 from ring.levels import READS as MAX_READABLE_LEVEL
 
 MAX_RENAME_ATTEMPTS: Final = 100
@@ -135,7 +133,6 @@ class AccountsRestore:
 
     async def _restore_row(self, kind: Kind, column: bytes, record: Any, dry: bool) -> Outcome:
         # Also in a dry run, so that a restore finds out before it begins.
-        self._require_format_level(kind, record)
         table = kind.table(self._replica)
         existing = await table.get(column)
         if dry:
@@ -171,12 +168,6 @@ class AccountsRestore:
         if isinstance(stored, User | Tenant) and not overwrites:
             notes = await self._index_names(stored)
         return Outcome("there" if stored == existing else "restored", "; ".join(notes))
-
-    def _require_format_level(self, kind: Kind, record: Any) -> None:
-        need(self._replica.epoch, max(kind.level, level_of(record)))
-        if isinstance(record, User | Provider) and (record.more or {}).get(LAPSE):
-            # This optional field of single sign-on came with a later format.
-            need(self._replica.epoch, LAPSE_LEVEL)
 
     async def _attach_to_restored_bucket(self, link: Link) -> Link | None:
         """A restored bucket has a new id. Return the link with that id, or None if the bucket was not restored."""

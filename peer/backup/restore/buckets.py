@@ -23,9 +23,8 @@ from typing import Final
 
 from msgspec import UNSET
 
-from peer.access.identity import need_level as need_level_for_policy_text
 from peer.access.policy import denials_of
-from peer.access.rules import BLOCK, OWNERSHIP, POLICY, PRINCIPALS, policy_in
+from peer.access.rules import BLOCK, OWNERSHIP, POLICY, PRINCIPALS
 from peer.accounts.tenants import Tenants
 from peer.backup.catalog.buckets import CLUSTER, RESTORED, RESTORING
 from peer.backup.catalog.common import CatalogState, without
@@ -36,15 +35,12 @@ from peer.backup.restore.steps import Outcome
 from peer.bucketsettings.table import TITLE
 from peer.errors import NotFound, destination_changed
 from peer.objects.heads import CLOSED_FOR_RESTORE, COMPRESS, ENABLED, NEVER, SUSPENDED, Bucket
-from peer.objects.levels import need
 from peer.objects.lifecycle import rules as lifecycle
 from peer.objects.store import Objects
 from peer.objects.versions.from_backup import destination_of
 from peer.objects.versions.locks import LOCK, Default
 from peer.replication.replica import Replica
-from ring.levels import CLOSED_LEVEL, RESTORE_LEVEL
 
-LEVEL: Final = RESTORE_LEVEL  # unused here; an earlier release exported this name, so it stays importable
 FULL_RESTORE_MARK: Final = RESTORED
 
 
@@ -87,7 +83,6 @@ class BucketsRestore:
         bucket = await find_bucket(self._objects, desired.record.name)
         is_new = bucket is None
         if bucket is None:
-            self._require_format_level(desired, close)
             if dry:
                 return Outcome("missing", desired.warning)
             # A full restore recreates the old cluster as it was, so a plain bucket stays plain, whatever the default.
@@ -208,13 +203,6 @@ class BucketsRestore:
             )
 
         await self._buckets.reconfigure(await self._buckets.find(bucket.name), finished)
-
-    def _require_format_level(self, desired: DesiredBucket, close: bool) -> None:
-        need(self._replica.epoch, CLOSED_LEVEL if close else RESTORE_LEVEL)
-        if policy := policy_in(desired.rights, desired.record.name):
-            need(self._replica.epoch, policy.level)  # the level at which all peers can parse the policy
-            # Some statements need a higher level still, because older peers would misinterpret them (NAMES-2).
-            need_level_for_policy_text(self._replica.epoch, desired.rights[POLICY])
 
     async def _warnings(self, bucket: Bucket, desired: DesiredBucket) -> str:
         warnings = [desired.warning, _date_warning(desired.settings.get(lifecycle.SETTING), "")]

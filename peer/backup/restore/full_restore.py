@@ -27,9 +27,7 @@ from peer.base.times import iso_time
 from peer.errors import Conflict
 from peer.objects.callers import OPERATORS
 from peer.objects.heads import bucket_names
-from peer.objects.levels import need
 from peer.replication.replica import Replica
-from ring.levels import CLOSED_LEVEL, GIVEN_LEVEL
 
 
 class FullRestore:
@@ -48,7 +46,6 @@ class FullRestore:
         decision = decide_begin(state, note.at_us, is_empty=not content)
         if decision is BeginAction.REFUSE:  # reported first, because fixing the other errors would not help
             raise _not_empty_error(content, previous)
-        need(self._replica.epoch, GIVEN_LEVEL)  # the storage format must allow keys whose ids a person chose
         await check_can_encrypt(note.encrypted, self._require_master_keys)
         if decision is BeginAction.START:
             return Outcome("missing") if dry else await self._start(note, salt, previous)
@@ -82,10 +79,7 @@ class FullRestore:
             return conflict
 
         await self._table.change_restored(start_unless_raced)
-        can_close_buckets = self._replica.epoch.format_level >= CLOSED_LEVEL
-        if can_close_buckets:
-            # Clients are now kept out of unfinished buckets, and the status should show that a restore is running.
-            await self._table.set_heartbeat(percent=0, runs=True)
+        await self._table.set_heartbeat(percent=0, runs=True)  # so that status shows the restore
         return Outcome("restored")
 
     async def describe(self, backup_id: str) -> Outcome:

@@ -21,7 +21,7 @@ from peer.access.places import ALL, LISTING, READING, Place, Rule, allowed, gain
 from peer.access.policy import ALLOW, DENY, EVERYBODY
 from peer.access.rules import CANNED, PRINCIPALS, RESTRICT, blocks, obeys_acls, policy_in
 from peer.accounts.principal import Principal
-from peer.accounts.records import ROOT_USER, Link, Moving, User, has_policies
+from peer.accounts.records import Link, Moving, User, has_policies
 from peer.accounts.service import Accounts
 from peer.accounts.tables import in_batches
 from peer.backup.catalog.accounts import LINKS
@@ -153,7 +153,7 @@ class ReaderFinder:
         if view.bucket is None:
             return []
         links = []
-        for link in await self._accounts.links.into(view.bucket, ROOT_USER, fresh=True):
+        for link in await self._accounts.links.into(view.bucket):
             if link.receives or _after_restore(link).has_expired(self._now_us):  # upload-only, or expired
                 continue
             # While a link's files are being moved, it counts at both the old and the new location.

@@ -36,7 +36,6 @@ from peer.jobs.loops import every
 from peer.objects.encryption.ciphers import KEY_BYTES, BucketCipher
 from peer.objects.encryption.masters import Masters, MissingMaster, missing_master, sealed_by
 from peer.objects.heads import BUCKET_ID_BYTES, Bucket, fields_in
-from peer.objects.levels import need
 from peer.objects.versions.history import GarbageSink
 from peer.replication.ballot import counter_of
 from peer.replication.chunks.coordinator import Chunks
@@ -48,13 +47,11 @@ from peer.replication.registers import judges
 from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.replica import Replica
 from peer.reports.report import MasterKeys
-from ring.levels import ENCRYPTION_LEVEL
 
 log = logging.getLogger(__name__)
 
 KEYS_ID: Final = (10).to_bytes(8, "big")
 SHARDS: Final = 64
-LEVEL: Final = ENCRYPTION_LEVEL  # released name
 CACHE_SIZE: Final = 10_000
 RELOAD_EVERY_S: Final = 5.0
 """If a key does not open, the masters are read again, but at most this often."""
@@ -256,7 +253,7 @@ class BucketKeys:
 
     async def check_master(self) -> None:
         """Update `lacking`. A missing master key raises no error."""
-        if self._replica.epoch.format_level < ENCRYPTION_LEVEL or (policy := await self.policy()) is None:
+        if (policy := await self.policy()) is None:
             self.lacking = b""
             return
         with suppress(MissingMaster):
@@ -265,12 +262,10 @@ class BucketKeys:
 
     async def set_policy(self, new_buckets: bool) -> Policy:
         """Set whether new buckets are encrypted. This implies `set_up`."""
-        need(self._replica.epoch, ENCRYPTION_LEVEL)
         return await self._change_policy(lambda old: old._replace(new_buckets=new_buckets))
 
     async def set_up(self) -> None:
         """Create the policy, if there is none, with this peer's newest master key. All peers must have that key."""
-        need(self._replica.epoch, ENCRYPTION_LEVEL)
         await self.policy_in_force()
         await self._change_policy(lambda old: old)
 
@@ -300,8 +295,6 @@ class BucketKeys:
 
     async def number_for_new(self, bucket: bytes) -> int:
         """Create a new bucket's key if the policy says so. Return its number, or 0 for no encryption."""
-        if self._replica.epoch.format_level < ENCRYPTION_LEVEL:
-            return 0
         policy = await self.policy_in_force()
         if policy is None or not policy.new_buckets:
             return 0
@@ -315,7 +308,6 @@ class BucketKeys:
 
     async def make(self, key: KeyId) -> None:
         """Create a random key unless it exists. On return it is durable, and sealed by the policy's master (KEY-1)."""
-        need(self._replica.epoch, ENCRYPTION_LEVEL)
         policy = await self.policy()
         if policy is None:
             raise MissingMaster(
@@ -372,7 +364,6 @@ class BucketKeys:
 
         The caller must check that all peers have the master. Older masters are needed until a run succeeds.
         """
-        need(self._replica.epoch, ENCRYPTION_LEVEL)
         await self.policy_in_force()
         await self._change_policy(lambda old: old._replace(master=master))
         sealed, start = 0, b""

@@ -6,7 +6,7 @@ Each bucket has a key of 32 bytes. For a chunk or a small object with the bytes 
     key of P      BLAKE3 keyed with K2, of the salt
     ciphertext    AES-256 in counter mode with the key of P, from counter 0
 
-From TAGS_LEVEL on, chunks are **tagged** instead, so that a range needs only its blocks. The salt is the same, and:
+From format level 15 on, chunks are **tagged** instead, so that a range needs only its blocks. The salt is the same, and:
 
     key of P      BLAKE3 keyed with K3, of the salt and of whether P is a compressed chunk
     ciphertext    AES-256-GCM of each 64 KiB; the nonce has the block's number and whether it is the last one
@@ -62,13 +62,6 @@ class BucketCipher:
         self._texts = blake3(key, derive_key_context=_TEXTS).digest()
         self._tagged = blake3(key, derive_key_context=_TAGGED).digest()
 
-    def seal(self, text: memoryview) -> tuple[bytes, bytes]:
-        """Encrypt in place. Return the BLAKE3 of the plain bytes, for the object's ETag, and the salt."""
-        digest = blake3(text).digest()
-        salt = self._salt_of(digest)
-        apply(self._keystream(salt), text)
-        return digest, salt
-
     def open(self, sealed: memoryview, salt: bytes) -> None:
         """Decrypt in place. Raises Corrupt if the result does not match the salt (CRYPT-3)."""
         apply(self._keystream(salt), sealed)
@@ -87,7 +80,8 @@ class BucketCipher:
         return text
 
     def seal_blocks(self, buffer: memoryview, length: int, compressed: bool = False) -> tuple[bytes, bytes]:
-        """Like `seal`, with tags. `buffer` has `tagged_bytes(length)` bytes, and begins with the plaintext."""
+        """Encrypt in place, and return the BLAKE3 of the plain bytes, for the object's ETag, and the salt. `buffer` has
+        `tagged_bytes(length)` bytes, and begins with the plaintext."""
         text = buffer[:length]
         digest = blake3(text).digest()
         salt = self._salt_of(digest)

@@ -31,8 +31,6 @@ from peer.objects.encryption.customer import CustomerKey, check
 from peer.objects.fields import More
 from peer.objects.heads import Attributes, Bucket, Found, Head, envelope_in, place_in, stored_by, version_at
 from peer.objects.layout import too_large
-from peer.objects.levels import need
-from peer.objects.metadata import has_redirect
 from peer.objects.multipart.completion import Completion, RequestedPart, UploadSeal
 from peer.objects.multipart.part_copy import PartCopy, PartKey
 from peer.objects.multipart.parts import (
@@ -68,7 +66,6 @@ from peer.replication.chunks.rows import split_names
 from peer.replication.keys import escaped, first_column, unescaped
 from peer.replication.registers.gates import GateRefused
 from peer.replication.registers.seek import FOLDER
-from ring.levels import CONTENT_LEVEL, PARTS_LEVEL
 
 log = logging.getLogger(__name__)
 
@@ -160,9 +157,7 @@ class Multipart:
     ) -> str:
         """Begin an upload, and return its id. `customer`: the SSE-C key that each part must use."""
         metadata, tags, more = attributes.metadata or None, attributes.tags or None, attributes.more or None
-        need(self._replica.epoch, CONTENT_LEVEL if has_redirect(metadata) else PARTS_LEVEL)
         if customer is not None:
-            need(self._replica.epoch, CONTENT_LEVEL)
             more = fields.CUSTOMER.into(more, customer.envelope())
         await self._env.clocks.confirm()  # the id contains the creation time
         upload = self._replica.registers.clock.next()

@@ -49,8 +49,6 @@ from peer.objects.heads import (
     version_at,
 )
 from peer.objects.layout import too_large
-from peer.objects.levels import need
-from peer.objects.metadata import has_redirect
 from peer.objects.multipart.parts import LIST_IN_HEAD, Part, encode_parts
 from peer.objects.names import check_key
 from peer.objects.upload import (
@@ -80,9 +78,7 @@ from peer.objects.versions.locks import COMPLIANCE, UNLOCKED, Default, Lock
 from peer.objects.writes import Writes
 from peer.replication.ballot import NONE, counter_of
 from peer.replication.registers.coordinator import Assign, Current, Keep
-from ring.levels import CONTENT_LEVEL, RESTORE_LEVEL
 
-LEVEL: Final = RESTORE_LEVEL  # released name
 FRESH_US: Final = 7 * DAY_US
 """A restored version is not read back again for this long, so that an interrupted restore resumes quickly."""
 MENDED: Final = "a damaged object is mended"
@@ -174,7 +170,6 @@ class Restoring:
         `read`, is unreadable. `only_mend`: always mend it, and do nothing else.
         """
         check_key(key)
-        need(self.writes.replica.epoch, RESTORE_LEVEL)
         if counter_of(saved.head.place) > self.writes.replica.env.wall_us() + MAX_AHEAD_US:
             raise Invalid(
                 "this version cannot be restored: its id lies too far in the future", code="InvalidArgument"
@@ -347,13 +342,6 @@ class _Restore:
             return "the bucket keeps no old versions; enable its versioning first"
         if self._saved.encrypted and not known.key_number and not saved.is_marker:
             return "it comes from an encrypted bucket, and this bucket is not encrypted; encrypt it first"
-        if self._replica.epoch.format_level < CONTENT_LEVEL and (
-            saved.needs_key or has_redirect(saved.metadata)
-        ):
-            what = (
-                "encrypted with a key of its client (SSE-C)" if saved.needs_key else "a redirect of a website"
-            )
-            return f"it is {what}; upgrade all peers, and run `atoll ring upgrade`"
         if Default.of(known) is None and Lock.of(saved.more).refusal(self._replica.env.clocks.cautious_us()):
             return "it is locked, and this bucket has no object lock; enable that first"
         return ""

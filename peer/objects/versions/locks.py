@@ -19,9 +19,7 @@ from peer.errors import Denied, Invalid, invalid_argument
 from peer.objects import fields
 from peer.objects.fields import More
 from peer.objects.heads import Bucket, Head
-from ring.levels import LOCKS_LEVEL
 
-LEVEL: Final = LOCKS_LEVEL  # released name
 LOCK: Final = "lock"
 """The optional field of a bucket with its default retention."""
 GOVERNANCE: Final = "governance"

@@ -1,7 +1,6 @@
 """Sends and handles CONFIRM: a peer flushes the writes that it answered as *written*, and reports which are durable.
 
-CONFIRM-1  A peer answers *written* only if the sender asks for it, which senders do from the wire level CONFIRM_WIRE on.
-    Every other OK means durable.
+CONFIRM-1  A peer answers *written* only if the sender asks for it. Every other OK means durable.
 CONFIRM-2  A peer confirms a write only from its durable rows, and only while the epoch of the write is in force there. It
     adds no reference, because on a fallback that reference would have no hint (CHUNK-6).
 """

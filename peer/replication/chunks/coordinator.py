@@ -44,7 +44,7 @@ from peer.replication.messages import ACK, Ack
 from peer.replication.selection import SILENT_S
 from peer.storage.records import Extent
 from ring.code import LEAST_BYTES
-from ring.levels import ADD_REFS_LEVEL, CODES_LEVEL
+from ring.levels import CODES_LEVEL
 
 REPAIR_S = 10.0
 MAX_REPAIRS = 256
@@ -207,16 +207,13 @@ class Chunks:
         await self._refer_each(await self.fragments.refer([name], attempt, back), attempt, back)
 
     async def refer_all(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> None:
-        """Like `refer`, for many chunks. From format level 2 on, holders and then owners commit up to MAX_NAMES at once,
+        """Like `refer`, for many chunks. Holders and then owners commit up to MAX_NAMES at once,
         and only the remaining chunks need a request each. References that were added before an error stay."""
         await self._wake(names[:MAX_NAMES])
-        if self._ring.epoch.format_level < ADD_REFS_LEVEL:
-            return await self._refer_each(names, attempt, back)
         for start in range(0, len(names), MAX_NAMES):
             if copies := await self.fragments.refer(names[start : start + MAX_NAMES], attempt, back):
                 remaining = await Refer(self._shared, copies, attempt, back).run()
                 await self._refer_each(remaining, attempt, back)
-        return None
 
     async def _refer_each(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> None:
         async def refer(name: bytes) -> None:
@@ -249,7 +246,7 @@ class Chunks:
         if self._may_be_fragments(length):
             await self.store.warm([name])
             return await self.fragments.read(name, self._pool, HEDGE_READ_S).run(length, wanted)
-        part = partial_range(self._shared, length, wanted)
+        part = partial_range(length, wanted)
         if cached := self._get_cached(name, length, part):
             with cached:
                 return part_of(cached, length, wanted)
@@ -318,7 +315,7 @@ class Chunks:
                     sources.append(get.source)
                 return lease.hand_on()
         except Corrupt:
-            if self._ring.epoch.format_level < CODES_LEVEL:
+            if self._ring.epoch.format_level < CODES_LEVEL:  # reads go on before the ring is raised
                 raise
         except Unavailable:
             if not self._ring.epoch.has_fragments or not any(lacks_data(error) for _, error in get.failures):

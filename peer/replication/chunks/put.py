@@ -208,7 +208,7 @@ class Put:
 
     def _defer(self, member: str) -> bool:
         """Decide whether the member should answer before it syncs, and record that in the receipt."""
-        if self._receipt is None or not self._shared.ring.can_confirm(member):
+        if self._receipt is None or not self._shared.ring.is_linked(member):
             return False
         self._receipt.deferred.add(member)
         return True

@@ -23,7 +23,6 @@ from peer.replication.fields import MAX_RANGE_BYTES
 from peer.replication.messages import BUSY, Answer, Failed, Missing, NoRoom, PartOk, RangeOk, ReadRange
 from peer.replication.quorum import call
 from peer.storage.records import NAME_BYTES, TRAILER_BYTES, range_sum, unpack_trailer
-from ring.levels import SEEKS_LEVEL
 
 GET_RANGE, GetRange = "get-range", headers.without_kind(headers.GetRange)  # released names
 MAX_ASKED_BYTES = 4 * MAX_RANGE_BYTES
@@ -36,11 +35,9 @@ def decode_range(header: list[Any]) -> tuple[bytes, range]:
     return get.name, range(get.start, get.stop)
 
 
-def partial_range(shared: Shared, length: int, wanted: range | None) -> range | None:
-    """Return `wanted` if it is only part of the chunk and the ring's members support range reads, else None."""
-    return (
-        wanted if wanted and len(wanted) < length and shared.ring.epoch.format_level >= SEEKS_LEVEL else None
-    )
+def partial_range(length: int, wanted: range | None) -> range | None:
+    """Return `wanted` if it is only part of the chunk, else None."""
+    return wanted if wanted and len(wanted) < length else None
 
 
 def cut(lease: Lease, name: bytes, size: int, wanted: range) -> int:
@@ -160,7 +157,7 @@ def fetch_range(
     into = lease.buffer if place is None else place
     fetch = _Fetch(shared, member, header, into, silence_s, lease.until(done))
     room = min(MAX_RANGE_BYTES, MAX_ASKED_BYTES - shared.asked_bytes[member])
-    if len(wanted) <= room and member in shared.siblings() and shared.ring.can_read_range(member):
+    if len(wanted) <= room and member in shared.siblings() and shared.ring.is_linked(member):
         fetch.by_message()
     else:
         fetch.by_bulk()

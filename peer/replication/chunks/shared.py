@@ -57,11 +57,8 @@ class ChunkRing(Cluster, Protocol):
     @property
     def spin_ups(self) -> SpinUps: ...
 
-    def can_confirm(self, member: str) -> bool:
-        """Whether a member may be asked to answer a put before it syncs, and to confirm later (CONFIRM-1)."""
-
-    def can_read_range(self, member: str) -> bool:
-        """Whether a member may be sent READ_RANGE."""
+    def is_linked(self, member: str) -> bool:
+        """Whether a call to this member needs no new connection. Only then do CONFIRM and READ_RANGE save time."""
 
     def serve(self, kind: messages.Kind[M, R], handler: Handler[M, R]) -> None:
         """Set the handler for messages of this kind."""

@@ -300,7 +300,7 @@ class Fragments:
     ) -> set[str]:
         """Return the members that succeeded."""
         ends = {write.member: self._shared.env.future() for write in writes}
-        deferred = set() if unconfirmed is None else set(filter(self._shared.ring.can_confirm, ends))
+        deferred = set() if unconfirmed is None else set(filter(self._shared.ring.is_linked, ends))
         for member, end in ends.items():
             store(member, end.set_result, member in deferred)
         errors = {member: error for member, end in ends.items() if (error := await end) is not None}

@@ -228,7 +228,7 @@ class FragmentPut:
         while self._to_send and self._encoded.ready and self._outcome is not False:
             index = self._to_send.pop(0)
             member, defer = seating.holders[index], False
-            if self.receipt is not None and (defer := self._shared.ring.can_confirm(member)):
+            if self.receipt is not None and (defer := self._shared.ring.is_linked(member)):
                 self.receipt.deferred.add(member)
             self._encoded.store(index, member, seating.tag, partial(self._answered, index), defer)
 

@@ -147,7 +147,7 @@ class Read:
         chunk is lost (FRAG-6) or has another length, else Unavailable. `survey` is one that is already running. The members
         that a search has read from are added to `sources`."""
         shared = self._shared
-        self._length, self._part = length, partial_range(shared, length, wanted)
+        self._length, self._part = length, partial_range(length, wanted)
         with self._held:
             if shared.holds(shared.store, self._name):
                 await self._read_copy([shared.me])

@@ -6,7 +6,6 @@ garbage         the worker: drops references, walks over all rows to find what w
 walk            reads those rows, and sorts the references by their heads
 batches         sizes messages so that a cold disk answers them in time
 audit           detects garbage that may have gone unreported; the walk is needed only then
-survey          replaces `audit` at old format levels: detects whether any register in the cluster has changed
 orphans         deletes the chunks that no reference names: the only place where a chunk's intact bytes are deleted
 attempts        issues an attempt for each put, and knows which of its own are still open
 attempt_state   decides whether an attempt is dead, so that its references may go

@@ -8,8 +8,6 @@ LAPSE-1  Each peer has a token, which it replaces after a **lapse**: an event th
 LAPSE-2  These are lapses: a report that this peer could not queue or deliver; a witness that is still there although no
     row names its attempt; a dead reference that was found and not reported; and the replacement of a row about which this
     peer may have misled a walk, because its copy was outdated or could not be decoded.
-
-Below SEEKS_LEVEL not every peer audits. Then any change of a register counts as a lapse.
 """
 
 from __future__ import annotations
@@ -30,12 +28,10 @@ from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Cluster, Env, Reply, RowStore, read_rows
 from peer.replication.garbage.attempt_state import AttemptStates, Pair
 from peer.replication.garbage.orphans import recipients_of
-from peer.replication.garbage.survey import survey
 from peer.replication.messages import AuditOk
 from peer.replication.quorum import ask
 from peer.replication.registers.acceptor import Stored
 from peer.replication.value import payload_of
-from ring.levels import SEEKS_LEVEL
 
 MAX_NOTES = 20_000
 NOTES_PER_STEP = 256
@@ -80,16 +76,12 @@ class Audit:
         self._notes.extend(_Note(self._env.now() + self._after_s, *note) for note in notes)
         self._states.guessed.update(guessed)
 
-    @property
-    def _all_peers_audit(self) -> bool:
-        return self._cluster.epoch.format_level >= SEEKS_LEVEL
-
     async def survey(self) -> bytes | None:
         """Return a hash that changes with any lapse, with the epoch, and with the set of live members. None if the ring is
         changing, or a member that may be alive does not answer."""
         epoch, tag = self._cluster.epoch, self._cluster.tag
-        if epoch.previous is not None or not self._all_peers_audit:
-            return await survey(self._env, self._cluster)
+        if epoch.previous is not None:
+            return None
         hasher = blake3(tag.to_bytes(16, "big"))
         for member in filter(self._cluster.may_be_alive, sorted(peer.id for peer in epoch.members)):
             try:
@@ -122,7 +114,7 @@ class Audit:
         if self._states.was_guessed(stored.key):
             self.lapse()
         old = payload_of(stored.replaced) if stored.replaced else None
-        if old is None or old == payload_of(stored.value) or not self._all_peers_audit:
+        if old is None or old == payload_of(stored.value):
             return
         if len(self._notes) < MAX_NOTES:
             self._notes.append(_Note(self._env.now() + self._after_s, stored.key, old, stored.copied))

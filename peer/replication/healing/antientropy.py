@@ -129,8 +129,6 @@ class AntiEntropy(Worker):
         """Members that were last compared before `_recheck_s` -> since when they are due."""
         self._recheck_s = float("-inf")
         self._marks: dict[tuple[str, int], tuple[int, bytes]] = {}  # (`Digests.changes`, mark)
-        self.has_marks: Callable[[str], bool] = lambda member: False
-        """Whether a member answers COPY_MARKS."""
         self._soon: dict[tuple[str, int, int], _Request] = {}  # by (member, dataset, partition)
         self._began_s = self._awake_s = float("-inf")
         self._valid_from_s = float("inf")
@@ -350,7 +348,7 @@ class AntiEntropy(Worker):
         """Compare marks with a member, and queue tasks for the datasets that may differ; for all if the request fails."""
         began_s, theirs = self.env.now(), []
         with suppress(AtollError):  # the tasks will report the error
-            theirs = await self._copies.marks(member, self._me) if self.has_marks(member) else []
+            theirs = await self._copies.marks(member, self._me)
         if self._epoch() is not epoch or member in self._still_in_pass():
             return  # a full comparison is due anyway
         marks = zip(self._copies.numbers, self.marks(member), theirs, strict=False)
@@ -614,7 +612,7 @@ class AntiEntropy(Worker):
                 continue
             if not any(self._shared_with(member.id, dataset) for dataset in self._copies.numbers):
                 self._note_compared(member.id, self._began_s)
-            elif is_regular and self._alive(member.id) and self.has_marks(member.id):
+            elif is_regular and self._alive(member.id):
                 self._marks_due.append(member.id)
             else:
                 self._tasks.extend(self._tasks_with(member.id))

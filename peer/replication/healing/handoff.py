@@ -97,7 +97,7 @@ class Handoff(Worker):
         if self._is_announcing:
             self.env.call_later(ANNOUNCE_S, self._announce)
         for member in list(self._hints.kept):
-            if member != replica.me and replica.may_be_alive(member) and replica.knows_idle_messages(member):
+            if member != replica.me and replica.may_be_alive(member):
                 replica.send(member, messages.HintsKept(0, replica.me), ASK_S, lambda _: None)
 
     def _on_announced(self, message: messages.HintsKept, reply: Reply[Ack]) -> None:
@@ -219,11 +219,7 @@ class Handoff(Worker):
             backoff = WITH_HINTS if hints else WITHOUT_HINTS
             self._pause_s[member] = backoff.after(self._pause_s.get(member, 0.0))
             self._due_s[member] = self.env.now() + self._pause_s[member]
-            if (
-                self._pause_s[member] == WITHOUT_HINTS.most_s
-                and not left
-                and self._replica.knows_idle_messages(member)
-            ):
+            if self._pause_s[member] == WITHOUT_HINTS.most_s and not left:
                 self._quiet_due_s[member] = self._due_s[member]
                 self._due_s[member] += QUIET_S
         else:

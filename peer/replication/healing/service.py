@@ -145,7 +145,6 @@ class Healing:
         chunks.on_bad_copy, chunks.on_bad_fragment = self._bad_copy, self._bad_fragment
         chunks.hints.at_end = lambda key, callback: replica.attempts.at_end(key[-ATTEMPT_BYTES:], callback)
         replica.copies.is_far = replica.preference.is_far
-        self.anti_entropy.has_marks = replica.knows_idle_messages
         replica.copies.on_pulled = self.anti_entropy.pulled
         self.scrub.on_pass = self._on_scrub_pass
         self._serve()

@@ -276,8 +276,6 @@ class _Shared:
         self.is_healthy_sibling: Callable[[str], bool] = lambda member: False
         self.clock = BallotClock(env, me, boot)
         self.full_disks = FullDisks(env)
-        self.ticket_owners: set[str] = set()
-        """Owners that answered QUEUED, and so support tickets. Gossip may not have brought their versions yet."""
         self.counts = {
             "changes": 0, "reads": 0, "conflicts": 0, "identities": 0, "unknown": 0, "hedges": 0, "joint": 0, "turns": 0,
         }  # fmt: skip
@@ -333,13 +331,6 @@ class _Shared:
         """Handle a round that found no majority and changed nothing. Return if the caller should retry, else raise."""
         if self.env.awake.now() >= until_s or not await wait_to_retry(self.env, self.ring, tag, [answers]):
             raise error_of([answers])
-
-    def send_ticket(self, member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
-        """Send a ticket. An owner whose version does not support tickets counts as having granted it."""
-        if member in self.ticket_owners or self.ring.knows_tickets(member):
-            self.send(member, message, deadline_s, done)
-        else:
-            done(messages.ACK)
 
 
 class _Change:
@@ -615,10 +606,7 @@ class _Change:
             shared.counts["conflicts"] += 1
             self.conflicts += 1
             self.highest = max(self.highest, ballot)
-            shared.ticket_owners.update(
-                member for member, reply in answers.refusals if reply.status == QUEUED
-            )
-            if self.turn.ticket is not None:  # another coordinator ignores tickets, or has a grant, too
+            if self.turn.ticket is not None:  # another coordinator has a grant, too
                 await self._back_off()
             # A single conflict of a prepare usually comes from a restart or from another clock.
             if self.conflicts > 1 or self.in_doubt or answers.refused_with(QUEUED):
@@ -641,7 +629,7 @@ class _Change:
         if turn.ticket is None:
             shared.counts["turns"] += 1
             owners = partial(shared.ring.owners_of_row, self.key)
-            turn.ticket = Ticket(env, shared.send_ticket, owners, self.key, shared.clock.next(self.highest))
+            turn.ticket = Ticket(env, shared.send, owners, self.key, shared.clock.next(self.highest))
         ticket, left_s = turn.ticket, self.until_s - env.awake.now()
         ticket.ask()
         while not (ticket.is_granted or self.outcome):

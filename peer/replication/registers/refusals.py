@@ -39,8 +39,6 @@ class Ring(Cluster, Protocol):
     def owners_of_row(self, row_key: bytes) -> Owners:
         """The owners of a row in the epoch in force. Raises Unavailable before this peer has joined."""
 
-    def knows_tickets(self, member: str) -> bool: ...
-
     async def lift_fence(self) -> None:
         """Try to have the next epoch decided, because fenced owners refuse rows until then. A failure is not raised."""
 

@@ -59,7 +59,6 @@ from peer.replication.value import (
     payload_of,
     without_tombstones,
 )
-from ring.levels import SEEKS_LEVEL, WALK_LEVEL
 
 ROWS, DIGEST = 0, 1  # what a SCAN message asks for
 MAX_BOUND_BYTES = 3072
@@ -342,7 +341,7 @@ class Scans:
             tag, began_s = self._ring.tag, self._env.awake.now()
             try:
                 page_limit = max(1, min(limit, MAX_ROWS + 1))
-                if view is not None and shard is None and self._ring.epoch.format_level >= SEEKS_LEVEL:
+                if view is not None and shard is None:
                     page = await self._seek(space, _Range(tag, start, end, page_limit, gate), view)
                     if page is not None:
                         return page
@@ -397,7 +396,7 @@ class Scans:
         query = _Range(self._ring.tag, start, end, per_shard, gate)
         simple = [shard for shard in shards if not shard.owners.joint]
         if simple:
-            await self._first_round(simple, query, walks=self._ring.epoch.format_level >= WALK_LEVEL)
+            await self._first_round(simple, query)
         doubtful = [shard for shard in shards if shard.owners.joint or not self._agrees(shard)]
         first_answers = [shard.rows for shard in simple if shard.rows is not None]
         bound = _smallest_bound(first_answers)
@@ -411,7 +410,7 @@ class Scans:
             await self._second_round(doubtful, query)
         return await self._merge(shards, bound, limit, gate)
 
-    async def _first_round(self, shards: list[_Shard], query: _Range, *, walks: bool) -> None:
+    async def _first_round(self, shards: list[_Shard], query: _Range) -> None:
         """Ask the first owner of each shard for rows, and the rest of a majority for digests. Store the answers in `shards`.
 
         After HEDGE_S, the requests of late owners go to the next owners as well; an owner that failed is not replaced. No
@@ -422,9 +421,8 @@ class Scans:
             batches.setdefault((shard.order[0], ROWS), []).append(shard)
             for member in shard.order[1 : shard.need]:
                 batches.setdefault((member, DIGEST), []).append(shard)
-        if walks:
-            largest = min(max(map(len, batches.values())), SHARDS_PER_MESSAGE)
-            query = query._replace(walk=max(query.limit, WALK_ROWS // largest))
+        largest = min(max(map(len, batches.values())), SHARDS_PER_MESSAGE)
+        query = query._replace(walk=max(query.limit, WALK_ROWS // largest))
         requests = self._ask_all(batches, query)
         if await self._gather(requests, shards, self._is_complete, HEDGE_S):
             return

@@ -57,7 +57,6 @@ from peer.replication.registers.index import (
     read_entries,
 )
 from peer.replication.value import BALLOT_SLICE, payload_in
-from ring.levels import TOMBSTONES_LEVEL
 
 FOLDER = b""
 """The payload of a witness in a page. Its folder exists, and the page may omit the folder's other keys."""
@@ -274,7 +273,6 @@ class Seek:
         """Ask a majority of each shard's owners, and only the first of them for rows. In a joint epoch, ask all for rows.
         `asked` is (tag, start, end, limit, gate)."""
         self._env, self._send, self._space, self._view, self._asked = env, send, space, view, asked
-        self._packed = ring.epoch.format_level >= TOMBSTONES_LEVEL
         self.rounds: list[Round[Answer]] = []
         self._pending: list[tuple[str, list[Group], Round[Answer]]] = []
         self._answers: list[Answer] = []
@@ -317,9 +315,7 @@ class Seek:
         prefixes = [prefix for group in with_rows + without_rows for prefix in group.prefixes]
         objects = min(limit, limit * 3 * len(prefixes) // (2 * self._space.shards) + 8)
         rows = sum(len(group.prefixes) for group in with_rows)
-        message = messages.Seek(
-            tag, prefixes, rows, start, end, limit, objects, gate, *self._view, self._packed
-        )
+        message = messages.Seek(tag, prefixes, rows, start, end, limit, objects, gate, *self._view, True)
         round_ = Round(self._env, self._send, message, 1, READING_S)
         self.rounds.append(round_)
         self._pending.append((member, with_rows + without_rows, round_))

@@ -44,14 +44,14 @@ class _Entry:
 class TicketQueues:
     """The owner's side: the tickets of each busy key, at most one for each member."""
 
-    def __init__(self, env: Env, is_far: Callable[[str], bool], knows_tickets: Callable[[str], bool]) -> None:
-        self._env, self._is_far, self._knows_tickets = env, is_far, knows_tickets
+    def __init__(self, env: Env, is_far: Callable[[str], bool]) -> None:
+        self._env, self._is_far = env, is_far
         self.by_key: dict[bytes, dict[str, _Entry]] = {}
 
     def refusal(self, prepare: messages.Prepare) -> Queued | None:
-        """Refuse a coordinator that would overtake those with tickets, unless its version does not support tickets."""
+        """Refuse a coordinator that would overtake those with tickets."""
         queue, member = self.by_key.get(prepare.key), _issuer(prepare.ballot)
-        return _queued_reply(queue) if queue and member not in queue and self._knows_tickets(member) else None
+        return _queued_reply(queue) if queue and member not in queue else None
 
     def on_ticket(self, message: messages.Ticket, reply: Reply[Ack]) -> None:
         """Answer OK as soon as the ticket is the lowest, or QUEUED if it is repeated or dropped before that."""

@@ -15,19 +15,17 @@ from urllib.parse import parse_qsl
 from aiohttp import hdrs, web
 
 from peer.access.facts import Params
-from peer.access.identity import check_policy, need_level
+from peer.access.identity import check_policy
 from peer.access.vocabulary import ASSUME, ASSUME_BY_TOKEN
 from peer.accounts.credentials import Holder
 from peer.accounts.providers import WebIdentity
 from peer.accounts.temporary import DEFAULT_LIFE_S, MAX_LIFE_S, MIN_LIFE_S, Issued
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import AtollError, Denied, Invalid, Refused
-from peer.objects.levels import need
 from peer.s3.auth.senders import holder_of
 from peer.s3.auth.signature import Payload, Signed, authenticate_sts
 from peer.s3.context import S3Call
 from peer.s3.xml import Xml, document, element
-from ring.levels import IDENTITY_LEVEL
 
 VERSION: Final = "2011-06-15"
 NAMESPACE: Final = f"https://sts.amazonaws.com/doc/{VERSION}/"
@@ -145,7 +143,6 @@ async def _sender(call: S3Call, body: str) -> Holder:
 
 async def _identity(call: S3Call, token: str) -> WebIdentity:
     context = call.context
-    need(context.replica.epoch, IDENTITY_LEVEL)
     if context.verifying >= MAX_VERIFYING:
         raise Refused("too many tokens wait for their provider; try again")
     context.verifying += 1
@@ -202,7 +199,6 @@ def _policy(call: S3Call, parameters: Parameters) -> str | None:
         check_policy(text, session=True)
     except Invalid as error:
         raise Invalid(str(error), code="MalformedPolicyDocument") from None
-    need_level(call.context.replica.epoch, text, session=True)
     return text
 
 

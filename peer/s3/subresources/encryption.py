@@ -15,7 +15,6 @@ from peer.errors import Conflict
 from peer.objects.encryption.bucketkeys import BucketKeys
 from peer.objects.encryption.masters import FIRST_KEY_STEPS, MissingMaster
 from peer.objects.heads import Bucket, Head
-from peer.objects.levels import need
 from peer.s3.answers import NO_CONTENT, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, sentence
@@ -57,8 +56,6 @@ async def put(call: S3Call) -> web.StreamResponse:
     if default is None and blocked is None:
         raise malformed("its Rule has ApplyServerSideEncryptionByDefault or BlockedEncryptionTypes")
     bucket = await call.objects.buckets.find(call.bucket)
-    if blocked:
-        need(call.context.replica.epoch, SSE_C.level)  # before anything changes
     if default is not None:
         default.only("SSEAlgorithm", "KMSMasterKeyID")
         _check_algorithm(default.need("SSEAlgorithm"), "SSEAlgorithm")
@@ -67,8 +64,7 @@ async def put(call: S3Call) -> web.StreamResponse:
             raise S3Error("InvalidArgument", message, ArgumentName="KMSMasterKeyID")
         if not bucket.key_number:
             await _switch_on(call)
-    # Below the setting's format level, NONE is accepted and not stored.
-    if blocked or (blocked is not None and call.context.replica.epoch.format_level >= SSE_C.level):
+    if blocked is not None:
         await SSE_C.change(call.objects, call.context, call.bucket, CustomerKeys(blocked))
     return web.Response()
 

@@ -19,7 +19,6 @@ from typing import NamedTuple
 
 from peer.reports.report import Report, SpaceReport
 from ring.epoch import Epoch
-from ring.levels import ACCOUNTS_LEVEL
 
 
 class WhyUnknown(Enum):
@@ -27,7 +26,6 @@ class WhyUnknown(Enum):
 
     OLDER_VERSION = auto()
     """A member's software does not report its space."""
-    OLDER_FORMAT = auto()
     """The cluster still uses an old storage format."""
     TOO_FEW = auto()
     """No owner of some partition has answered."""
@@ -143,8 +141,6 @@ def _why_unknown(
     absent = {member.id for member in epoch.everybody} - reports.keys()
     if any("space" not in report for report in reports.values()):
         return WhyUnknown.OLDER_VERSION
-    if epoch.format_level < ACCOUNTS_LEVEL:
-        return WhyUnknown.OLDER_FORMAT
     for table in filter(None, (epoch.table, epoch.previous)):  # during a ring change, also the former owners
         owners_per_partition = table.width
         if len(absent) >= owners_per_partition and any(map(absent.issuperset, table.all_owners)):

@@ -346,12 +346,6 @@ def test_a_deleted_users_name_is_given_out_only_after_a_confirmation(desk: Desk)
     assert desk.apply('users.ann = { tenant = "team" }').code == 0
 
 
-def test_below_the_format_level_nothing_changes(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Client, "ring", lambda _: {"format_level": 5})
-    ran = desk.apply('tenants.team = {}\nusers.ann = { policies = ["readonly"] }')
-    assert (ran.code, ran.out) == (exits.OTHER, "") and "atoll ring upgrade" in ran.err
-
-
 def test_the_text_of_a_policy_follows_the_file(desk: Desk) -> None:
     text = """
         tenants.team = {}

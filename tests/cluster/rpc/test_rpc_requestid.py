@@ -11,8 +11,6 @@ import pytest
 from peer.base.requestid import CURRENT, MOST
 from peer.errors import Unavailable
 from peer.rpc import frames
-from peer.rpc import link as link_module
-from peer.rpc.hello import REQUEST_IDS
 from tests.support.network.rpc_world import EchoPeer, Run, member, pair, peers
 from tests.support.waiting import until
 
@@ -85,37 +83,6 @@ def test_a_callback_has_its_request_id_even_if_nothing_could_be_sent() -> None:
             assert [await found.get(), await found.get()] == ["r", "r"]
 
     asyncio.run(main())
-
-
-def test_a_peer_with_a_lower_wire_level_is_sent_no_request_id(
-    run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Goal: a peer with a lower wire level gets the same bytes as before there were request ids, and its own messages are
-    understood."""
-    packed: list[bytes] = []
-    pack = link_module.pack_message
-
-    def noted(message: Any) -> bytes:
-        packed.append(pack(message))
-        return packed[-1]
-
-    monkeypatch.setattr(link_module, "pack_message", noted)
-
-    async def main() -> None:
-        new, old = EchoPeer(1), EchoPeer(2, level=REQUEST_IDS - 1)
-        async with peers(new, old):
-            assert await told(new, old, "quokka") == ["", ""]
-            assert await told(old, new, "wombat") == ["wombat", "wombat"], (
-                "this test's old peer writes as a new one does"
-            )
-            assert packed[0] == frames.pack((frames.REQUEST, 0, ("echo", 1)))
-            await until(lambda: old.stats.bulk_served == 1)
-            sent = old.stats.bulk_served_in
-            await told(new, old, "")
-            await until(lambda: old.stats.bulk_served == 2)
-            assert old.stats.bulk_served_in == 2 * sent, "not a byte more with an id than without"
-
-    run(main())
 
 
 @pytest.mark.parametrize("nonsense", [7, None, "x" * (MOST + 1), "two\nlines", [1]])

@@ -5,15 +5,11 @@ from __future__ import annotations
 import socket
 from types import SimpleNamespace
 
-import pytest
-
-from peer import __version__
 from peer.base.roundtrips import FAR_S, MAX_GRACE_S, RoundTrips
 from peer.base.tcpinfo import TcpInfo, tcp_info
 from peer.errors import Unavailable
 from peer.rpc import sockets
 from peer.rpc.sockets import tell_round_trip
-from peer.runtime.network import Network
 from tests.support.network.rpc_world import pair
 
 
@@ -63,18 +59,5 @@ def test_a_call_on_a_slow_line_outlasts_its_deadline_by_the_lines_delay(run, mon
             assert not answers
             link.expire(10.0**9 + MAX_GRACE_S)
             assert isinstance(answers[0], Unavailable)
-            a.peers.may_extend = lambda: False
-            link.call(("hold",), 10.0**9, answers.append)
-            link.expire(10.0**9)
-            assert isinstance(answers[1], Unavailable)
 
     run(main())
-
-
-@pytest.mark.parametrize(("version", "extends"), [("0.25.0", False), ("0.26.0", False), ("0.100.0rc1", True)])
-def test_no_deadline_is_extended_beside_an_earlier_version(version, extends) -> None:
-    """Goal (JOURNAL-2): its backup leader could miss a write that is acknowledged so late."""
-    gossip = SimpleNamespace(versions=lambda: {__version__, version})
-    peers = SimpleNamespace()
-    Network(None, SimpleNamespace(membership=gossip)).connect(None, peers)
-    assert peers.may_extend() == extends

@@ -240,7 +240,6 @@ def policies(data: bytes) -> None:
     assert expected and not expected[0]
     if not refused(of_user):
         attempt(identity.warning_about, text).encode()
-        attempt(identity.need_level, SimpleNamespace(format_level=6), text)
         identity.account_denials(text, "name")
     if not refused(of_bucket):
         statements = _listed(json.loads(text)["Statement"])

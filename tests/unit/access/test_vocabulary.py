@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import json
 import re
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from peer.access import vocabulary
-from peer.access.identity import account_denials, check_policy, need_level, read, warning_about
+from peer.access.identity import account_denials, check_policy, read, warning_about
 from peer.access.policy import Condition, Policy, PolicyError
 from peer.access.vocabulary import (
     ACTION,
@@ -24,8 +23,6 @@ from peer.access.vocabulary import (
     names,
     row_of,
 )
-from peer.accounts.builtin import BUILT_IN
-from peer.errors import AtollError
 from tests import ROOT
 
 _LISTS = re.findall(r"\[(\w+) of \w+\]\n([^\[]*)", (ROOT / "tests" / "data" / "policy-names.txt").read_text())
@@ -128,40 +125,6 @@ def test_a_deny_of_everything_binds_the_account_whatever_other_resources_it_has(
 def test_a_stored_deny_holds_without_a_condition_that_cannot_be_judged() -> None:
     stored = policy("Deny", "iam:*", Bool={"aws:MultiFactorAuthPresent": False})
     assert read(stored, "ann") == () and account_denials(stored, "ann")[0].statement.conditions == ()
-
-
-@pytest.mark.parametrize(
-    "text",
-    [
-        policy(action=["s3:Get*", "s3:List*", "s3:Describe*", "s3-object-lambda:Get*"]),
-        policy(action="ec2:CreateSnapshot"),
-        policy(resource=["arn:aws:s3:us-east-1:123456789012:accesspoint/a", "arn:aws:ec2:*:*:volume/*"]),
-        policy(resource="arn:aws:s3:*:*:*"),
-        policy(resource="arn:aws:s3:::${aws:userid}"),
-        policy(StringEquals={"aws:SourceVpce": "a"}),
-        policy(**{"ForAnyValue:StringLike": {"s3:prefix": "a"}}),
-        policy("Deny", "s3:DeleteBucketCors"),
-        policy("Deny", "sts:AssumeRole"),
-        policy("Deny", NumericGreaterThan={"s3:signatureAge": 1}),
-    ],
-)
-def test_what_earlier_peers_would_refuse_or_ignore_waits_for_the_level(text: str) -> None:
-    check_policy(text)
-    need_level(SimpleNamespace(format_level=vocabulary.LEVEL), text)
-    with pytest.raises(AtollError, match="ring upgrade"):
-        need_level(SimpleNamespace(format_level=vocabulary.LEVEL - 1), text)
-
-
-def test_what_earlier_peers_obey_needs_no_upgrade() -> None:
-    usual = policy(
-        "Deny", "*", "arn:aws:s3:::${aws:username}/${*}", StringLike={"s3:ExistingObjectTag/a": "b"}
-    )
-    for text in (
-        *BUILT_IN.values(),
-        usual,
-        policy(action=["kms:*", "sts:AssumeRole"], resource="arn:aws:kms:::a"),
-    ):
-        need_level(SimpleNamespace(format_level=vocabulary.LEVEL - 1), text)
 
 
 def test_a_buckets_policy_refuses_what_it_could_not_warn_of() -> None:

@@ -11,7 +11,6 @@ from peer.accounts.tokens import token_row_key
 from peer.api.sharing.receiving import names_for
 from peer.errors import AtollError, Conflict, Invalid
 from peer.objects.heads import Bucket
-from ring.levels import SHARES_LEVEL
 from tests.support.accounts.world import accounts_of, outcomes
 from tests.support.replication.world import Peer, SimPeers, error_of, simulate
 
@@ -65,14 +64,6 @@ def test_requests_that_send_the_same_file_do_not_go_on_in_one_room() -> None:
         assert Intake.of(await again.count())[:3] == (100, 100, 1)
 
     simulate(scenario)
-
-
-def test_a_link_receives_only_from_the_level_of_shares_on() -> None:
-    async def scenario(world: SimPeers, *peers: Peer) -> None:
-        await world.found(level=SHARES_LEVEL - 1)
-        assert (await error_of(accounts_of(peers[0]).links.create(ROOT_USER, INBOX, receive=1))).status == 501
-
-    simulate(scenario, founded=False)
 
 
 def test_empty_files_are_bounded() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from unittest.mock import patch
 
 import pytest
 
@@ -20,8 +21,6 @@ from peer.accounts.records import DISABLED, ROOT_USER, UNNARROWED, Moving, Recip
 from peer.accounts.users import NewUser
 from peer.errors import NotFound
 from peer.objects.heads import Bucket
-from ring.changes import upgraded
-from ring.levels import SEEKS_LEVEL
 from tests.support.accounts.world import PASSWORD, accounts_of, outcomes
 from tests.support.replication.world import Peer, SimPeers, error_of, simulate
 
@@ -46,21 +45,19 @@ def test_concurrent_downloads_do_not_exceed_the_limit_of_a_link() -> None:
 
 
 def test_a_move_reads_only_the_links_of_those_who_share_from_its_bucket() -> None:
-    """Goal (GUEST-7): links from before `ring upgrade` are found by one scan. Later ones, and those on their way from
+    """Goal (GUEST-7): links from before the index are found by one scan. Later ones, and those on their way from
     another bucket, are found through every peer at once."""
     other = SHARED._replace(bucket=Bucket(b"o" * 8, "other", 1, 64, 1))
 
     async def scenario(world: SimPeers, *peers: Peer) -> None:
-        await world.found(level=SEEKS_LEVEL - 1)
         here, there, third = (accounts_of(peer).links for peer in peers)
 
         async def makers(links: Links) -> list[bytes]:
-            return sorted(link.user[:1] for link in await links.into(SHARED.bucket, ROOT_USER, fresh=True))
+            return sorted(link.user[:1] for link in await links.into(SHARED.bucket))
 
-        await here.create(b"1" * 8, SHARED)
-        far = await here.create(b"3" * 8, other)
-        assert await makers(there) == [b"1"]
-        await peers[0].replica.change_ring(partial(upgraded, level=SEEKS_LEVEL))
+        with patch.object(here, "_index_creators"):
+            await here.create(b"1" * 8, SHARED)
+            far = await here.create(b"3" * 8, other)
         assert await makers(there) == [b"1"]
         read: list[bytes] = []
         entries = third._table.entries
@@ -70,7 +67,7 @@ def test_a_move_reads_only_the_links_of_those_who_share_from_its_bucket() -> Non
         await here.announce(far, Moving(1, b"", "photos", SHARED.bucket.id, b"k"))
         assert await makers(third) == [b"1", b"2", b"3"]
 
-    simulate(scenario, founded=False)
+    simulate(scenario)
 
 
 def test_shares_with_one_recipient_in_one_bucket_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

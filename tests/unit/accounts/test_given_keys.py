@@ -119,7 +119,7 @@ def test_an_expired_given_key_is_neither_swept_nor_renewed_and_lasts_no_longer_t
     simulate(scenario)
 
 
-def test_revoked_keys_leave_room_and_level_3_has_neither_keys_nor_notes(
+def test_revoked_keys_leave_room(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(keys, "MAX_USER_KEYS", 1)
@@ -131,9 +131,6 @@ def test_revoked_keys_leave_room_and_level_3_has_neither_keys_nor_notes(
         assert (await error_of(here.keys.give(Given("two", ann.id, SECRET)))).code == "TooManyKeys"
         await here.keys.revoke("one")
         await here.keys.give(Given("two", ann.id, SECRET))
-        a.replica.epochs.current = replace(a.replica.epoch, format_level=3)
-        assert (await error_of(here.keys.give(Given("six", ann.id, SECRET), plan=True))).status == 501
-        assert (await error_of(here.applied.note("file", {}))).status == 501
 
     simulate(scenario)
 

@@ -242,7 +242,7 @@ def test_what_a_key_with_policies_has_made_has_its_present_limits() -> None:
     simulate(scenario)
 
 
-def test_names_counts_and_the_format_level_are_checked(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_names_and_counts_are_checked(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here = accounts_of(a)
         it = await team(here)
@@ -257,20 +257,6 @@ def test_names_counts_and_the_format_level_are_checked(monkeypatch: pytest.Monke
         monkeypatch.setattr(named_records, "MAX_PER_TENANT", 3)
         assert (await error_of(here.policies.set(it.id, "d", "T"))).code == "TooMany"
         await here.policies.set(it.id, "c", "T")
-
-        bob = await here.users.create(NewUser("bob"))
-        a.replica.epochs.current = replace(a.replica.epoch, format_level=5)
-        for write in (
-            here.policies.set(bob.tenant, "a", "T"),
-            here.groups.set(bob.tenant, "g", ()),
-            here.users.create(NewUser("cid", fields={"confined": True})),
-            here.users.change(bob.id, lambda now: updated(now, {"policies": ["readonly"]})),
-            here.keys.create(bob.id, narrowing=Narrowing(("readonly",))),
-            here.keys.give(Given("loki", bob.id, "a long secret", policy="T"), plan=True),
-        ):
-            assert (await error_of(write)).status == 501
-        assert await here.users.of_login("cid") is None and await here.keys.of(bob.id) == []
-        await here.keys.give(Given("loki", bob.id, "a long secret", policies=(), policy=""))
 
     simulate(scenario)
 

@@ -6,7 +6,6 @@ import asyncio
 import json
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 from fnmatch import fnmatchcase
 from itertools import cycle
 from typing import Any
@@ -258,15 +257,6 @@ def test_all_that_comes_from_a_sign_in_lapses(then: str) -> None:
             await People(here).hand_lapse(record)
             await here.providers.delete("id")
             assert not any(await after(5))
-
-    in_cluster(OLD, scenario)
-
-
-def test_a_lapse_waits_for_the_level_at_which_all_peers_obey_it() -> None:
-    async def scenario(it: CatalogPeer) -> None:
-        it.replica.epochs.current = replace(it.replica.epoch, format_level=providers.LAPSE_LEVEL - 1)
-        with pytest.raises(AtollError, match="ring upgrade"):
-            await it.accounts.providers.put(providers.Provider("id", "i", more={providers.LAPSE: 60}))
 
     in_cluster(OLD, scenario)
 

@@ -110,13 +110,12 @@ def test_a_key_from_the_root_key_is_no_operator_and_ends_with_it(after: tuple[st
     simulate(scenario)
 
 
-def test_no_key_is_issued_below_level_6_and_none_is_valid_in_another_cluster() -> None:
+def test_no_key_is_valid_in_another_cluster() -> None:
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         set_ring(a, b, root_access_key="admin", root_secret_key=SECRET)
         issued = await issue(accounts_of(a), "admin")
-        set_ring(b, cluster_id="b8" * 16, format_level=5)
+        set_ring(b, cluster_id="b8" * 16)
         assert (await error_of(use(accounts_of(b), issued))).code == "InvalidToken"
-        assert (await error_of(issue(accounts_of(b), "admin"))).code == "NotImplemented"
 
     simulate(scenario)
 

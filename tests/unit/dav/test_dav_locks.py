@@ -12,7 +12,6 @@ from peer.api.dav import locktable, placeholders
 from peer.api.dav.locktable import BucketLocks, Lock, LockTable
 from peer.errors import Corrupt, Full, UnknownOutcome
 from peer.objects.heads import ENABLED
-from ring.levels import READS
 from tests.support.dav.inside import InsideDav
 from tests.support.dav.locks import lockinfo
 
@@ -279,7 +278,7 @@ def test_locks_are_bounded_for_each_user_and_bucket(drive, monkeypatch) -> None:
     assert len(drive.row.locks) == 1
 
 
-def test_a_refused_lock_changes_nothing(drive, monkeypatch) -> None:
+def test_a_refused_lock_changes_nothing(drive) -> None:
     rows = drive.s3.rows()
     for body in (b"", b"<", lockinfo("other"), lockinfo(owner="x" * 1025)):
         assert drive.status("LOCK", "box/new", body) == 400
@@ -287,8 +286,6 @@ def test_a_refused_lock_changes_nothing(drive, monkeypatch) -> None:
     assert drive.status("LOCK", "box/" + "x/" * 600, lockinfo()) == 400
     assert drive.status("LOCK", "box/no/a", lockinfo()) == drive.status("LOCK", "box/no/", lockinfo()) == 409
     assert drive.status("UNLOCK", "", lock_token="<t>") in range(400, 500)
-    monkeypatch.setattr(locktable, "DAV_LOCKS_LEVEL", READS + 1)
-    assert drive.status("LOCK", "box/new", lockinfo()) == 501
     assert drive.s3.rows() == rows and drive.put() == 204
 
 

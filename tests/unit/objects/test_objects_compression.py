@@ -6,8 +6,6 @@ import asyncio
 import random
 import tracemalloc
 from collections.abc import Callable, Coroutine
-from dataclasses import replace
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -25,10 +23,8 @@ from peer.objects.heads import CHUNKS, ENABLED, MANIFEST, PACKED, PACKED_MANIFES
 from peer.objects.layout import Piece, Pieces, saved_in
 from peer.objects.references import NAMING
 from peer.objects.store import Objects
-from peer.objects.upload import Uploads
 from peer.objects.weights import saved_label, weigh
 from peer.replication.value import decode_row
-from ring.levels import CONTENT_LEVEL
 from tests.support.effort import examples
 from tests.support.objects.encrypted import CHUNK, OLD, SECRET, Encrypted, simulate
 from tests.support.objects.world import Body, configure
@@ -223,7 +219,7 @@ def test_every_peer_obeys_a_switch_at_once_and_stored_objects_stay() -> None:
     compressing(scenario)
 
 
-def test_nothing_is_compressed_under_a_key_of_the_client_or_below_the_level(
+def test_nothing_is_compressed_under_a_key_of_the_client(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def scenario(it: Encrypted) -> None:
@@ -236,10 +232,6 @@ def test_nothing_is_compressed_under_a_key_of_the_client_or_below_the_level(
         known = await it.a.buckets.encrypt("bucket")
         await parts.complete("bucket", b"b", upload, None)
         assert await it.a.rewriting.encrypt(known, b"a", "null")
-        for level in (CONTENT_LEVEL - 1, CONTENT_LEVEL):
-            ring: Any = SimpleNamespace(epoch=replace(it.a._replica.epoch, format_level=level))
-            uploads = Uploads(it.a.uploads.env, ring, it.a.chunks, it.a.pool, 0)
-            assert uploads.compresses(known, needs_key=False) == (level == CONTENT_LEVEL)
 
     compressing(scenario)
 

@@ -41,9 +41,8 @@ def test_decryption_needs_the_same_ciphertext_salt_and_key() -> None:
     for size in (0, 1, 4095, CHUNK, CHUNK + 1, 3 * CHUNK + 17):
         text = chance.randbytes(size)
         sealed, salt = cipher.sealed(text)
-        in_place = memoryview(bytearray(text))
-        assert cipher.seal(in_place)[1] == salt and in_place == sealed
-        assert cipher.opened(sealed, salt) == text
+        cipher.open(in_place := memoryview(bytearray(sealed)), salt)
+        assert cipher.opened(sealed, salt) == in_place == text
         assert size < 16 or sealed != text
         wrong = [(cipher, sealed, bytes(16)), (BucketCipher(NEW), sealed, salt)]
         if size:

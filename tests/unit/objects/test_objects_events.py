@@ -8,7 +8,6 @@ import json
 import random
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, patch
 
@@ -522,10 +521,6 @@ def test_a_put_without_a_matching_rule_costs_no_extra_register_change() -> None:
 
         await it.put(it.a)
         assert await cost(b"other") == 1 and await cost(KEY) in (2, 3)
-        older = replace(it.replicas[0].epoch, format_level=2)
-        assert (
-            await error_of(configure(it.a, NOTIFICATIONS, (), SimpleNamespace(epoch=older)))
-        ).status == 501
         await configure(it.a, NOTIFICATIONS, ())
         assert await cost(KEY) == 1 and (await it.known()).more is None
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 from typing import Any
@@ -12,7 +11,7 @@ import pytest
 
 from peer.base.times import DAY_US
 from peer.bucketsettings import table
-from peer.errors import AtollError, Denied, NotFound
+from peer.errors import Denied, NotFound
 from peer.objects.heads import ENABLED, INLINE, Head
 from peer.objects.versions.locks import GOVERNANCE, LOCK, LOCKED, Default, Lock, with_default_retention
 from tests.support.objects.tended import UpkeepPeers
@@ -97,18 +96,6 @@ def test_lifecycle_rules_do_not_remove_locked_versions() -> None:
         assert not any(one.last_error for one in it.upkeep)
 
     simulate_stores(run)
-
-
-def test_locks_are_refused_below_format_level_3() -> None:
-    """Goal: below format level 3 locks are refused with 501, as earlier peers would not obey them."""
-
-    async def scenario(world: SimPeers, it: Versioned) -> None:
-        epochs = it.a._replica.epochs
-        epochs.current = replace(epochs.current, format_level=2)  # type: ignore[misc]
-        error = await error_of(configure(it.a, table.LOCK, table.Retention()))
-        assert isinstance(error, AtollError) and error.status == 501
-
-    simulate(scenario)
 
 
 @pytest.mark.parametrize(

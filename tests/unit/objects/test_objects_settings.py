@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from peer.errors import Invalid, NotFound
-from peer.objects.settings import MAX_BYTES, Settings
+from peer.objects.settings import MAX_BYTES
 from tests.support.objects.world import objects_of
 from tests.support.replication.chunks import Store, simulate_stores
 from tests.support.replication.world import SimPeers, error_of
@@ -49,20 +47,12 @@ def test_a_bucket_made_anew_has_no_settings() -> None:
     simulate_stores(scenario)
 
 
-def test_a_setting_is_refused_if_it_is_too_large_or_the_format_level_too_low() -> None:
-    """Goal: a setting above MAX_BYTES raises Invalid. In a ring below the needed format level, a change is refused with
-    501. Both leave the old value."""
-
+def test_a_setting_that_is_too_large_leaves_the_old_value() -> None:
     async def scenario(world: SimPeers, *stores: Store) -> None:
         a, b, _ = (objects_of(store) for store in stores)
         await a.buckets.create("photos", 2)
         await a.settings.set("photos", "cors", b"old")
         assert isinstance(await error_of(a.settings.set("photos", "cors", b"x" * (MAX_BYTES + 1))), Invalid)
-        epochs = world.peers[0].replica.epochs
-        assert epochs.current is not None
-        epochs.current = replace(epochs.current, format_level=1)
-        error = await error_of(Settings(world.peers[0].replica, a.buckets).set("photos", "cors", None))
-        assert error.status == 501
         assert await b.settings.get("photos", "cors") == b"old"
 
     simulate_stores(scenario)

@@ -17,7 +17,6 @@ from peer.errors import AtollError, Full, Invalid
 from peer.objects.heads import CHUNKS, INLINE, MANIFEST
 from peer.objects.upload import Upload, Uploads
 from peer.runtime.realenv import LoopEnv
-from ring.levels import TAGS_LEVEL
 from tests.support.effort import examples
 from tests.support.replication.pools import OverwritingPool
 
@@ -83,7 +82,7 @@ def upload(
 
     async def run() -> Any:
         env = LoopEnv(asyncio.get_running_loop())
-        ring: Any = SimpleNamespace(epoch=SimpleNamespace(chunk_bytes=CHUNK, format_level=TAGS_LEVEL))
+        ring: Any = SimpleNamespace(epoch=SimpleNamespace(chunk_bytes=CHUNK))
         uploads = Uploads(env, ring, cast("Any", chunks), pool, inline_max=1024)
         try:
             return await Upload(uploads, Body(content, pieces, error), b"attempt", b"back", **options).run()

@@ -8,14 +8,12 @@ from dataclasses import replace
 import msgpack
 import pytest
 
-from peer.errors import AtollError
-from peer.objects.levels import need
 from peer.replication.messages import EPOCH_ACCEPT, EPOCH_DECIDED, EPOCH_PREPARE, OK
 from ring import levels
 from ring.changes import ChangeRefused, joined, upgraded
 from ring.epoch import Epoch
 from ring.levels import READS, needs
-from tests.support.replication.world import Peer, SimPeers, error_of, member, ring_of, simulate
+from tests.support.replication.world import Peer, SimPeers, error_of, member, simulate
 from tests.support.waiting import until
 from tools.lab.sim.machine.disk import SimDisk
 
@@ -178,12 +176,3 @@ def test_each_level_has_its_own_database_format_and_needs_no_less_than_lower_one
     """Goal: each level has its own database format, and higher levels need no less than lower ones."""
     assert [levels.level_of(needs(level).database) for level in levels.NEEDS] == list(levels.NEEDS)
     assert sorted(levels.NEEDS.values()) == list(levels.NEEDS.values())
-
-
-def test_an_operation_is_refused_with_501_below_the_level_that_it_needs() -> None:
-    """Goal: below the needed level an operation raises 501 with advice. At that level it is allowed."""
-    epoch = ring_of(member(1))
-    need(replace(epoch, format_level=2), 2)
-    with pytest.raises(AtollError, match="upgrade all peers first, then run `atoll ring upgrade`") as caught:
-        need(replace(epoch, format_level=1), 2)
-    assert (caught.value.status, caught.value.code) == (501, "NotImplemented")

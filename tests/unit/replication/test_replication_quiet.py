@@ -208,16 +208,3 @@ def test_digests_that_are_built_anew_show_a_row_that_has_vanished(during_pass: b
             await until(lambda: c.holds() == b"kept", PASS_EVERY_S + 5)
 
     simulate(scenario)
-
-
-def test_an_earlier_version_is_compared_by_partition() -> None:
-    async def scenario(cluster: Quiet) -> None:
-        old = cluster.stores[2].peer
-        old.world.network.earlier.add(old.id)
-        with old.world.when(int, COPY_MARKS, to=old) as marks:
-            await asyncio.sleep(PASS_EVERY_S + 10)
-            await old.plant(b"only here", old.world.ballot())
-            await until(lambda: old.world.holding(b"only here") == 3, PASS_EVERY_S + 5)
-        assert not marks.hits
-
-    simulate(scenario)

@@ -8,14 +8,12 @@ import hashlib
 import json
 import re
 from collections.abc import Iterator
-from dataclasses import replace
 from unittest.mock import Mock
 from xml.etree import ElementTree
 
 import pytest
 
 from peer.objects.multipart.completion import Completion
-from ring.levels import TLS_VERSION_LEVEL
 from tests.support.s3.inside import ACCESS_KEY, HOST, Answer, SimS3, Wire, _signature, presigned, request_of
 
 
@@ -180,17 +178,11 @@ def test_an_acl_for_a_service_of_aws_is_private(port: SimS3) -> None:
     assert port.ask("GET", "/box?acl").body == private
 
 
-def test_a_deny_by_the_version_of_tls_needs_its_level_and_binds(
-    port: SimS3, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_deny_by_the_version_of_tls_binds(port: SimS3, monkeypatch: pytest.MonkeyPatch) -> None:
     deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::box/*"}
     policy = json.dumps(
         {"Statement": deny | {"Condition": {"NumericLessThan": {"s3:TlsVersion": 1.3}}}}
     ).encode()
-    replica = port.world.peers[0].replica
-    with monkeypatch.context() as patch:
-        patch.setattr(type(replica), "epoch", replace(replica.epoch, format_level=TLS_VERSION_LEVEL - 1))
-        assert b"ring upgrade" in port.ask("PUT", "/box?policy", body=policy).body
     assert port.ask("PUT", "/box?policy", body=policy).status == 204
     assert port.ask("GET", "/box/empty").status == 200, "plain HTTP has no version"
     for version, status in (("TLSv1.3", 200), ("TLSv1.2", 403), (None, 403)):

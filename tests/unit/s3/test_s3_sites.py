@@ -7,7 +7,6 @@ import hashlib
 import json
 import re
 from collections.abc import Iterator
-from dataclasses import replace
 from typing import Any
 from urllib.parse import quote, unquote_to_bytes
 
@@ -430,20 +429,3 @@ def test_a_wrong_website_changes_nothing(port: SimS3) -> None:
     before = port.ask("GET", "/box?website").body
     assert [configure(port, inner).code for inner, _ in WRONG] == [code for _, code in WRONG]
     assert port.ask("GET", "/box?website").body == before
-
-
-def test_websites_and_redirects_need_their_format_level(port: SimS3, monkeypatch: pytest.MonkeyPatch) -> None:
-    replica = port.world.peers[0].replica
-    assert visit(port, "/").status == 200
-    monkeypatch.setattr(type(replica), "epoch", replace(replica.epoch, format_level=9))
-    assert configure(port, INDEX).status == 501
-    assert visit(port, "/").status == 404, "as after a restore, it waits for the upgrade"
-    assert port.ask("PUT", "/siteless").status == 200
-    assert port.ask("DELETE", "/siteless?website").status == 204, "as 0.16.0 answers"
-    for method, target, more in (
-        ("PUT", "/box/a", {}),
-        ("POST", "/box/a?uploads", {}),
-        ("PUT", "/box/a", {"x-amz-copy-source": "box/index.html"}),
-    ):
-        assert port.ask(method, target, {REDIRECT: "/"} | more).status == 501
-        assert port.ask(method, target, more).status == 200

@@ -137,7 +137,6 @@ def test_there_are_no_rows_if_nobody_counts_for_a_member() -> None:
     ring = ring_of((3, 2, 2), 3)
     assert break_down(ring, dict(list(reports_of(ring).items())[1:])) is WhyUnknown.UNSETTLED
     assert break_down(ring, reports_of(ring, dead=frozenset(ring.table.owners(0)))) is WhyUnknown.TOO_FEW
-    assert break_down(replace(ring, format_level=2), reports_of(ring)) is WhyUnknown.OLDER_FORMAT
 
 
 def test_the_table_says_when_it_is_approximate() -> None:

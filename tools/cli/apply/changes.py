@@ -13,7 +13,6 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
-from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 
 from peer.access.identity import check_policy, warning_about
@@ -37,8 +36,6 @@ from peer.client.methods.people import GivenKey, TenantInfo, UserInfo
 from peer.client.model import BucketInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound, Unavailable, UnknownArgument
-from peer.objects.levels import need
-from ring.levels import IDENTITY_LEVEL
 from tools.cli.apply.providers import FIELDS
 from tools.cli.apply.rights import Rights, get_or_none
 from tools.cli.apply.settings import DOCUMENTS, Ambiguous, Public, WithWarnings, unpublishes
@@ -87,11 +84,7 @@ class Comparison:
         self._first_deferred: Entry | None = None
 
     def plans(self, entries: Sequence[Entry]) -> list[tuple[Entry, list[Change]]]:
-        """Return the entries in the order in which to apply them, each with the changes that it will need by then.
-        Raises early if the cluster is known to refuse one."""
-        if entries and self._spec.needs_policies:
-            with error_context(self._spec.source):
-                need(SimpleNamespace(format_level=self._client.ring().get("format_level", 0)), IDENTITY_LEVEL)
+        """Return the entries in the order in which to apply them, each with the changes that it will need by then."""
         early: list[tuple[Entry, list[Change]]] = []
         late: list[tuple[Entry, list[Change]]] = []
         for entry in entries:

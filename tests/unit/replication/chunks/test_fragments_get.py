@@ -99,7 +99,7 @@ def test_a_small_range_of_a_sibling_needs_no_bulk_transfer(holder: str, by_bulk:
         reader, second = stores[6], stores[1]
         reader.siblings = {store.peer.id for store in stores[: 1 if holder == "remote" else 2]}
         if holder == "old":
-            world.network.earlier.add(second.peer.id)
+            world.network.unlinked.add(second.peer.id)
         pool = BufferPool(1)
         second.peer.replica.serve(ReadRange, partial(on_read_range, second.chunks.store, pool))
         with await pool.take(1) if holder == "busy" else nullcontext():

@@ -162,20 +162,6 @@ def test_a_batch_of_references_copies_only_the_chunks_that_too_few_owners_hold()
     simulate_stores(scenario)
 
 
-def test_at_format_level_1_references_are_sent_one_at_a_time() -> None:
-    """Goal: at format level 1 references are sent one by one, as owners may not know the message for many."""
-
-    async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
-        await world.found(level=1)
-        name = await a.put(SMALL)
-        await until(lambda: holding((a, b, c), SMALL) == 3)
-        with world.lost(ADD_REFS) as batches:
-            await a.chunks.refer_all([name], b"attempt2", b"there")
-        assert batches.hits == 0 and referring((a, b, c), name, b"attempt2") >= 2
-
-    simulate_stores(scenario, founded=False)
-
-
 def test_many_references_wait_for_a_commit_under_way() -> None:
     """Goal (CHUNK-2, CHUNK-7): an owner answers a request for many references only after the pending commit of one of the
     chunks."""

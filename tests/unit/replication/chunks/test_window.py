@@ -120,7 +120,7 @@ async def test_each_peer_flushes_once_even_if_it_writes_late(request: Request) -
 @in_each_form
 async def test_an_earlier_peer_syncs_at_once_and_is_not_asked(request: Request) -> None:
     earlier = request.stores[1].peer
-    request.world.network.earlier.add(earlier.id)
+    request.world.network.unlinked.add(earlier.id)
     believe_dead(request.world, request.stores[2])
     with request.world.lost(CONFIRM, to=earlier) as asked:
         await request.write()
@@ -322,7 +322,7 @@ def test_fragments_are_confirmed_only_if_they_survive_the_loss_of_a_machine() ->
 
 def test_a_repair_lists_the_fragments_to_confirm_and_has_an_earlier_peer_sync() -> None:
     async def scenario(world: SimPeers, first: Store, earlier: Store, newer: Store) -> None:
-        world.network.earlier.add(earlier.peer.id)
+        world.network.unlinked.add(earlier.peer.id)
         fragments, unconfirmed = first.chunks.fragments, list[Written]()
         with await first.pool.take(30) as lease:
             lease.fill(DATA)

@@ -92,24 +92,22 @@ def test_an_owner_at_rest_is_told_of_a_hint_that_was_handed_over() -> None:
     simulate_stores(scenario)
 
 
-@pytest.mark.parametrize("keeper", ["new", "earlier", "paused", "unheard"])
+@pytest.mark.parametrize("keeper", ["new", "paused", "unheard"])
 def test_an_owner_stops_asking_at_rest_and_gets_a_new_hint_as_soon(keeper: str) -> None:
-    """Goal: within the longest pause of a peer that keeps asking. A keeper of an earlier version is still asked."""
+    """Goal: within the longest pause of a peer that keeps asking."""
 
     async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
-        world.network.earlier |= {a.peer.id} if keeper == "earlier" else set()
         healers = Healers(world, a, b, c)
         await asyncio.sleep(60)
         with world.when(int, HINTS, sender=c.peer, to=a.peer) as asked:
             await asyncio.sleep(100)
-        assert bool(asked.hits) == (keeper == "earlier")
+        assert not asked.hits
         if keeper == "paused":
             healers.workers[a].step = lambda: asyncio.sleep(1000)
-        with world.lost(HINTS_KEPT) if keeper in ("earlier", "unheard") else nullcontext():
+        with world.lost(HINTS_KEPT) if keeper == "unheard" else nullcontext():
             a.chunks.hints.missed(c.peer.id, KEY, (await a.peer.put(b"missed")).ballot)
             await asyncio.sleep(2)
-        with world.lost(HINTS_KEPT) if keeper == "earlier" else nullcontext():
-            await until(lambda: a.chunks.hints.counts["delivered"], WITHOUT_HINTS.most_s)
+        await until(lambda: a.chunks.hints.counts["delivered"], WITHOUT_HINTS.most_s)
 
     simulate_stores(scenario)
 

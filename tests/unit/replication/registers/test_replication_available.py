@@ -72,17 +72,6 @@ def test_a_key_without_contention_needs_no_ticket():
     simulate(scenario)
 
 
-def test_a_peer_of_an_earlier_version_gets_no_tickets_and_is_not_shut_out():
-    async def scenario(world, a, b, c):
-        world.network.earlier.add(c.id)
-        with world.when(lambda: None, TICKET, to=c) as tickets:
-            await asyncio.gather(*(timed(world, lambda p=p: p.change(increment), 5) for p in (a, b, c)))
-        assert tickets.hits == 0 and a.counts["turns"] + b.counts["turns"] > 0
-        assert await c.get() == b"15"
-
-    simulate(scenario)
-
-
 def test_a_coordinator_that_dies_in_its_turn_holds_the_key_for_a_lease():
     async def scenario(world, a, b, c):
         ticket = world.ballot()

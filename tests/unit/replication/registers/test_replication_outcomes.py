@@ -15,7 +15,6 @@ from peer.replication.registers.acceptor import FULL_FOR_S
 from peer.replication.registers.coordinator import Assign, Current, Forgotten, Keep
 from peer.replication.registers.gates import OPEN, gate_payload
 from peer.replication.value import OP_IDS_KEPT, wrap
-from ring.levels import DIGEST_LEVEL
 from tests.support.replication.world import (
     KEY,
     POWER,
@@ -100,15 +99,13 @@ def test_two_late_repeats_in_a_row_do_not_make_a_retry_apply_its_change_again() 
     simulate(scenario)
 
 
-@pytest.mark.parametrize(("level", "entries"), [(DIGEST_LEVEL - 1, 16), (DIGEST_LEVEL, 17)])
-def test_a_history_gets_a_digest_only_once_every_peer_reads_it(level: int, entries: int) -> None:
+def test_a_full_history_gets_a_digest() -> None:
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
-        await world.found(level=level)
         for _ in range(20):
             written = await a.put(b"v")
-        assert written.value[0] == entries
+        assert written.value[0] == 17
 
-    simulate(scenario, founded=False)
+    simulate(scenario)
 
 
 async def _unanswered(world: SimPeers, a: Peer, payload: bytes) -> asyncio.Task[Current]:

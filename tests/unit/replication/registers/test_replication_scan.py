@@ -27,17 +27,6 @@ THREE = Space(SYSTEM, b"scanning", 3, POWER)
 ONE = Space(SYSTEM, b"scanning", 1, POWER)
 
 
-@pytest.fixture(scope="module", params=[1, 2], autouse=True)
-def level(request: pytest.FixtureRequest) -> Iterator[int]:
-    """Run every test at format levels 1 and 2. From level 2 on, owners skip tombstones themselves."""
-    start = Peer.start
-
-    async def start_at_level(peer: Peer, epoch: Epoch | None = None) -> None:
-        await start(peer, None if epoch is None else replace(epoch, format_level=request.param))
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Peer, "start", start_at_level)
-        yield request.param
 
 
 async def put(peer: Peer, name: bytes, payload: bytes | None = b"v", space: Space = THREE) -> None:
@@ -501,10 +490,7 @@ def test_answers_with_rows_and_with_digests_cover_the_same_range(
     simulate(scenario)
 
 
-def test_from_format_level_2_a_page_skips_thousands_of_tombstones_in_one_round(level: int) -> None:
-    """Goal: at format level 2 a page skips thousands of tombstones in one round, without sending them. At level 1 it takes
-    many rounds."""
-
+def test_a_page_skips_thousands_of_tombstones_in_one_round() -> None:
     async def scenario(world: SimPeers, *peers: Peer) -> None:
         space = Space(SYSTEM, b"scanning", 16, POWER)
         dead = [space.row_key(b"%05d" % number) for number in range(6_000)]
@@ -516,7 +502,7 @@ def test_from_format_level_2_a_page_skips_thousands_of_tombstones_in_one_round(l
             assert await listing(peers[0], 100, space) == [b"99999"]
         rounds = scan_counts(peers[0])["pages"]
         assert scans.hits == 2 * rounds and scan_counts(peers[0])["doubtful_shards"] == 0
-        assert rounds == 1 if level == 2 else rounds > 20
+        assert rounds == 1
 
     simulate(scenario)
 
@@ -538,7 +524,7 @@ def test_a_row_that_a_flipped_bit_made_a_tombstone_is_listed() -> None:
     simulate(scenario)
 
 
-def test_owners_that_disagree_about_one_shard_do_not_shorten_the_page(level: int) -> None:
+def test_owners_that_disagree_about_one_shard_do_not_shorten_the_page() -> None:
     """Goal: if the owners of one shard disagree about a key, the page covers as much as it would otherwise."""
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
@@ -553,7 +539,7 @@ def test_owners_that_disagree_about_one_shard_do_not_shorten_the_page(level: int
         assert await listing(a, 100, space) == [b"00100"]
         counts = scan_counts(a)
         assert counts["doubtful_shards"] == 1
-        assert counts["pages"] == 1 if level == 2 else counts["pages"] > 5
+        assert counts["pages"] == 1
 
     simulate(scenario)
 

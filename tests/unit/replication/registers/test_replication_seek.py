@@ -26,7 +26,7 @@ from peer.replication.registers.index import INDEX_TABLE, MAX_ANSWERS, index_key
 from peer.replication.registers.seek import FOLDER, View
 from peer.replication.value import encode_row, is_marker, wrap
 from ring.changes import upgraded
-from ring.levels import SEEKS_LEVEL, TOMBSTONES_LEVEL
+from ring.levels import SEEKS_LEVEL
 from tests.support.effort import examples
 from tests.support.objects.world import objects_of, put
 from tests.support.replication.chunks import Store, simulate_stores
@@ -158,14 +158,12 @@ def test_objects_versions_and_uploads_are_listed_whatever_an_owner_missed(
         max_size=12,
     ),
     peers=st.sampled_from([1, 3, 4]),
-    level=st.sampled_from([TOMBSTONES_LEVEL, TOMBSTONES_LEVEL, TOMBSTONES_LEVEL - 1]),
 )
 @settings(deadline=None, max_examples=examples(60))
-def test_a_listing_that_was_repeated_during_a_write_shows_it_afterwards(steps, peers, level):
+def test_a_listing_that_was_repeated_during_a_write_shows_it_afterwards(steps, peers):
     """Goal (INDEX-6)."""
 
     async def scenario(world: SimPeers, *stores: Store) -> None:
-        await world.found(level=level)
         objects, current, env = await bucket(stores, [], 3), set(), stores[0].peer.env
         through, views = objects_of(stores[-1]), [(b"", b"/"), (b"a/", b"")]
         for key, is_put, missing in steps:
@@ -182,7 +180,7 @@ def test_a_listing_that_was_repeated_during_a_write_shows_it_afterwards(steps, p
                 assert await listed(through, *view) == folded(list(current), *view)
 
     with patch.object(seek, "MIN_CACHED_BYTES", 0):
-        simulate_stores(scenario, peers, founded=False)
+        simulate_stores(scenario, peers)
 
 
 def test_a_deleted_tree_is_read_once_while_other_keys_change_and_the_cache_is_bounded() -> None:

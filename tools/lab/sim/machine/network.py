@@ -18,7 +18,6 @@ import msgpack
 
 from peer.errors import AtollError, Unavailable
 from peer.rpc.frames import MAX_MESSAGE_BYTES
-from peer.rpc.hello import WIRE_LEVEL
 from tools.lab.sim.machine.env import SimEnv, Timer
 from tools.lab.sim.machine.lines import Lines
 from tools.lab.sim.machine.loop import VirtualLoop
@@ -84,7 +83,7 @@ class SimNetwork:
         self.doubted: set[tuple[str, str]] = set()  # (viewer, other): `viewer` wrongly believes `other` dead
         # (viewer, other): `viewer` cannot reach `other` and believes it dead (`belief`).
         self.given_up: set[tuple[str, str]] = set()
-        self.earlier: set[str] = set()  # members that others take for peers of an earlier version
+        self.unlinked: set[str] = set()  # members with which the others seem to have no open connection
         self.levels: dict[str, int] = {}  # the format level that each member has announced last
         # Directed schedules: (from, to, kind of request) -> None, or extra delay in seconds, or LOST.
         self.rule: Callable[[str, str, Any], float | None] | None = None
@@ -258,15 +257,11 @@ class SimLink:
         """Send a request from this process to a member (`SimNetwork.call`)."""
         self._network.call(self._member, self._env, member_id, message, deadline_s, done)
 
-    def wire_level(self, member_id: str) -> int:
-        return 0 if member_id in self._network.earlier else WIRE_LEVEL
+    def is_linked(self, member_id: str) -> bool:
+        return member_id not in self._network.unlinked
 
     def readable_level(self, member_id: str) -> int:
         return self._network.levels.get(member_id, 0)
-
-    def runs_at_least(self, member_id: str, release: tuple[int, int]) -> bool:
-        """A peer that stands for an earlier version does not rely on later ones either."""
-        return self._network.earlier.isdisjoint((member_id, self._member))
 
     def may_be_alive(self, member_id: str) -> bool:
         """False if this peer believes the member dead (`doubted`, `given_up`). The belief may be wrong either way."""

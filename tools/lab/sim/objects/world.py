@@ -79,8 +79,8 @@ SERVING_S = 120.0
 EVICT_AFTER_S = 12.0
 EVICTING = 0.3
 """The share of seeds in which dead members are removed automatically after that time."""
-EARLIER = 0.15
-"""The share of peers that are taken for an earlier version, and so sync each chunk (CONFIRM-1)."""
+UNLINKED = 0.15
+"""The share of peers that seem to have no open connection, and so sync each chunk (CONFIRM-1)."""
 SAMPLING = 0.25
 """The share of seeds with `samples_heads`. No run has enough chunks in one partition for the real threshold."""
 CROWDED = 0.5
@@ -224,8 +224,8 @@ class ObjectWorld(ObjectRun):
         """A peer has started: create its `Store`. The counters of its former one are added to the totals."""
         self._collect(peer)
         is_mixed = self.options.schedule is None and not self.options.minority
-        if is_mixed and _drawn(f"earlier {self.seed} {peer.name}") < EARLIER:
-            self.cluster.network.earlier.add(peer.id)
+        if is_mixed and _drawn(f"earlier {self.seed} {peer.name}") < UNLINKED:
+            self.cluster.network.unlinked.add(peer.id)
         self.stores[peer.name] = Store(peer, self.options, self.expiry, self.receiver, self.margins)
 
     def _on_news(self, peer: SimPeer, other: SimPeer, state: str) -> None:
