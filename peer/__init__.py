@@ -36,16 +36,8 @@ Start reading at `peer.replication.registers.coordinator`, the one primitive tha
 from contextlib import suppress
 from pkgutil import extend_path
 
-from peer.base import moved
-
 with suppress(FileNotFoundError):  # NEIGHBOUR-1
     __path__ = extend_path(__path__, __name__)
 
 __version__ = "0.36.0"
 """Atoll's version; pyproject.toml takes it from here."""
-
-moved.keep("peer", "base", "accepting addresses buffers caches durations etag failures logs requestid")
-moved.keep("peer", "base", "system textfile times")
-moved.MOVED["peer.remedies"] = "peer.status.health_texts"
-moved.MOVED["peer.s3.policy"] = "peer.access.policy"
-moved.MOVED["peer.notifications.guard"] = "peer.outgoing.guard"

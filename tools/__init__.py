@@ -12,24 +12,12 @@ clikit/       what all commands share: options, output, progress, exit codes
 import os
 import sys
 from contextlib import suppress
-from importlib.util import find_spec, module_from_spec, spec_from_file_location
+from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
 from pkgutil import extend_path
 
 with suppress(FileNotFoundError):  # NEIGHBOUR-1
     __path__ = [*extend_path([], __name__), *__path__]
-
-# A program's own `peer` must not be run from here.
-if (_peer := find_spec("peer")) and Path(_peer.origin or "").parent.parent == Path(__file__).parent.parent:
-    from peer.base import moved
-
-    moved.keep("tools", "dev", "cluster layout profile run server settings view", prefix="dev")
-    moved.keep("tools", "dev", "demo launch picture rot")
-    moved.keep("tools", "lab.sim", "background hours ring_table")
-    moved.keep("tools", "lab.sim.gossip", "air world", prefix="gossip_")
-    moved.MOVED["tools.gossip_sim"] = "tools.lab.sim.gossip.experiments"
-    moved.MOVED |= {"tools.devlink": "tools.dev.firstlink", "tools.sim_command": "tools.lab.sim.command"}
-    moved.MOVED["tools.devowner"] = "tools.clikit.owner"
 
 
 def _give_way() -> None:

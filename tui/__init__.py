@@ -21,22 +21,7 @@ calls the same functions in `peer.status`.
 """
 
 from contextlib import suppress
-from importlib.util import find_spec
-from pathlib import Path
 from pkgutil import extend_path
 
 with suppress(FileNotFoundError):  # a program's own folder `tui` stays importable (NEIGHBOUR-1)
     __path__ = [*extend_path([], __name__), *__path__]
-
-# A program's own `peer` must not be run from here.
-if (_peer := find_spec("peer")) and Path(_peer.origin or "").parent.parent == Path(__file__).parent.parent:
-    from peer.base import moved
-
-    moved.keep(__name__, "widgets", "rows dialog header footer newest help spark")
-    moved.keep(__name__, "commands", "actions acting palette breaking")
-    moved.keep(__name__, "dashboard", "overview answers reasons facts ringview circle")
-    moved.keep(__name__, "members", "peers machines peerview peerfacts views matrix")
-    moved.keep(__name__, "partitions", "ring ringwords mapview heatmap lookup found")
-    moved.keep(__name__, "background", "repair workers workercommands")
-    moved.keep(__name__, "logs", "log logrows")
-    moved.keep(__name__, "browser", "objects listing objectwords fetching saving")

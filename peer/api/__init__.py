@@ -23,21 +23,3 @@ operators/    the cluster's state, ring, keys and backups
 
 May import `peer.http`, `peer.status` and everything below them.
 """
-
-from peer.base import moved
-
-moved.keep(
-    __name__,
-    "data",
-    "buckets settings objects versions tags details uploads forms copies bulk rewind archives previews",
-)
-moved.keep(__name__, "sharing", "shares receiving")
-moved.MOVED["peer.api.opening"] = "peer.api.sharing.guests"
-moved.keep(
-    __name__, "accounts", "auth sso providers users tenants policies keys checks applied usage console"
-)
-moved.keep(
-    __name__,
-    "operators",
-    "health cluster admin rootkey clusterkey backups events encryption restore targets audit dev",
-)

@@ -34,5 +34,4 @@ uncoded              the words of other programs and released peers that stand f
 remedies             what an operator can do about each health code
 rootkey              a new root key, and what root.json says while there is none
 imports              imports the server without garbage collections
-moved                the released names of modules that have moved
 """

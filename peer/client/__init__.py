@@ -26,8 +26,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from peer.base import moved
-
 if TYPE_CHECKING:
     from peer.client.aio import AsyncClient
     from peer.client.events.following import Event
@@ -68,17 +66,6 @@ if TYPE_CHECKING:
         Unavailable,
         UnknownOutcome,
     )
-
-moved.keep(
-    __name__,
-    "methods",
-    "operations buckets objects deletions past people policies providers cluster backups restoring",
-)
-moved.keep(__name__, "transfers", "transfer download aio_download assembly uploading aio_uploading")
-moved.keep(__name__, "events", "following aio_events")
-moved.keep(__name__, "network", "connections aio_connections slots watching aio_watching")
-moved.keep(__name__, "protocol", "core wire calls attempts once peers pulse")
-moved.keep(__name__, "content", "bodies parts pieces files")
 
 _HOMES = (
     "peer.errors",

@@ -32,12 +32,3 @@ errors        errors with S3's own codes and XML
 auth/         authentication: signatures and temporary keys
 subresources/  the settings of buckets and objects, such as ?lifecycle and ?acl
 """
-
-from peer.base import moved
-
-moved.keep(__name__, "auth", "signature senders sts")
-moved.keep(
-    __name__,
-    "subresources",
-    "settings versions tagging lifecycle notifications locks policies cors website encryption acls unset",
-)

@@ -45,12 +45,3 @@ local/           what this peer reports about itself
 
 May import `ring`, `peer.membership`, `peer.objects`, `peer.replication`, `peer.storage`, `peer.tls` and the base.
 """
-
-from peer.base import moved
-
-moved.keep(__name__, "verdict", "health answers machines redundancy losses service opinions work")
-moved.keep(__name__, "tolerance", "spread seatmap coding reach links shared_rows")
-moved.keep(__name__, "capacity", "room forecast plans")
-moved.keep(__name__, "placement", "ringview partitions lookup ringadmin")
-moved.keep(__name__, "timeline", "events journal reporter health_journal rates history growth")
-moved.keep(__name__, "local", "about sources arrivals interface vitals looplag")

@@ -79,7 +79,6 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.base.backoff",
         "peer.base.documents",
         "peer.base.etag",
-        "peer.base.moved",
         "peer.base.textfile",
         "peer.base.uncoded",
     ),
@@ -177,7 +176,6 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "tui",
         "peer.client",
         "peer.errors",
-        "peer.base.moved",
         "peer.base.remedies",
         "peer.base.system",
         *FOR_CLIENTS,
@@ -289,7 +287,6 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "tools.cli.machine.init_command": ("tools", "peer.runtime.bootstrap"),
     "tools": (
         "tools",
-        "peer.base.moved",
         "tui",
         "peer.client",
         "peer.errors",

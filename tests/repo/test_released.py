@@ -2,18 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
-from importlib import import_module
 
 import click
 
-from peer.base.moved import MOVED
-from peer.replication.chunks import ranges
-from peer.replication.fragments import holder
 from tests.support.released import surface
 from tests.support.released.surface import RECORD, Surface
-from tests.support.sources import assert_none, sources
 
 HOW = "a program written against a released version would break: keep the old form beside the new one (testing.md)"
 
@@ -62,30 +56,3 @@ def test_what_the_laboratory_gains_is_not_recorded() -> None:
         surface.add_command(present, name, click.Command("new", params=[click.Option(["--seeds"])]))
     public = present.without(surface.LABORATORY)
     assert public.has and all("simple" in sentence for sentence in (*public.has, *public.most))
-
-
-def test_released_headers_leave_their_kind_to_the_caller() -> None:
-    get = holder.GetFragment(7, 2, 0, bytes(32), True)
-    assert holder.decode_get([holder.GET_FRAGMENT, *get]) == get == (7, 2, 0, bytes(32), True)
-    part = ranges.GetRange(7, bytes(32), 3, 5)
-    assert ranges.decode_range([ranges.GET_RANGE, *part]) == (bytes(32), range(3, 5))
-
-
-def test_a_moved_module_is_imported_by_its_released_name() -> None:
-    """Goal: the released name gives the very module, not a second copy of it."""
-    for file, text in sources().items():  # a package adds its names when it is imported
-        if file.endswith("/__init__.py") and "moved" in text:
-            import_module(file.removesuffix("/__init__.py").replace("/", "."))
-    assert_none(old for old, new in MOVED.items() if import_module(old) is not import_module(new))
-
-
-def test_the_moved_modules_of_status_keep_the_names_that_they_had() -> None:
-    import_module("peer.status")
-    released = json.loads(RECORD.with_name("released-status.json").read_text())
-    released["peer.remedies"] = "REMEDIES remedy"
-    assert_none(
-        f"{module}.{name}"
-        for module, names in released.items()
-        for name in names.split()
-        if not hasattr(import_module(module), name)
-    )

@@ -13,7 +13,3 @@ lineages        shows afterwards that such a copy has voted
 May import `ring`, the modules directly in `peer.replication`, and the base modules of `peer`.
 docs/internals/consensus.md describes a change of the ring step by step.
 """
-
-from peer.base.moved import MOVED
-
-MOVED[f"{__name__}.levels"] = "ring.levels"

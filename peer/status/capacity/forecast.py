@@ -237,13 +237,3 @@ def describe_replica_costs(ring: Epoch, replicas: int) -> str:
         f"The costs: metadata and objects of up to {ring.seats.least_bytes // 1024} KiB take {replicas} copies;"
         f" a put needs {fragments} fragments, or is stored as {replicas} copies until it can be coded; {removal}."
     )
-
-
-# Former names, kept for programs that import them.
-stored = estimate_stored
-writes = estimate_writes
-fills = fill_fractions
-terms = space_and_safety
-offer = suggest_five_replicas
-costs = describe_replica_costs
-rooms = total_rooms

@@ -62,7 +62,3 @@ def _describe_tolerance(nodes: Sequence[Node], replicas: int, leaving: Collectio
     return (
         f"Afterwards {peers_keep} {copies_text} of everything, of which {max(0, (copies - 1) // 2)} may fail."
     )
-
-
-# Former names, kept for programs that import them.
-judged = with_assessment

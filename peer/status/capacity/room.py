@@ -186,8 +186,3 @@ def _format_size(size: int) -> str:
 def rounded_coarsely(size: int) -> int:
     """Round a size down to eight significant bits, so that small writes do not change the reported figure."""
     return size - size % (1 << max(0, size.bit_length() - 8))
-
-
-# Former names, kept for programs that import them.
-unused = unused_space_notes
-coarse = rounded_coarsely

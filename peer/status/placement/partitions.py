@@ -336,8 +336,3 @@ def corrected_counts(counts: Counts, reported: Partitions) -> tuple[Counts, int]
         "unavailable": unavailable,
     }
     return worse, counts["full"] - full
-
-
-# Former names, kept for programs that import them.
-table_of = parse_ring
-agreed = corrected_counts

@@ -194,8 +194,3 @@ class Sampler:
         if samples != self.samples:
             await self._notes.keep(KEY, samples)
             self.samples = samples
-
-
-# Former names, kept for programs that import them.
-judged = with_forecast
-measured = estimate_per_partition

@@ -9,7 +9,7 @@ from peer.reports.advice import Step, step
 from peer.reports.records import Coding, Reason
 from peer.status import health_texts as texts
 from peer.status.members import Snapshot
-from peer.status.tolerance import planned, recoding
+from peer.status.tolerance import recoding
 from peer.status.tolerance.coded_tolerance import CodedTolerance
 from peer.status.tolerance.coding_summary import summarize_coding
 from ring.members import ACTIVE
@@ -120,9 +120,3 @@ def add_disks_step(snapshot: Snapshot, count: int) -> Step:
     _disk_count, machine = min((len(snapshot.machines[member.zone]), member.zone) for member in active)
     smallest_disk_bytes = min(member.weight for member in active)
     return step("add_disks", machine=machine, count=count, bytes=smallest_disk_bytes)
-
-
-# Former names and places, kept for programs that import them.
-afterwards = describe_planned_code = planned.describe_planned_code
-sentence = planned.join_clauses
-CODER, USUAL_RATIO, percent = recoding.CODER, recoding.USUAL_RATIO, recoding.percent

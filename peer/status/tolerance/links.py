@@ -97,7 +97,3 @@ def _group_by_names(snapshot: Snapshot, links: Iterable[Link]) -> dict[tuple[str
     for source, target in links:
         groups.setdefault((name_of[source], name_of[target]), []).append((source, target))
     return dict(sorted(groups.items()))
-
-
-# Former names, kept for programs that import them.
-stranded = cut_off_reason

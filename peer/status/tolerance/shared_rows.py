@@ -78,7 +78,3 @@ def _shared_rows(snapshot: Snapshot) -> list[SharedRows]:
         if disk := disks.get(snapshot.info(member.id).get("file_system", "")):
             disk.members.add(member.id)
     return [disk for disk in disks.values() if len(disk.members) > 1]
-
-
-# Former names, kept for programs that import them.
-of = find_shared_disks

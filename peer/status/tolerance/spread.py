@@ -106,8 +106,3 @@ def loss_limit_clause(survived: int, may_fail: int, noun: str) -> str:
     """
     subject = f"only {counted(survived, noun)}" if survived else f"no further {noun}"
     return f"{subject} may be lost for good" if survived < may_fail else ""
-
-
-# Former names, kept for programs that import them.
-for_good = permanent_loss_remark
-fewer = loss_limit_clause

@@ -197,13 +197,3 @@ def _tolerance_of(cluster: ClusterFacts) -> str:
 def no_tolerance_warning(verdict: str, tolerates: int | None) -> list[Reason]:
     """The warning that no further peer may fail, if it applies."""
     return [health_texts.no_failures_tolerated()] if tolerates == 0 and verdict != "unavailable" else []
-
-
-# Former names, kept for programs that import them.
-judged = with_summary
-answers_of = summarize
-intolerant = no_tolerance_warning
-CALLED_AT = health_texts.ADDRESS_PREFIX
-BY_ITSELF, PAUSED = todo.BY_ITSELF, todo.PAUSED
-MOVING, NO_WRITES, removable = queries.MOVING_CODES, queries.NO_WRITE_FLAGS, queries.removable
-OF_DISKS, TOO_FEW = queries.UNUSABLE_DISK_CODES, queries.TOO_FEW_CODES

@@ -16,7 +16,7 @@ from peer.status.members import Snapshot
 from peer.status.placement import rezoning
 from peer.status.summary.causes import one_of
 from peer.status.tolerance.coding import Coded
-from peer.status.verdict import clocks, machines, missing, peer_remedies, rules, stalled_disks
+from peer.status.verdict import machines, missing, peer_remedies, rules, stalled_disks
 from peer.status.verdict.answers import no_tolerance_warning
 from peer.status.verdict.assessment import Assessment
 from peer.status.verdict.assessment import Partitions as Partitions
@@ -127,9 +127,3 @@ def _adapt_steps_to_services(snapshot: Snapshot, faults: list[Reason]) -> None:
         steps = for_services(fault.get("steps", ()), snapshot.setup_machines)
         if any("service" in step for step in steps):
             fault.update(advice(*steps))
-
-
-# Former names, kept for programs that import them.
-OF_GROWTH = CURED_BY_GROWTH
-LOST, START = texts.RECOVER_HINT, texts.START_HINT
-moves, unhealed, skew_of = rules.moves, rules.unhealed, clocks.skew_of

@@ -124,7 +124,3 @@ def with_losses(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
     if any(report.get("checking") for report in reports):
         return [*reasons, texts.checking_objects()]
     return reasons
-
-
-# Former names, kept for programs that import them.
-IF_IT_STAYS = texts.IF_IT_STAYS

@@ -10,10 +10,8 @@ from peer.reports.records import Disk, Machine, Node, Reason, Severity
 from peer.status import health_texts as texts
 from peer.status.members import Snapshot
 from peer.status.node_status import CAUTION, FINE, URGENT
-from peer.status.tolerance import planned
 from peer.status.tolerance.coding import Coded
 from peer.status.tolerance.spread import Spread
-from peer.status.verdict import may_fail, peer_remedies
 from peer.status.verdict.keyless import Keyless
 from ring.members import LEAVING
 
@@ -145,19 +143,3 @@ def _peers_or_machines(
             for name, zone in peers
         }
     )
-
-
-# Former names and places, kept for programs that import them.
-OF_A_MACHINE = MERGEABLE_CODES
-listed = machine_states
-merged = merge_by_machine
-absent = peer_remedies.absent
-removable = peer_remedies.removable
-add_machine = peer_remedies.add_machine
-revive = peer_remedies.remedy_for_down_peer
-regain = peer_remedies.remedy_for_lost_majority
-going_on = remedy_to_continue_alone = peer_remedies.remedy_to_continue_alone
-grow = peer_remedies.remedy_to_add_peer
-exposed = may_fail.tolerance_warnings
-waiting = may_fail.copies_waiting_warning
-afterwards = describe_planned_ring = planned.describe_planned_ring

@@ -186,7 +186,3 @@ def _state_text(state: State) -> str:
 
 def _names(members: Collection[Member]) -> str:
     return names([member["name"] for member in members])
-
-
-# Former names, kept for programs that import them.
-judged = with_opinion

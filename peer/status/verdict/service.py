@@ -140,7 +140,3 @@ def _recurring_exception(report: Report) -> Fault | None:
     return next(
         (error for error in exceptions if error["count"] >= REPEATS and error["ago_s"] < QUIET_S), None
     )
-
-
-# Former names, kept for programs that import them.
-Service = ServiceMonitor

@@ -95,8 +95,3 @@ def _obstacle(state: str, workers: Sequence[Worker], failed: Sequence[Failure]) 
         return f"Waits for {names([failure['node'] for failure in failed])}."
     limits = dict.fromkeys(limit for worker in workers if (limit := worker.get("slowed_by")))
     return f"Slowed by {', and by '.join(limits)}." if limits else ""
-
-
-# Former names, kept for programs that import them.
-LOOKS = SEVERITIES
-judged = with_states
