@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from ring.levels import CODES_LEVEL as CODES_LEVEL  # released name
-
 LEAST_BYTES = 256 * 1024
 """Chunks up to this length are replicated: their fragments would cost more in rows and seeks than they save."""
 

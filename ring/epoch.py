@@ -32,7 +32,6 @@ import msgpack
 from ring.code import Code, tolerated_losses
 from ring.hashing import check_partition_power
 from ring.levels import CLUSTER_KEY_LEVEL, CODES_LEVEL, MACHINES_LEVEL
-from ring.levels import SEEKS_LEVEL as SEEKS_LEVEL  # released name
 from ring.members import ACTIVE, Member, by_id
 from ring.seats import Seats
 from ring.table import Table, check_replicas

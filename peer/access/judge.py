@@ -35,7 +35,6 @@ LOCK_ACTIONS: Final = (Action.PutObjectRetention, Action.PutObjectLegalHold)
 """Actions that no ACL allows, not even as a part of a put, because they keep the owner from deleting an object."""
 INITIATION_KEYS: Final = (ENCRYPTION_KEY, CLASS_KEY, LOCK_KEY_PREFIX)
 """Prefixes of the condition keys that are evaluated only when a multipart upload is initiated: parts cannot set them."""
-NO_SIGNATURE: Final = fields.UNSIGNED.name  # released name
 HEAD_CONCURRENCY: Final = 128
 _MISSING: Final = Head(0, "", 0, "", None, b"", INLINE, b"")
 """Placeholder for an object that was not found. It has no tags."""

@@ -56,11 +56,6 @@ async def outcome(
     return made
 
 
-async def happened(replica: Replica, objects: Objects, event: Event, place: bytes) -> bool:  # released name
-    """As `outcome`, but True if it is unknown."""
-    return await outcome(replica, objects, event, place) is not False
-
-
 def _in_history(event: Event, head: Current, later: bytes | None) -> bool | None:
     """Whether a history shows the event's change; None if neither reaches back far enough. Both are of values above the
     event's place, so by EVENT-2 the change came before them or never."""

@@ -14,14 +14,6 @@ from urllib.parse import quote_plus
 from peer.base.etag import shown_etag
 from peer.base.times import iso_time
 from peer.objects.events import BY_ROOT, CLIENT, UNCONFIRMED, Event, is_removal
-from peer.outgoing.guard import Resolver as Resolver  # released, like the following
-from peer.outgoing.webhook import DEADLINE_S as DEADLINE_S
-from peer.outgoing.webhook import PROBLEM_CHARACTERS as PROBLEM_CHARACTERS
-from peer.outgoing.webhook import SECRET as SECRET
-from peer.outgoing.webhook import SECRET_BYTES as SECRET_BYTES
-from peer.outgoing.webhook import Webhooks as Webhooks
-from peer.outgoing.webhook import new_secret as new_secret
-from peer.outgoing.webhook import signature as signature
 
 REGION: Final = "us-east-1"
 NO_CLIENT: Final = "s3.amazonaws.com"

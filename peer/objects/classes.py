@@ -8,7 +8,6 @@ from peer.base.labels import LABELS
 from peer.objects import fields
 from peer.objects.fields import More
 
-CLASS: Final = fields.CLASS.name  # released name
 STANDARD: Final = "STANDARD"
 
 

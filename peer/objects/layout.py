@@ -51,7 +51,6 @@ PACKED_COVERED = struct.Struct(">32sQQ")
 NO_SALT = bytes(16)
 _TAGGED_BIT = 1 << 31
 RECENT_BYTES = 8 << 20
-PART_LISTS = fields.PART_LISTS.name  # released name
 
 
 class ListFormat(NamedTuple):

@@ -161,7 +161,7 @@ class Objects:
         how: str = PUT, hash_chunk: HashChunk | None = None, keys: Callable[[], Awaitable[Sequence[bytes]]] | None = None,
         storage_class: str = STANDARD, customer: CustomerKey | None = None,
     ) -> Head:  # fmt: skip
-        """The released form of `write`. Do not add parameters."""
+        """`write` with keywords, for simulations and tests."""
         more = lock.into(fields.ACL.into(labelled(storage_class), acl))
         attributes = Attributes(content_type, metadata, tags, more)
         put = ObjectPut(attributes, size, conditions, operation, how, seal, hash_chunk, customer, keys)

@@ -35,7 +35,6 @@ log = logging.getLogger(__name__)
 BUFFER_S = 5.0
 assert PROGRESS_S < STALLED_S, "a transfer that moves is reported before it counts as stalled"
 
-Put, Get = headers.without_kind(PutChunk), headers.without_kind(GetChunk)  # released names
 Lent = tuple[Ack | PartOk | Refusal, tuple[int, int, int] | None]
 
 

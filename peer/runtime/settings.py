@@ -30,8 +30,6 @@ from peer.http.limits import HttpLimits
 from peer.http.sites import DEFAULT_DOMAIN, Sites, name_in
 from peer.runtime import option
 from peer.runtime.option import Option
-from peer.runtime.option import parse_size as parse_size
-from peer.runtime.option import parse_time as parse_time
 from ring.hashing import DEFAULT_PARTITION_POWER, MAX_PARTITION_POWER, MIN_PARTITION_POWER
 from ring.members import MAX_TEXT_BYTES, MAX_WEIGHT
 from ring.table import MAX_REPLICAS
@@ -336,7 +334,6 @@ _BOUNDS = {
 }
 LIMITS = {item.name: _BOUNDS[item.name] for item in fields(HttpLimits)}
 ACCOUNTS = {name: _BOUNDS[name] for name in ("session_idle_s", "session_most_s", "sign_in_tries")}
-HEALING = {name: _BOUNDS[name] for name in _BOUNDS if name not in LIMITS | ACCOUNTS}  # released name
 
 
 def remembered(data: Path) -> dict[str, Any]:

@@ -16,10 +16,10 @@ from peer.objects import fields
 from peer.objects.conditions import Conditions
 from peer.objects.heads import Head
 from peer.objects.multipart.parts import Part
-from peer.s3.auth.signature import HEADERS_IN_QUERY, USUAL_HEADERS, Headers, Payload, Signed
+from peer.s3.auth.signature import HEADERS_IN_QUERY, USUAL_HEADERS, Headers, Signed
 from peer.s3.checksums import COMPOSITE, FULL_OBJECT, HEADER_PREFIX
 from peer.s3.errors import S3Error
-from peer.s3.harmless import STORES, UNCONDITIONAL, WRITES, is_harmless
+from peer.s3.harmless import UNCONDITIONAL, WRITES, is_harmless
 from peer.s3.xml import Xml, element
 
 METADATA = "x-amz-meta-"
@@ -72,15 +72,6 @@ def sift_headers(signed: Signed, traits: Set[str], known: Container[str] = ()) -
     if len(kept) < len(headers):
         signed.headers = CIMultiDict(kept)
     return refusal
-
-
-def check_headers(  # released name
-    headers: Headers, taken: Iterable[str], known: Container[str] = (), *, reads: bool = False
-) -> None:
-    """Raise the error that `sift_headers` returns."""
-    traits = {*taken} if reads else {*taken, WRITES, STORES}
-    if refusal := sift_headers(Signed(None, Payload(), False, headers), traits, known):
-        raise refusal
 
 
 def _is_unsupported(name: str, traits: Set[str]) -> bool:

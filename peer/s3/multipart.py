@@ -63,7 +63,6 @@ MIN_PART_BYTES = 5 << 20
 """Applies to every part except the last."""
 SIZE = "x-amz-mp-object-size"
 RANGE = "x-amz-copy-source-range"
-CHECKSUM = fields.CHECKSUM.name  # released name
 
 
 class Checksum(NamedTuple):

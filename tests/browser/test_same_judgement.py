@@ -17,6 +17,7 @@ from playwright.sync_api import Page
 from textual.pilot import Pilot
 
 from peer.client import Event
+from peer.status.summary.todo import PAUSED
 from peer.status.verdict import answers, opinions, work
 from tests.support.api.fake_api import fake_cluster
 from tests.support.cli.runner import Atoll
@@ -97,7 +98,7 @@ def states() -> list[Any]:
 def words_of(state: Any) -> list[str]:
     """The four answers, what to do first, and whether healing is paused."""
     summary = state["summary"]
-    paused = [line for line in summary["advice"] if line == answers.PAUSED]
+    paused = [line for line in summary["advice"] if line == PAUSED]
     return [
         *(f"{one['question']} {one['answer']}" for one in summary["answers"]),
         summary["advice"][0],

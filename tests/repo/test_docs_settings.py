@@ -16,7 +16,8 @@ import pytest
 
 from peer.errors import Invalid
 from peer.machine.settings import MachineConfig
-from peer.runtime.settings import OPTIONS, PeerConfig, parse_size, parse_time
+from peer.runtime.option import parse_size, parse_time
+from peer.runtime.settings import OPTIONS, PeerConfig
 from tests import ROOT
 from tests.support.documents import fences
 from tools.cli.machine import serve_command

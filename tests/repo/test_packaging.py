@@ -15,7 +15,8 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from peer.runtime.settings import DEFAULT_PORT, PeerConfig, parse_time
+from peer.runtime.option import parse_time
+from peer.runtime.settings import DEFAULT_PORT, PeerConfig
 from tests import ROOT
 from tests.support.documents import every_option
 from tools.cli.apply.wishes import KINDS

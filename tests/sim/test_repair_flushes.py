@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from peer.errors import Lost
-from peer.replication.chunks.store import ChunkStore, Ended
-from peer.replication.chunks.unsynced import MAX_WAIT_S
+from peer.replication.chunks.store import ChunkStore
+from peer.replication.chunks.unsynced import MAX_WAIT_S, Ended
 from peer.replication.fragments.coordinator import Fragments
 from peer.replication.healing.antientropy import AntiEntropy
 from peer.storage.records import Extent

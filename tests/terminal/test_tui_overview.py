@@ -15,7 +15,7 @@ from textual.pilot import Pilot
 
 from peer.client import Event
 from peer.status.health_texts import REMEDIES
-from peer.status.verdict.answers import BY_ITSELF, PAUSED
+from peer.status.summary.todo import BY_ITSELF, PAUSED
 from tests.support.documents import health_codes
 from tests.support.terminal.canned import PEERS, cluster, degraded, healthy_events, node, play, screen, tell
 from tui import reading

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from importlib import import_module
 from typing import Any
 
 import pytest
@@ -326,7 +325,3 @@ def test_without_colours_the_word_dead_stays_bright(monkeypatch: pytest.MonkeyPa
         assert style and style.color and min(style.color.get_truecolor()) > 128
 
     play(healthy_events(cluster(nodes=[node(1), node(2, "dead"), node(3)])), story)
-
-
-def test_the_page_keeps_its_released_module_and_name() -> None:
-    assert import_module("tui.views").Views.TITLE == "Gossip"

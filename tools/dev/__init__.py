@@ -11,13 +11,3 @@ firstlink          signs the first operator in
 server, rot        breaks peers on purpose; damages a disk
 demo, picture      `atoll demo`; the picture of `atoll top` in the manual
 """
-
-from importlib import import_module
-from importlib.util import find_spec
-
-
-def __getattr__(name: str) -> object:
-    """The names of `command`, which was released as the module `tools.dev`."""
-    if name.startswith("__") or find_spec(f"{__name__}.{name}"):
-        raise AttributeError(name)
-    return getattr(import_module(f"{__name__}.command"), name)

@@ -14,7 +14,7 @@ from importlib.resources import files
 from typing import TYPE_CHECKING
 
 from peer.base.words import counted, progress_text, rate_text
-from peer.status.verdict.work import LOOKS, kind_of, left_s
+from peer.status.verdict.work import SEVERITIES, kind_of, left_s
 from tui.clean import printable
 from tui.model import DASH, Look, age_words, colour_of, size_words
 from tui.page import matches
@@ -171,7 +171,7 @@ def summary(repair: Workers) -> list[tuple[str, str]]:
 
 
 def _by_state(reports: Iterable[Worker]) -> list[tuple[Look, list[Worker]]]:
-    groups: dict[str, list[Worker]] = {word: [] for word in LOOKS}
+    groups: dict[str, list[Worker]] = {word: [] for word in SEVERITIES}
     for report in reports:
         groups.setdefault(report["standing"]["word"], []).append(report)
     return [(look_of(group[0]["standing"]), group) for group in groups.values() if group]

@@ -211,6 +211,3 @@ class Gossip(Page):
                     for member, state in view["believes"].items()
                 ]
         return "\n".join(lines)
-
-
-Views = Gossip  # its released name

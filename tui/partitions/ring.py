@@ -16,8 +16,8 @@ from peer.status.placement.partitions import (
     Ownership,
     Ranking,
     Standing,
-    agreed,
     class_of,
+    corrected_counts,
     counts_of,
     ranks_of,
     standing_of,
@@ -192,7 +192,7 @@ class Ring(Page):
         """The number of partitions in each class, and a note if the ring's epoch is not the cluster's."""
         if (table := self._ranking.table) is None or not self._ranking.ranks or state.cluster is None:
             return Text("the ring is not known yet")
-        counts, fewer = agreed(counts_of(self._ranking.ranks), state.cluster.record["partitions"])
+        counts, fewer = corrected_counts(counts_of(self._ranking.ranks), state.cluster.record["partitions"])
         differs = self._drawn_ranks != self._ranking.ranks
         if is_only_moving(state.cluster.record) and not view.digits:
             counts, fewer, differs = counts_of(self._drawn_ranks), 0, False

@@ -21,7 +21,6 @@ from peer.objects.heads import Head
 from peer.objects.names import check_bucket_name, check_key
 
 _ORIGIN: Final = re.compile(r"\Ahttps?://[^/]*", re.IGNORECASE)
-is_finder, is_windows = quirks.DECOMPOSES_NAMES.applies, quirks.RESERVES_NAMES.applies  # released names
 
 
 @dataclass(frozen=True, slots=True)

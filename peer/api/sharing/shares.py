@@ -25,14 +25,7 @@ from peer.api.context import Call, links_url
 from peer.api.data.objects import text_of
 from peer.api.declare import Later, route
 from peer.api.headers import DEFAULT_TYPE
-from peer.api.sharing.bodies import MAX_RECEIVE_BYTES as RECEIVE_MOST  # noqa: F401 (released, like those of `moves`)
 from peer.api.sharing.bodies import NewShare, Share, ShareChange, SharedWith, Shares
-from peer.api.sharing.moves import MAX_STEPS as STEPS_MOST  # noqa: F401
-from peer.api.sharing.moves import AllConcerned as AllConcerned
-from peer.api.sharing.moves import Concerned as Concerned
-from peer.api.sharing.moves import Moves as Moves
-from peer.api.sharing.moves import Step as Step
-from peer.api.sharing.moves import announce_moves as announce_moves
 from peer.api.sharing.news import with_news
 from peer.api.sharing.parties import link_context, maker_of, recipient_of, sender_id
 from peer.base.shapes import about

@@ -39,8 +39,6 @@ from cryptography.hazmat.primitives.ciphers.algorithms import AES256
 from cryptography.hazmat.primitives.ciphers.modes import CTR
 
 from peer.errors import Corrupt
-from peer.replication.env import Work as Work
-from peer.replication.env import here as here
 
 KEY_BYTES: Final = 32
 SALT_BYTES: Final = 16

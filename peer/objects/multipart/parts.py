@@ -35,7 +35,6 @@ from peer.replication.value import newest_operation, without_payload
 
 OPEN, COMPLETING = 1, 2
 MAX_PARTS = 10_000
-KEY_NUMBER, PARTS = fields.KEY_NUMBER.name, fields.PARTS.name  # released names
 DROP_CONCURRENCY = 16
 LIST_IN_HEAD = 512
 """The longest list of parts, in bytes, that a head holds. A longer one is stored in chunks (`fields.PART_LISTS`)."""

@@ -149,7 +149,7 @@ class Multipart:
         self, bucket: str, key: bytes, *, content_type: str, metadata: dict[str, str] | None = None,
         tags: dict[str, str] | None = None, more: More | None = None, customer: CustomerKey | None = None,
     ) -> str:  # fmt: skip
-        """The released form of `create`."""
+        """`create` with keywords, for simulations and tests."""
         return await self.create(bucket, key, Attributes(content_type, metadata, tags, more), customer)
 
     async def create(

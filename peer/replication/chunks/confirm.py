@@ -22,7 +22,6 @@ from peer.replication.quorum import answer_of
 from peer.replication.selection import SILENT_S
 from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES
 
-WRITE, WRITE_FRAGMENT = "write", "write-fragment"  # released names
 MAX_WRITES = 256  # per message
 
 

@@ -98,11 +98,6 @@ _DECODERS: dict[object, f.Decoder[Header]] = {
 }
 
 
-def without_kind(header: type[Header]) -> Any:
-    """Return the form of a header that other modules have released: without the kind, which the caller prepends."""
-    return type(header.__name__, (header,), {"_code": ()})
-
-
 def decode(array: Sequence[Any]) -> Header | None:
     """Check a received header; None if its kind is unknown. A lend is returned as its get. Raises ProtocolError."""
     kind = array[0] if array and isinstance(array[0], str) else None

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from peer.base.buffers import Lease
 from peer.errors import AtollError, Unavailable
-from peer.replication.chunks.store import Ended
+from peer.replication.chunks.unsynced import Ended
 
 Start = Callable[[Lease, Ended], None]
 """Takes over the lease, writes its bytes, and calls the function when the disk no longer needs them."""

@@ -26,7 +26,7 @@ from peer.replication.chunks.headers import PutChunk, WriteChunk
 from peer.replication.chunks.patience import Lingering, Patience
 from peer.replication.chunks.receipts import Receipt
 from peer.replication.chunks.shared import Shared, Transferred, error_of, newest_tag, summary_of, timeouts_of
-from peer.replication.chunks.store import SMALL_BYTES, Ended
+from peer.replication.chunks.store import SMALL_BYTES
 from peer.replication.chunks.timings import (
     CALL_S,
     DEGRADED_FALLBACK_S,
@@ -36,6 +36,7 @@ from peer.replication.chunks.timings import (
     STALLED_S,
     STRAGGLE_S,
 )
+from peer.replication.chunks.unsynced import Ended
 from peer.replication.env import Cancellable
 from peer.replication.messages import Ack, Answer, Missing
 from peer.replication.quorum import call

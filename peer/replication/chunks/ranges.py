@@ -10,7 +10,6 @@ link the answer would delay votes, and would show no progress.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, cast
 
 from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.base.erasure import fragment_bytes
@@ -24,15 +23,8 @@ from peer.replication.messages import BUSY, Answer, Failed, Missing, NoRoom, Par
 from peer.replication.quorum import call
 from peer.storage.records import NAME_BYTES, TRAILER_BYTES, range_sum, unpack_trailer
 
-GET_RANGE, GetRange = "get-range", headers.without_kind(headers.GetRange)  # released names
 MAX_ASKED_BYTES = 4 * MAX_RANGE_BYTES
 """Limits the bytes requested from one sibling at a time. Answers that filled its link would fail its own calls (LINK-5)."""
-
-
-def decode_range(header: list[Any]) -> tuple[bytes, range]:
-    """The record's name and the wanted bytes. Raises ProtocolError."""
-    get = cast(headers.GetRange, headers.decode([GET_RANGE, *header[1:]]))
-    return get.name, range(get.start, get.stop)
 
 
 def partial_range(length: int, wanted: range | None) -> range | None:

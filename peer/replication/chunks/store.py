@@ -54,8 +54,7 @@ from peer.replication.chunks.rows import (
     encode_reference,
 )
 from peer.replication.chunks.timings import TAKE_S
-from peer.replication.chunks.unsynced import Ended as Ended
-from peer.replication.chunks.unsynced import Unsynced, UnsyncedRecord
+from peer.replication.chunks.unsynced import Ended, Unsynced, UnsyncedRecord
 from peer.replication.env import Env, Reply, Ring, RowStore, Write, answer_later, warm_rows
 from peer.replication.hints import Hints
 from peer.replication.messages import ACK, BUSY, IS_FULL, READ_ONLY, Ack, Failed, Items, NoRoom, Refusal

@@ -19,7 +19,7 @@ from peer.replication.chunks.get import HEDGE_READ_S, TAKE_S
 from peer.replication.chunks.headers import PutChunk, PutFragment, WriteChunk, WriteFragment
 from peer.replication.chunks.receipts import Receipt
 from peer.replication.chunks.shared import Shared, newest_tag
-from peer.replication.chunks.store import Ended
+from peer.replication.chunks.unsynced import Ended
 from peer.replication.fragments import holder
 from peer.replication.fragments.get import Received, Source, fetch
 from peer.replication.fragments.names import fragment_name, split_fragment

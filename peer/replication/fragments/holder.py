@@ -11,7 +11,7 @@ from collections.abc import Callable
 from peer.base.buffers import TAGS_BYTES, Lease
 from peer.base.erasure import fragment_bytes
 from peer.errors import AtollError, Corrupt, ProtocolError
-from peer.replication import fields, messages
+from peer.replication import messages
 from peer.replication.chunks import headers
 from peer.replication.chunks.store import ChunkStore, refusal_for
 from peer.replication.env import Reply
@@ -22,13 +22,6 @@ from ring.epoch import Epoch
 from ring.levels import CODES_LEVEL
 
 MAX_REFERENCES = 256
-
-# Released names.
-PUT_FRAGMENT, GET_FRAGMENT = "put-fragment", "get-fragment"
-PutFragment = headers.without_kind(headers.PutFragment)
-GetFragment = headers.without_kind(headers.GetFragment)
-decode_put = fields.Decoder(PUT_FRAGMENT, PutFragment, grows=False)
-decode_get = fields.Decoder(GET_FRAGMENT, GetFragment, grows=False)
 
 
 def complete(put: headers.PutFragment, payload: Lease, epoch: Epoch) -> bytes:

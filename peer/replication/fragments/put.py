@@ -19,8 +19,9 @@ from peer.replication.chunks.get import TAKE_S
 from peer.replication.chunks.headers import Header, PutFragment, WriteFragment
 from peer.replication.chunks.patience import Lingering, Patience
 from peer.replication.chunks.shared import Shared, Transferred, error_of
-from peer.replication.chunks.store import SMALL_BYTES, Ended, OtherEpoch
+from peer.replication.chunks.store import SMALL_BYTES, OtherEpoch
 from peer.replication.chunks.timings import BEHIND_S, CALL_S, SEND_S, STALLED_S, STRAGGLE_S
+from peer.replication.chunks.unsynced import Ended
 from peer.replication.env import Cancellable, Signal
 from peer.replication.fragments.memory import data_place, parity_place, sum_of
 from peer.replication.fragments.names import fragment_name

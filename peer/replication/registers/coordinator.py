@@ -55,8 +55,14 @@ from peer.replication.quorum import (
 from peer.replication.record import Array
 from peer.replication.registers.acceptor import FULL_FOR_S, needs_room
 from peer.replication.registers.gates import GateRefused
-from peer.replication.registers.refusals import Ring as Ring
-from peer.replication.registers.refusals import SomeFull, disks_full, error_of, wait_for_floor, wait_to_retry
+from peer.replication.registers.refusals import (
+    Ring,
+    SomeFull,
+    disks_full,
+    error_of,
+    wait_for_floor,
+    wait_to_retry,
+)
 from peer.replication.registers.tickets import Ticket
 from peer.replication.registers.turns import Turn, busy_key
 from peer.replication.selection import DISK_ANSWER_S, SILENT_S

@@ -39,7 +39,6 @@ from peer.replication.env import Env, Reply, RowStore
 from peer.replication.keys import OBJECT, Space, first_column, prefix_end, unescaped
 from peer.replication.messages import ABSTAIN, Abstain
 from peer.replication.quorum import Owners, Round, Send
-from peer.replication.registers.coordinator import Ring
 from peer.replication.registers.index import (
     BALLOT_IN_ENTRY,
     GONE,
@@ -56,6 +55,7 @@ from peer.replication.registers.index import (
     index_key,
     read_entries,
 )
+from peer.replication.registers.refusals import Ring
 from peer.replication.value import BALLOT_SLICE, payload_in
 
 FOLDER = b""

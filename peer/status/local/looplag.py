@@ -158,6 +158,3 @@ class LoopLag:
 
 def _was_process_stopped(loop_delay_s: float, thread_delay_s: float) -> bool:
     return thread_delay_s > loop_delay_s / 2
-
-
-TOLD_FOR_S = SHOWN_FOR_S  # the name in earlier releases

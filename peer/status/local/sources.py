@@ -25,7 +25,7 @@ from peer.reports.backups import BackupReport, RestoreReport
 from peer.reports.report import AlertReport, Backlog, CompactionReport, LossReport, Sample
 from peer.status.local.vitals import Vitals
 from peer.status.timeline.journal import Journal
-from peer.status.verdict.service import Service
+from peer.status.verdict.service import ServiceMonitor
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.datadir import DataDir
 from peer.storage.sqlite import SqliteRows
@@ -107,7 +107,7 @@ class Running:
     resigning: bool | None = None
     """Whether this peer will exit by itself. None while its disk works."""
 
-    service: Service = field(default_factory=Service)
+    service: ServiceMonitor = field(default_factory=ServiceMonitor)
     started_s: float = field(default_factory=time.monotonic)
     upload_turns: Turns | None = None
 

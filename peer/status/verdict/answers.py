@@ -17,8 +17,8 @@ from peer.status.node_status import CAUTION, FINE, URGENT
 from peer.status.summary import facts as queries
 from peer.status.summary import todo
 from peer.status.summary.causes import one_of
-from peer.status.summary.facts import Refused as Refused
 from peer.status.summary.facts import (
+    Refused,
     codes_of,
     down_names,
     is_by_machine,

@@ -18,8 +18,7 @@ from peer.status.summary.causes import one_of
 from peer.status.tolerance.coding import Coded
 from peer.status.verdict import machines, missing, peer_remedies, rules, stalled_disks
 from peer.status.verdict.answers import no_tolerance_warning
-from peer.status.verdict.assessment import Assessment
-from peer.status.verdict.assessment import Partitions as Partitions
+from peer.status.verdict.assessment import Assessment, Partitions
 
 CURED_BY_GROWTH = (
     "too_few_peers",

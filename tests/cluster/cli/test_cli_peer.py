@@ -16,8 +16,9 @@ import pytest
 from gossip.record import Record
 from peer.errors import Invalid, StartupError
 from peer.http.limits import HttpLimits
+from peer.runtime.option import parse_size, parse_time
 from peer.runtime.preflight import try_ports
-from peer.runtime.settings import LIMITS, PeerConfig, parse_address, parse_size, parse_time
+from peer.runtime.settings import LIMITS, PeerConfig, parse_address
 from ring.members import Member
 from tests.support.cli.runner import Atoll, started_peers
 from tools.cli.machine import peer_command

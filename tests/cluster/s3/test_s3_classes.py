@@ -13,7 +13,8 @@ import urllib3
 from botocore.exceptions import ClientError
 
 from peer.base.labels import LABELS
-from peer.objects.classes import CLASS, class_of
+from peer.objects.classes import class_of
+from peer.objects.fields import CLASS
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.programs import aws, duplicity, rclone, same
 from tests.support.s3.world import boto, code_of
@@ -184,7 +185,7 @@ def test_a_transition_is_refused_by_name(s3: Any, box: str, name: str, days: str
 
 @pytest.mark.parametrize("stored", ["</StorageClass>\r\n", "GLACIER", [IA], None])
 def test_an_unknown_class_in_a_restored_head_counts_as_standard(stored: object) -> None:
-    assert class_of({CLASS: stored}) == "STANDARD"
+    assert class_of({CLASS.name: stored}) == "STANDARD"
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from peer.base.buffers import BufferStats
-from peer.status.verdict.service import QUIET_S, STUCK_S, WITHIN_S, Service, failing_requests
+from peer.status.verdict.service import QUIET_S, STUCK_S, WITHIN_S, ServiceMonitor, failing_requests
 from tests import ROOT
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.world import boto
@@ -20,7 +20,7 @@ FAULT = {"at": "peer/x.py:1", "error": "KeyError", "count": 9, "since_us": 1, "a
 
 
 def failing_at(errors_s: list[float], now_s: float) -> bool:
-    service = Service()
+    service = ServiceMonitor()
     for count, at_s in enumerate(errors_s, 1):
         service.look(at_s, {"get": count}, {}, [])
     return service.look(now_s, {"get": len(errors_s)}, {}, [])["failed"] == ["get"]
@@ -47,7 +47,7 @@ def test_three_errors_count_also_minutes_apart_until_they_stop(
 
 
 def test_a_pool_is_stuck_only_while_no_buffer_comes_back() -> None:
-    service = Service()
+    service = ServiceMonitor()
 
     def stuck(now_s: float, lent: int, waiting: int, waits: int, timeouts: int = 0) -> bool:
         stats = BufferStats("client", 24, 24, lent, waiting, waits, timeouts)
@@ -106,11 +106,11 @@ async def broken_read(*arguments, **options):
 def hoarding(pool, buffer):
     hoard.append(buffer) if pool.name == "client" and mode() == "hoard" else give(pool, buffer)
 
-def look(self, now_s, look=service.Service.look, **counts):
+def look(self, now_s, look=service.ServiceMonitor.look, **counts):
     self.__dict__["ahead_s"] = self.__dict__.get("ahead_s", 0) + (100 if mode() in ("later", "hoard") else 0)
     return look(self, now_s + self.ahead_s, **counts)
 
-Objects.read, BufferPool._release, service.Service.look = broken_read, hoarding, look
+Objects.read, BufferPool._release, service.ServiceMonitor.look = broken_read, hoarding, look
 """
 
 

@@ -10,8 +10,8 @@ from tests import ROOT
 from tests.support.documents import fences
 
 NAMES = ("gossip", "peer", "ring", "tools", "tui")
-TWINS = ("gossip.config", "ring.levels", "tools.cli", "tools.demo", "tui.app")
-"""Modules that Atoll has, too. `tools.demo` is the released name of one that has moved."""
+TWINS = ("gossip.config", "ring.levels", "tools.cli", "tui.app")
+"""Modules that Atoll has, too."""
 
 
 def write(folder: Path, *modules: str, text: str = "MINE = True") -> None:
@@ -41,7 +41,7 @@ def check_own_folders(python: str | Path, folder: Path, *, with_init: bool) -> N
     write(folder, *own, "peer.errors", *(f"{name}.__init__" for name in NAMES if with_init))
     lines = [f"from {module} import MINE" for module in own]
     if not with_init:
-        lines += ["from atoll import Client", "from peer.errors import Invalid", "import tools.launch"]
+        lines += ["from atoll import Client", "from peer.errors import Invalid", "import tools.dev.launch"]
     write(folder, "program", text="\n".join(lines))
     run(folder, python, "program.py")
 

@@ -14,7 +14,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from peer.status.verdict.answers import MOVING
+from peer.status.summary.facts import MOVING_CODES
 from tests.support.drill.faults import FAULTS, FIRST, OF_DISKS, OF_LINKS, OF_TARGETS
 from tests.support.drill.operator import Operator
 from tests.support.drill.rig import SHAPES, DrillRig
@@ -207,7 +207,7 @@ class Drill:
             return bool(self.rig.reachable)
         running = {name for host in self.rig.reachable for name in host.names}
         return any(
-            why["code"] in {*MOVING, "silent", "not_ready", "leaving"} - {"changes_missed"}
+            why["code"] in {*MOVING_CODES, "silent", "not_ready", "leaving"} - {"changes_missed"}
             or (why["code"] == "peer_down" and why.get("machine") in {*running, None})
             for why in status["reasons"]
         )

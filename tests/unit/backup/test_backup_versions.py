@@ -24,8 +24,9 @@ from peer.objects import callers
 from peer.objects.encryption.customer import CustomerKey
 from peer.objects.encryption.masters import Masters
 from peer.objects.events import events_space
+from peer.objects.fields import PART_LISTS
 from peer.objects.heads import CHUNKS, ENABLED, NEVER, NULL, SUSPENDED, Bucket, Head, place_in, version_at
-from peer.objects.layout import PART_LISTS, named_in
+from peer.objects.layout import named_in
 from peer.objects.multipart.completion import RequestedPart
 from peer.objects.notifications import RULES, Rule, stored
 from peer.objects.references import NAMING
@@ -286,7 +287,7 @@ def test_a_long_list_of_parts_lies_in_chunks_that_last() -> None:
         one.state["parts"] = [[number, 300, {"crc32": "AAAAAA=="}] for number in range(1, 101)]
         await it.restore([one])
         await it.is_tidy()
-        assert PART_LISTS in ((await it.a.find("bucket", KEY)).head.more or {})
+        assert PART_LISTS.name in ((await it.a.find("bucket", KEY)).head.more or {})
         assert await it.backup() == [one]
         await it.purge()
         await it.is_tidy()
@@ -322,7 +323,7 @@ def test_objects_under_keys_of_clients_go_out_and_in_without_the_key(encrypted: 
         for name, content in contents.items():
             found = await it.c.find("bucket", name, customer=key)
             assert b"".join([piece async for piece in whole(it.c, found)]) == content
-            assert PART_LISTS in (found.head.more or {}) or key.sums(found.head.envelope) == sums
+            assert PART_LISTS.name in (found.head.more or {}) or key.sums(found.head.envelope) == sums
         del before[2].state["envelope"]
         with pytest.raises(Invalid, match="only some of its parts"):
             await it.restore_one(before[2])

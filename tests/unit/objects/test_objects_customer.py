@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from peer.base.etag import etag_of
 from peer.errors import Invalid, KeyNeeded
 from peer.objects.encryption.customer import STORED, Access, CustomerKey, Keystream
+from peer.objects.fields import PART_LISTS
 from peer.objects.heads import Head
-from peer.objects.layout import PART_LISTS
 from tests.support.objects.uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
 from tests.support.objects.world import Body, whole
 from tests.support.replication.chunks import Store, simulate_stores
@@ -92,7 +92,7 @@ def test_parts_keep_their_nonces_in_a_long_list() -> None:
         with pytest.raises(KeyNeeded):
             await it.a.multipart.copy_part(source, 0, 6, BUCKET, KEY, it.upload, 1)
         it.upload = keyed
-        assert PART_LISTS in ((await it.complete()).more or {})
+        assert PART_LISTS.name in ((await it.complete()).more or {})
         assert await read(it, MINE) == CONTENT[: ends[-1]]
 
     simulate(scenario)

@@ -16,7 +16,7 @@ import pytest
 from peer.bucketsettings.table import NOTIFICATIONS
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.notifications.sender import Sender
-from peer.notifications.settling import happened, outcome
+from peer.notifications.settling import outcome
 from peer.notifications.webhook import body_of
 from peer.objects.callers import CALLER, ROOT, SYSTEM
 from peer.objects.conditions import Conditions
@@ -305,7 +305,7 @@ def test_the_head_shows_whether_an_announced_change_happened(reached: bool, earl
             await it.put(it.b, b"x" * (100 + number))
         ((place, event),) = [one for one in await it.rows() if one[1].size == 8]
         assert event.state == ANNOUNCED
-        told = await happened(it.replicas[2], it.c, event, place)
+        told = await outcome(it.replicas[2], it.c, event, place) is not False
         assert told is (reached or later > 16)
         assert await outcome(it.replicas[2], it.c, event, place) is (None if later > 16 else reached)
         it.a._writes.events.replica.registers.change = commit  # type: ignore[method-assign]
@@ -468,8 +468,10 @@ def test_an_event_that_names_a_proposal_which_was_never_chosen_is_announced_agai
             await it.put(it.a)
         await it.settled()
         _, (place, event) = await it.rows()
-        assert event.after == b"chosen!!" and await happened(it.replicas[2], it.c, event, place)
-        assert await happened(it.replicas[2], it.c, event._replace(more=None), place)  # as 0.31.1 wrote it
+        assert event.after == b"chosen!!" and await outcome(it.replicas[2], it.c, event, place) is not False
+        assert (
+            await outcome(it.replicas[2], it.c, event._replace(more=None), place) is not False
+        )  # as 0.31.1 wrote it
 
     simulate(scenario)
 
@@ -500,9 +502,9 @@ def test_an_announced_removal_counts_as_done_once_the_version_is_gone() -> None:
         assert announcement is not None
         await announcement.announce_change(f"{REMOVED}:Delete", version, b"")
         place, event = next(one for one in await it.rows() if one[1].state == ANNOUNCED)
-        assert not await happened(it.replicas[1], it.b, event, place)
+        assert await outcome(it.replicas[1], it.b, event, place) is False
         await it.b.delete("bucket", KEY, version=version)
-        assert await happened(it.replicas[1], it.b, event, place)
+        assert await outcome(it.replicas[1], it.b, event, place) is not False
 
     simulate(scenario, ENABLED)
 

@@ -15,8 +15,8 @@ from peer.http.conditions import read_status
 from peer.s3.auth.signature import USUAL_HEADERS, Payload, Signed
 from peer.s3.errors import S3Error
 from peer.s3.forms import check_policy
-from peer.s3.harmless import UNCONDITIONAL, WRITES
-from peer.s3.headers import _FREQUENT, check_headers, sift_headers
+from peer.s3.harmless import STORES, UNCONDITIONAL, WRITES
+from peer.s3.headers import _FREQUENT, sift_headers
 
 
 @pytest.mark.parametrize(
@@ -39,13 +39,8 @@ def test_an_unsupported_header_is_accepted_only_if_it_changes_nothing(
 ) -> None:
     """Goal: a header that an operation does not support is accepted only if it asks for what happens anyway. Otherwise it is
     refused, not ignored."""
-    headers = CIMultiDict({name: value})
-    if obeyed:
-        check_headers(headers, ())
-        return
-    with pytest.raises(S3Error) as refused:
-        check_headers(headers, ())
-    assert refused.value.code == "NotImplemented"
+    refusal = sift_headers(Signed(None, Payload(), False, CIMultiDict({name: value})), {WRITES, STORES}, ())
+    assert (refusal and refusal.code) == (None if obeyed else "NotImplemented")
 
 
 def test_frequent_headers_would_pass_the_checks_that_they_skip() -> None:

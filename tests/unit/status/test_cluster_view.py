@@ -19,7 +19,7 @@ from peer.replication.selection import Preference
 from peer.status.cluster import ClusterView
 from peer.status.endpoints import Endpoints
 from peer.status.poller import offset_s
-from peer.status.verdict.answers import PAUSED
+from peer.status.summary.todo import PAUSED
 from peer.status.workers import WorkersView, with_names
 
 PORTS = {"peer_port": 3, "s3_port": 1, "api_port": 2}

@@ -8,9 +8,10 @@ from unittest.mock import patch
 import pytest
 
 from peer.base.words import names
-from peer.status.health_texts import REMEDIES, remedy
+from peer.status.health_texts import ADDRESS_PREFIX, REMEDIES, remedy
 from peer.status.reasons import hanging, warnings_of
-from peer.status.verdict.answers import BY_ITSELF, CALLED_AT, PAUSED, as_drill, summarize, with_summary
+from peer.status.summary.todo import BY_ITSELF, PAUSED
+from peer.status.verdict.answers import as_drill, summarize, with_summary
 from tools.cli.cluster import checkup
 
 WHOLE = "Every object has its 3 copies."
@@ -108,7 +109,7 @@ def test_the_answers_leave_out_the_address_of_a_dead_peer() -> None:
     reason = {
         "code": "peer_down",
         "node": "peer-2",
-        "message": f"peer-2 is dead (9 s){CALLED_AT} 10.0.0.2:7402",
+        "message": f"peer-2 is dead (9 s){ADDRESS_PREFIX} 10.0.0.2:7402",
     }
     for out in (0, 1):
         partitions = {"total": 4096, "unavailable": out}

@@ -5,7 +5,7 @@ from dataclasses import replace
 from peer.alerts.message import compose_message
 from peer.reports.advice import advice
 from peer.status.verdict.answers import summarize
-from peer.status.verdict.machines import add_machine
+from peer.status.verdict.peer_remedies import add_machine
 from tests.support.status.machines import Machines
 
 

@@ -13,7 +13,7 @@ import pytest
 from peer.replication.replica import Replica
 from peer.status.placement.rezoning import rezone, watch
 from peer.status.tolerance.zones import find_strays
-from peer.status.verdict.machines import add_machine
+from peer.status.verdict.peer_remedies import add_machine
 from ring.changes import joint_of, revised
 from ring.epoch import Epoch
 from tests.support.status.machines import Machines

@@ -19,14 +19,14 @@ from peer.status.placement.partitions import (
     UNAVAILABLE,
     UNKNOWN,
     Standing,
-    agreed,
     class_of,
+    corrected_counts,
     counts_of,
     live_of,
+    parse_ring,
     pending_in,
     ranks_of,
     standing_of,
-    table_of,
     with_pending,
 )
 from tests.support.terminal.canned import JSON, cluster, node, ring
@@ -55,7 +55,7 @@ def test_partition_states_agree_with_a_direct_count_of_old_and_new_owners(
     owners: list[Any], before: list[Any], voting: set[int], whole: set[int], pending: set[int]
 ) -> None:
     """Goal: each partition's live replicas, majority and change agree with a direct count over its old and new owners."""
-    table = table_of(five(owners, before=before))
+    table = parse_ring(five(owners, before=before))
     standing = Standing(ids(*voting), ids(*voting & whole))
     ranks = with_pending(ranks_of(table, standing), pending)
     for partition, rank in enumerate(ranks):
@@ -83,7 +83,7 @@ def test_suspected_peers_count_as_live_replicas_but_dead_or_incomplete_ones_do_n
     standing = standing_of(cluster_of(cluster(nodes=nodes)).record["nodes"])
     assert standing == Standing(ids(1, 2, 4), ids(1, 2))
     assert standing_of([]) == Standing()
-    table = table_of(five([[0, 1, 3], [0, 1, 2], [2, 4, 0], [3, 4, 2]]))
+    table = parse_ring(five([[0, 1, 3], [0, 1, 2], [2, 4, 0], [3, 4, 2]]))
     ranks = ranks_of(table, standing)
     assert [(CLASSES[class_of(rank)], live_of(rank)) for rank in ranks] == [
         ("degraded", 2),
@@ -97,7 +97,7 @@ def test_suspected_peers_count_as_live_replicas_but_dead_or_incomplete_ones_do_n
 
 def test_partition_states_are_right_with_16_replicas() -> None:
     """Goal: states are right also with 16 replicas."""
-    table = table_of(ring(16) | {"owners": [list(range(16))] * 16})
+    table = parse_ring(ring(16) | {"owners": [list(range(16))] * 16})
     for live, found in ((16, FULL), (15, DEGRADED), (9, DEGRADED), (8, UNAVAILABLE)):
         up = ids(*range(1, live + 1))
         ranks = ranks_of(table, Standing(up, up))
@@ -106,7 +106,7 @@ def test_partition_states_are_right_with_16_replicas() -> None:
 
 def test_a_partition_with_malformed_owners_is_unknown() -> None:
     """Goal: a partition whose owners are malformed has the state "unknown"."""
-    table = table_of(five([[0, 1, 2], [0, 1, 9], [0, 0, 0], [0, 1], None, "abc", [0, 1, -1], [[], 0, 1]]))
+    table = parse_ring(five([[0, 1, 2], [0, 1, 9], [0, 0, 0], [0, 1], None, "abc", [0, 1, -1], [[], 0, 1]]))
     ranks = ranks_of(table, Standing(ids(1, 2, 3), ids(1, 2, 3)))
     assert [class_of(rank) for rank in ranks] == [FULL] + [UNKNOWN] * 7
     assert [len(table.owners(partition)) for partition in range(9)] == [3, 2, 3, 2, 0, 0, 2, 2, 0]
@@ -117,7 +117,7 @@ def test_arbitrary_json_raises_no_error_and_shows_no_full_partition(told: Any) -
     """Goal: no JSON that a peer sends makes the map fail or show healthy partitions."""
     for document in (told, {"owners": told}, ring() | {"owners": [told]}, ring() | {"before": told}):
         if isinstance(document, dict):
-            table = table_of(reading.ring(document))
+            table = parse_ring(reading.ring(document))
             pending = pending_in(reading.ring(document | {"pending": told}), table.partitions)
             ranks = with_pending(ranks_of(table, Standing()), pending)
             assert counts_of(ranks)["full"] == 0
@@ -125,10 +125,10 @@ def test_arbitrary_json_raises_no_error_and_shows_no_full_partition(told: Any) -
 
 def test_an_unchanged_ring_is_not_decoded_again() -> None:
     """Goal: an unchanged ring is not decoded again."""
-    known = table_of(ring())
-    assert table_of(ring(), known) is known
-    assert table_of(ring() | {"owners": [[0, 1, 2]] * 16}, known) is not known
-    assert table_of(ring() | {"before": ring()["owners"]}, known) is not known
+    known = parse_ring(ring())
+    assert parse_ring(ring(), known) is known
+    assert parse_ring(ring() | {"owners": [[0, 1, 2]] * 16}, known) is not known
+    assert parse_ring(ring() | {"before": ring()["owners"]}, known) is not known
 
 
 @given(st.sets(st.integers(0, 63)))
@@ -149,10 +149,10 @@ def test_the_legend_uses_the_counts_of_the_peer_if_they_are_worse_than_the_map()
 
     def told(total: int, full: int | None, unavailable: int) -> tuple[dict[str, int], int]:
         partitions = {"total": total, "full": full, "degraded": 0, "unavailable": unavailable}
-        return agreed(counts, cluster_of(cluster(partitions=partitions)).record["partitions"])
+        return corrected_counts(counts, cluster_of(cluster(partitions=partitions)).record["partitions"])
 
     assert told(16, 10, 1) == told(16, 15, 0) == told(16, None, 0) == (counts, 0)
-    assert told(99, 0, 99) == agreed(counts, {}) == (counts, 0)
+    assert told(99, 0, 99) == corrected_counts(counts, {}) == (counts, 0)
     assert told(16, 8, 4) == (dict(zip(CLASSES, (8, 1, 1, 2, 4, 0), strict=True)), 2)
     assert told(16, 0, 16) == (dict(zip(CLASSES, (0, 0, 0, 0, 16, 0), strict=True)), 10)
 
@@ -162,7 +162,9 @@ def test_bands_and_bars_have_every_copy_once_and_their_cells_omit_none(
     owners: list[Any], before: list[Any], pending: set[int], width: int, height: int, is_coded: bool
 ) -> None:
     holders = [[*row, None] for row in reversed(owners)]
-    table = table_of(five(owners, before=before) | ({"code": "2+2", "holders": holders} if is_coded else {}))
+    table = parse_ring(
+        five(owners, before=before) | ({"code": "2+2", "holders": holders} if is_coded else {})
+    )
     members = [member for member, _ in table.members]
     expected = sorted(
         (partition, "" if index is None else members[index])
@@ -183,7 +185,7 @@ def test_bands_and_bars_have_every_copy_once_and_their_cells_omit_none(
 
 def arranged(told: dict[str, Any], drawn: list[Run], order: list[int], width: int = 80) -> list[Run]:
     """The runs of a ring whose members, by their names, have this order."""
-    table = table_of(told)
+    table = parse_ring(told)
     groups = groups_of(table, moves_of(table), [table.members[index][0] for index in order])
     return runs_of(groups, drawn, width, 24)
 
@@ -225,7 +227,7 @@ def test_the_bands_are_sorted_anew_if_their_shape_changes_or_they_became_too_fin
 def test_the_moves_lead_from_the_old_owners_to_the_new_ones(
     owners: list[Any], old: list[Any], width: int, field: str
 ) -> None:
-    table = table_of(five(owners, **{field: [row[:width] for row in old]}))
+    table = parse_ring(five(owners, **{field: [row[:width] for row in old]}))
     for partition in range(8):
         moves = moves_of(table).get(partition, ())
         had, has = (ids(*(index + 1 for index in row)) for row in (old[partition][:width], owners[partition]))

@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 
 from peer.status.placement.partitions import (
     CLASSES,
+    parse_ring,
     pending_in,
     ranks_of,
     standing_of,
-    table_of,
     with_pending,
 )
 from tests.support.terminal.canned import JSON, cluster, degraded, node, ring
@@ -132,7 +132,7 @@ def test_each_section_of_the_ring_has_the_state_of_its_worst_partition() -> None
     """Goal: each section of the ring has the state of its worst partition."""
 
     def around(table: dict[str, Any], slots: int, **changes: Any) -> list[str]:
-        read = table_of(reading.ring(table))
+        read = parse_ring(reading.ring(table))
         ranks = with_pending(
             ranks_of(read, standing_of(cluster_of(cluster(**changes)).record["nodes"])),
             pending_in(table, read.partitions),

@@ -13,7 +13,7 @@ from contextlib import suppress
 from peer.backup.target.marks import MARKER
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Unavailable
-from peer.status.verdict.answers import MOVING
+from peer.status.summary.facts import MOVING_CODES
 from ring.changes import ChangeRefused
 from ring.epoch import Epoch
 from ring.space import survives
@@ -168,7 +168,7 @@ def report_health(host: Host) -> int:
         cluster = client.cluster().raw
     note("{title}. {told}".format_map(cluster["summary"]))
     # Reasons are the faults that make the cluster unhealthy. Of the lesser warnings, only those about backups count.
-    codes = {condition["code"] for condition in cluster["reasons"]} - MOVING
+    codes = {condition["code"] for condition in cluster["reasons"]} - MOVING_CODES
     codes |= {warning["code"] for warning in cluster["warnings"]} & BACKUP_WARNING_CODES
     if codes:
         note("\n".join(f"To do: {line}" for line in cluster["summary"]["advice"]))

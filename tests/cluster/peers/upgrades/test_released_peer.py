@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -56,10 +53,3 @@ def test_the_released_version_reads_data_that_this_version_has_written(
             assert client.get(kept_data.EMPTY, key).read() == body
             client.delete(kept_data.EMPTY, key)
         kept_data.check(client)
-
-
-def test_a_moved_module_is_run_by_its_released_name() -> None:
-    """Goal: `python -m` runs a module that has moved, and `tools.dev` still has the names of its commands."""
-    ran = subprocess.run([sys.executable, "-m", "tools.ring_table", "--help"], capture_output=True, text=True)
-    assert ran.returncode == 0 and "--zones" in ran.stdout
-    assert import_module("tools.dev").dev.name == "dev"

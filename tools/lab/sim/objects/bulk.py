@@ -37,7 +37,6 @@ class BulkPut(NamedTuple):
     payload: fields.Value
 
 
-BulkFragment = holder.GetFragment  # a released name
 assert not DECODERS.keys() & {BULK, BULK_PUT, BULK_FRAGMENT, BULK_RANGE}, "a real operation has this number"
 DECODERS[BULK] = fields.Decoder("BULK", Bulk, grows=False)
 DECODERS[BULK_PUT] = fields.Decoder("BULK_PUT", BulkPut, grows=False)

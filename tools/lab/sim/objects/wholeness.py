@@ -17,7 +17,8 @@ from peer.replication.healing.antientropy import RECHECK_S
 from peer.replication.replica import Replica
 from peer.reports.report import Report
 from peer.status.members import Snapshot
-from peer.status.verdict.health import Partitions, verdict
+from peer.status.verdict.assessment import Partitions
+from peer.status.verdict.health import verdict
 from peer.status.verdict.redundancy import Redundancy
 from ring.epoch import Epoch
 from tools.lab.sim.cluster.holdings import places

@@ -16,8 +16,9 @@ from peer.replication.healing.transition import Transition
 from peer.replication.messages import OK
 from peer.replication.quorum import Owners, ReadRound
 from peer.replication.registers.acceptor import Acceptor
-from peer.replication.registers.coordinator import Current, Judge, Registers, Ring
+from peer.replication.registers.coordinator import Current, Judge, Registers
 from peer.replication.registers.promises import Promises
+from peer.replication.registers.refusals import Ring
 from peer.replication.registers.scan import Scans
 from ring import eviction
 from ring.epoch import Epoch, choose_voters
