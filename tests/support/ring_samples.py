@@ -9,8 +9,9 @@ from typing import Any
 from hypothesis import strategies as st
 
 from ring.changes import with_code
-from ring.code import CODES_LEVEL, Code
+from ring.code import Code
 from ring.epoch import MACHINES_LEVEL, Epoch
+from ring.levels import CODES_LEVEL
 from ring.members import Member
 from ring.placement import place, tolerated
 from ring.shares import fair_shares, zone_bounds

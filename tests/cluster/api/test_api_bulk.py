@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from peer.objects.heads import BATCH, Head
+from peer.objects.fields import BATCH
+from peer.objects.heads import Head
 from tests.support.cluster.world import ClusterWorld
 
 
@@ -83,7 +84,7 @@ def test_a_stored_marker_with_a_batch_opens() -> None:
         b"\x9f\x02\x00\xa0\x01\xa0\xc0\xc4\x00\x00\xc4\x00\x02\xc0\xc4\x00\x00\xc4\x00\x81\xa5batch\xa41.a0"
     )
     head = Head.decode(stored)
-    assert head.is_marker and head.more == {BATCH: "1.a0"} and head.encode() == stored
+    assert head.is_marker and head.more == {BATCH.name: "1.a0"} and head.encode() == stored
 
 
 @pytest.mark.parametrize("versioning", ["", "enabled", "suspended"])

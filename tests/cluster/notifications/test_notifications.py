@@ -24,13 +24,14 @@ from peer.errors import AtollError, Conflict, Invalid, NotFound, UnknownOutcome
 from peer.notifications import sender
 from peer.notifications.sender import KEPT_S, LANE_MOST, Sender
 from peer.notifications.targets import FRESH_S, Targets
-from peer.notifications.webhook import Webhooks, body_of, id_of, signature
+from peer.notifications.webhook import body_of, id_of
 from peer.objects.callers import CALLER, ROOT, acting_for, as_system
 from peer.objects.events import CLIENT, DONE, UNCONFIRMED, Event, column_of, events_space
 from peer.objects.heads import ENABLED
 from peer.objects.notifications import Rule
 from peer.objects.store import Objects
 from peer.outgoing.guard import check_url, refusal
+from peer.outgoing.webhook import Webhooks, signature
 from peer.replication.ballot import ceiling
 from peer.replication.messages import ACCEPT, NO_GATE
 from peer.replication.registers import scan

@@ -17,9 +17,9 @@ from peer.replication.quorum import Owners
 from peer.replication.replica import Replica
 from peer.replication.selection import Preference
 from peer.status.cluster import ClusterView
-from ring.code import CODES_LEVEL, LEAST_BYTES, Code
+from ring.code import LEAST_BYTES, Code
 from ring.epoch import Epoch
-from ring.levels import READS
+from ring.levels import CODES_LEVEL, READS
 from ring.members import Member
 from ring.placement import place
 from ring.seats import first_seats
@@ -36,11 +36,11 @@ SETTLED = {
 """The report of a coder that has nothing to do."""
 
 TROUBLES = {
-    "failed": ("it is failed", "Read the kernel's log."),
-    "not_mounted": ("no disk is mounted there", "Mount it."),
-    "waiting": ("it is empty", "Mount the disk; if that is lost: `touch x`."),
+    "failed": ("it is failed", "Read the kernel's log.", {"broken": True}),
+    "not_mounted": ("no disk is mounted there", "Mount it.", {}),
+    "waiting": ("it is empty", "Mount the disk; if that is lost: `touch x`.", {"approval": "touch x"}),
 }
-"""A supervisor's problem and remedy, by the state of a disk."""
+"""A supervisor's problem, remedy and fault, by the state of a disk."""
 
 
 @cache
@@ -75,12 +75,10 @@ class Machines:
         self.narrow: set[tuple[str, str]] = set()
         """Large packets between two machines are lost. The first reports that; the second may not have noticed."""
         self.links = SimpleNamespace(unreached=lambda: self._unreached(self.me), check_now=self.check_links)
-        self.older: set[str] = set()
-        """Machines whose version reports no links."""
         self.more: dict[str, dict[str, Any]] = {}
         """By name, further keys of a report."""
         self.outlook = ""
-        self.disks: dict[str, dict[str, dict[str, str]]] = {}
+        self.disks: dict[str, dict[str, dict[str, Any]]] = {}
         for one in sorted(self.epoch.members, key=lambda one: one.name) if served else ():
             self.disk(one.zone, f"/mnt/disk{one.name.partition('-')[2]}", "member", one.id)
         self.me = self.member("m1-1").id
@@ -94,10 +92,18 @@ class Machines:
         return next(one for one in self.epoch.everybody if name in (one.name, one.id))
 
     def disk(
-        self, machine: str, path: str, state: str, member: str = "", problem: str = "", remedy: str = ""
+        self,
+        machine: str,
+        path: str,
+        state: str,
+        member: str = "",
+        problem: str = "",
+        remedy: str = "",
+        fault: Any = None,
     ) -> None:
         told = {"path": path, "state": state, "member": member, "problem": problem, "remedy": remedy}
-        self.disks.setdefault(machine, {})[path] = told
+        usual = {"mount_point": path} if problem == TROUBLES["not_mounted"][0] else {}
+        self.disks.setdefault(machine, {})[path] = told | {"fault": fault or usual}
 
     def fail(self, name: str, state: str = "failed") -> None:
         """The disk of this member fails, and the member is dead."""
@@ -139,7 +145,7 @@ class Machines:
             healing["coding"] = SETTLED
         links = {"unreached": self._unreached(member), "narrow": self._narrow(member)}
         return {
-            **({} if one.zone in self.older else links),
+            **links,
             **self.more.get(one.name, {}),
             "healing": healing | self.healing.get(one.name, {}),
             "replication": {"epoch_tag": tag_of(self.epoch)},

@@ -16,7 +16,8 @@ from peer.accounts.principal import Layer, NamedPolicy, Principal
 from peer.accounts.records import Grant
 from peer.objects import pages
 from peer.objects.callers import acting_for, as_system
-from peer.objects.heads import ENABLED, SUSPENDED, USER, Bucket, Head
+from peer.objects.fields import USER
+from peer.objects.heads import ENABLED, SUSPENDED, Bucket, Head
 from peer.objects.listing import list_objects
 from tests.support.accounts.gate_scene import (
     ANN,
@@ -173,6 +174,6 @@ async def test_listings_and_cursors_stay_within_a_share(scene: SimGate) -> None:
 async def test_what_an_editor_stores_counts_for_the_maker(scene: SimGate) -> None:
     """Goal: PEOPLE-6: for that of the innermost share, unless the bucket's policy admits the sender anyway."""
     await share(scene, FOLDER, FOLDER._replace(key=b"", maker=BOB))
-    assert [((await put(scene, key)).more or {})[USER] for key in (b"d/a", b"a")] == [b"ann", b"bob"]
+    assert [((await put(scene, key)).more or {})[USER.name] for key in (b"d/a", b"a")] == [b"ann", b"bob"]
     await scene.govern(rule("Allow", "PutObject", "rivals"))
-    assert ((await put(scene, b"d/a", by=S3())).more or {})[USER] == b"eve"
+    assert ((await put(scene, b"d/a", by=S3())).more or {})[USER.name] == b"eve"

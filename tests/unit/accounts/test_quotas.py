@@ -16,7 +16,8 @@ from peer.accounts.service import Accounts
 from peer.accounts.users import NewUser
 from peer.errors import AtollError, Denied
 from peer.objects.callers import CALLER, ROOT, Caller
-from peer.objects.heads import ENABLED, LIMITS, USER
+from peer.objects.fields import USER
+from peer.objects.heads import ENABLED, LIMITS
 from peer.objects.versions.locks import LOCK, Default
 from peer.objects.weights import bucket_label, user_label
 from peer.replication.messages import USAGE
@@ -281,7 +282,7 @@ def test_a_rename_needs_room_only_in_a_bucket_that_it_enters_or_out_of_one_with_
 
         async def rename(bucket: str, key: bytes, *to: Any) -> None:
             moved = await b.objects.renames.rename(await b.objects.find(bucket, key), *to)
-            assert moved.removed and (moved.head.more or {})[USER] == ann.id
+            assert moved.removed and (moved.head.more or {})[USER.name] == ann.id
 
         for name in ("first", "small", "large"):
             await buckets.create(name, 1)

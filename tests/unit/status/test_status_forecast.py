@@ -12,8 +12,9 @@ import pytest
 from peer.status.capacity import forecast
 from peer.status.capacity.forecast import Stored
 from ring.changes import ChangeRefused, drained, with_code, with_replicas
-from ring.code import CODES_LEVEL, Code
+from ring.code import Code
 from ring.epoch import Epoch
+from ring.levels import CODES_LEVEL
 from ring.placement import place
 from ring.wishes import parse_code_choice, with_code_choice
 from tools.lab.sim.cluster.first_ring import founding_epoch, member

@@ -18,9 +18,10 @@ from peer.replication.agreement.proposals import RingRefused
 from peer.reports import records
 from peer.status.placement.ringadmin import RingAdmin
 from ring.changes import ChangeRefused, drained, joint_of, rebalanced, removed, with_code, with_replicas
-from ring.code import CODES_LEVEL, Code
+from ring.code import Code
 from ring.epoch import Epoch
 from ring.eviction import obstacles
+from ring.levels import CODES_LEVEL
 from tests.support.status.machines import Machines
 from tools.cli.cluster import checkup, text
 from tools.lab.sim import space_table

@@ -26,8 +26,9 @@ from peer.recovery.override import Override, plan, write_ring
 from peer.replication import meta
 from peer.replication.keys import OBJECT, partition_in
 from ring.changes import drained, joint_of, with_code
-from ring.code import CODES_LEVEL, Code
+from ring.code import Code
 from ring.epoch import Epoch
+from ring.levels import CODES_LEVEL
 from ring.placement import place
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.kill_loads import wait_same

@@ -12,9 +12,8 @@ import pytest
 from botocore.exceptions import ClientError
 
 from peer.accounts.tables import IDENTITY_LEVEL
-from ring.code import CODES_LEVEL
 from ring.epoch import CLUSTER_KEY_LEVEL
-from ring.levels import CONTENT_LEVEL, READS, SHARES_LEVEL, needs
+from ring.levels import CODES_LEVEL, CONTENT_LEVEL, READS, SHARES_LEVEL, needs
 from tests.support.backup.drills import s3_of
 from tests.support.cluster.steps import is_refused
 from tests.support.cluster.world import ClusterWorld
