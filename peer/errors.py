@@ -178,7 +178,7 @@ def invalid_argument(message: str) -> Invalid:
 
 
 def destination_changed(bucket: str) -> Conflict:
-    """Stops a restore. A peer raises it, or the command in place of a peer before 0.18.0."""
+    """Stops a restore."""
     return Conflict(
         f"bucket {bucket!r} was given to another tenant, or created anew, during the restore; check who has what was"
         " restored so far, and restore with --into ANOTHER-BUCKET",

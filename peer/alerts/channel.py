@@ -1,9 +1,8 @@
 """The two notifiers that a peer runs for each receiver of alerts, and the weekly reminder. Does no I/O.
 
-A notifier decides when to send, and shares its record of the reported faults with the other peers. There are two for the
-sake of rolling upgrades: a peer of version 0.27 or older that finds an unknown fault in the record would report it as
-resolved. So the *original* notifier handles the faults that those versions know, and the *extended* one, whose record
-they never read, handles all faults added since.
+A notifier decides when to send, and shares its record of the reported faults with the other peers. There are two because
+0.35 stores and exchanges both records, and reports a fault as resolved if it finds it in the wrong one. The *original*
+notifier handles ORIGINAL_CODES, and the *extended* one all other faults, and the reminders.
 
 ALERT-9  No fault is in the record of a version that cannot detect it.
 ALERT-10  While a reported fault lasts, a reminder follows `remind_after_s` after the last message of either notifier.
@@ -23,7 +22,7 @@ ORIGINAL_CODES: Final = frozenset(
         "requests_failing", "restore_stopped", "unavailable",
     }
 )  # fmt: skip
-"""The fault codes that versions 0.24 to 0.27 detect. Never add one."""
+"""As in 0.35. Never add one."""
 
 
 class Channel:
@@ -61,7 +60,6 @@ class Channel:
         original_faults = {fault for fault in faults if fault.partition(" ")[0] in ORIGINAL_CODES}
         is_due = original.is_reminder_due(now_s, wall_us) and extended.is_reminder_due(now_s, wall_us)
         remind = is_due and not self.reported_faults.isdisjoint(faults)
-        # The extended notifier reminds, because the original one may leave sending to an old peer, which never reminds.
         results = [
             (original, original.evaluate(original_faults, others[0], now_s, wall_us, is_cut_off=is_cut_off)),
             (

@@ -118,8 +118,4 @@ def used_fractions(cluster: Cluster, snapshot: Snapshot) -> dict[str, float]:
             info = snapshot.info(node["id"])
             of_disk = 1 - info["storage"]["free_bytes"] / size if (size := info.get("disk_bytes")) else 0
             fractions[node["name"]] = max(by_atoll, of_disk) if of_disk >= NEARLY_FULL - SLACK else by_atoll
-    # An older peer that sends alerts cannot see database disks, and would report their faults as resolved (ALERT-9).
-    reports = (snapshot.info(member.id) for member in snapshot.answering)
-    if all("database_disk" in report for report in reports if report.get("alerts")):
-        fractions |= {disk.name: disk.report["used_part"] for disk in database_disks(snapshot)}
-    return fractions
+    return fractions | {disk.name: disk.report["used_part"] for disk in database_disks(snapshot)}

@@ -241,7 +241,7 @@ class Alerts:
         return True
 
     def _update_predecessors(self, snapshot: Snapshot) -> None:
-        # A predecessor must run every notifier that this peer runs. That excludes old peers, which have no extended ones.
+        # A predecessor must run every notifier that this peer runs.
         by_notifier: list[dict[str, NotifierState]] = [  # each is keyed by member id
             states for receiver in self.receivers for states in _states_of_others(snapshot, receiver)
         ]

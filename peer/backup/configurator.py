@@ -48,7 +48,7 @@ from peer.backup.target.marks import Marks
 from peer.backup.target.snapshots import Snapshot, read_serial, take_snapshot
 from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.base.shapes import about
-from peer.base.words import listed, names
+from peer.base.words import listed
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable, UnknownOutcome, invalid_argument
 from peer.objects.callers import as_system
 from peer.objects.store import Objects
@@ -124,9 +124,6 @@ class Members(Protocol):
     """Implemented by `peer.status.cluster.ClusterView`."""
 
     def is_living(self, member: str) -> bool: ...
-
-    async def members_without_backups(self) -> list[str]:
-        """Return the members whose version of Atoll is too old to support backups."""
 
 
 class BackupConfigurator:
@@ -274,10 +271,6 @@ class BackupConfigurator:
         for other in others:
             if (other.address, other.machine) == (draft.address, draft.machine):
                 raise _target_in_use(other)
-        if old_members := await self._members.members_without_backups():
-            raise _conflict(
-                f"{names(old_members)} cannot take part in a backup; upgrade all members first", "OldVersion"
-            )
 
     # --- preparing the target
 

@@ -22,6 +22,7 @@ import msgspec
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Change, Table
 from peer.backup.takeover import RestoreState
+from peer.backup.target.names import TRIPWIRES
 from peer.backup.target.snapshots import Snapshot
 from peer.backup.target.store import Credentials
 from peer.errors import NotFound
@@ -138,7 +139,7 @@ class Progress(NamedTuple):
     """Phrases for the operator that name what the backup does not copy."""
     damaged: tuple[Any, ...] = ()
     """(folder at the target, its damaged files), as found by checks since the last claim. In a listing they look intact.
-    One entry may be made up (LINEAGE-5)."""
+    Use `real_damage`."""
     more: dict[str, Any] | None = None
 
     @property
@@ -160,6 +161,11 @@ class Progress(NamedTuple):
     def unverified(self) -> tuple[int, ...]:
         """(start, end) of the span from which an exchanged target may lack files unnoticed (EXCHANGE-1); else empty."""
         return tuple((self.more or {}).get("unverified", ()))
+
+    @property
+    def real_damage(self) -> tuple[Any, ...]:
+        """`damaged` without the made-up record that the claims of 0.30.1 to 0.35 list."""
+        return tuple([folder, names] for folder, names in self.damaged if not folder.startswith(TRIPWIRES))
 
     @property
     def former_targets(self) -> list[Any]:

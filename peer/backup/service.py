@@ -46,9 +46,9 @@ from peer.objects.store import Objects
 from peer.replication import messages
 from peer.replication.env import Reply, RowStore, answer_later
 from peer.replication.keys import HISTORY, OBJECT, SYSTEM, prefix_end
-from peer.replication.messages import ACK, Ack, Answer, BackupPullOk, Failed, Items
+from peer.replication.messages import ACK, Ack, BackupPullOk, Items
 from peer.replication.quorum import Poll, call
-from peer.replication.record import Array, Record
+from peer.replication.record import Array
 from peer.replication.replica import Replica
 from peer.reports.backups import FILLING, BackupReport, CheckReport, ComparisonReport, SettingsReport
 
@@ -148,8 +148,6 @@ class Backups:
         self.restores = RestoreMonitor(replica, rows, objects.buckets)
         self.journal = Journal(replica.env, options.journal_bytes)
         self._local: dict[str, _LocalState] = {}
-        self._old_members: set[str] = set()
-        """Members that run a version of Atoll without backups."""
         self._refresh_needed = asyncio.Event()
         self._refresh_lock = asyncio.Lock()
         self._has_begun = self._has_refreshed = False
@@ -347,12 +345,7 @@ class Backups:
         for local in self._local.values():
             if local.scope == message.scope:
                 local.complete_us, local.was_polled = message.complete_us, True
-        cursor = Cursor(message.journal, message.number)
-        if cursor.journal != self.journal.id and not message.accepts_saved:
-            cursor = (
-                Cursor()
-            )  # an older leader gets a gap, because it would not notice a rollback (JOURNAL-4)
-        entries, cursor, end = self.journal.pull(cursor)
+        entries, cursor, end = self.journal.pull(Cursor(message.journal, message.number))
         reply(BackupPullOk(entries, *cursor, end))
 
     def _on_sync(self, message: messages.BackupSync, reply: Reply[Items[Array]]) -> None:
@@ -382,12 +375,6 @@ class Backups:
             return answer_later(self._env, refresh, reply, "backups")
         return reply(ACK)
 
-    def _track_old_member(self, member: str, reply: Answer[Record]) -> None:
-        if not isinstance(reply, Failed | AtollError):
-            self._old_members.discard(member)
-        elif reply.code == "NotImplemented":
-            self._old_members.add(member)
-
     # --- following the stored settings
 
     async def _run(self) -> None:
@@ -407,9 +394,6 @@ class Backups:
                     log.debug("the backups cannot be read: %s", error)
                 for local in self._local.values():
                     local.notified_leader = ""  # notify it again, in case it has restarted
-                self._old_members &= {member.id for member in self._replica.epoch.everybody}
-                for member in sorted(self._old_members):
-                    self._notify(member)  # the reply shows whether it has been upgraded
             self._elect_leaders()
             await self._env.sleep(self._env.until_tick_s(self._options.round_s / 2))
 
@@ -529,9 +513,7 @@ class Backups:
         owners = replica.owners_of_row(self.table.prefix).everyone
         eligible = replica.members_on(backup.machine)
         ranked = (*(member for member in owners if member in eligible), *eligible)
-        live = (
-            member for member in ranked if replica.may_be_alive(member) and member not in self._old_members
-        )
+        live = (member for member in ranked if replica.may_be_alive(member))
         return next((member for member in live if not self._is_stuck(member)), None)
 
     def _elect_leaders(self) -> None:
@@ -548,7 +530,7 @@ class Backups:
 
     def _notify(self, member: str) -> None:
         message = messages.BackupWake(tag=0, changed=False, claim=False)
-        call(self._replica.send, member, message, WAKE_TIMEOUT_S, partial(self._track_old_member, member))
+        call(self._replica.send, member, message, WAKE_TIMEOUT_S, lambda _: None)
 
     def _resign(self, local: _LocalState) -> None:
         if local.lead_task is not None:
@@ -564,8 +546,6 @@ class Backups:
             self._options,
             change_progress,
             self._is_paused,
-            self._old_members,
-            self._track_old_member,
         )
         while True:
             try:

@@ -46,21 +46,16 @@ async def wait_for_admission(
     guess_replacements, pauses = has_no_members, RETRY.pauses()
     while True:
         ring, seeds = await bootstrap.find_cluster()
-        if ring is not None and any(ring.member(disk.member.id) for disk in disks):
+        if any(ring.member(disk.member.id) for disk in disks):
             return ring
-        if ring is None:  # version 0.8.0 and older do not show their ring, and admit one disk at a time
-            arrivals = disks[:1]
-        elif (
-            mount_warning and guess_replacements and (names := _former_members(ring, disks, has_unique_zone))
-        ):
+        if mount_warning and guess_replacements and (names := _former_members(ring, disks, has_unique_zone)):
             problem = f"its cluster has {', '.join(names)} on this machine, but {mount_warning}"
             bootstrap.report_problems({seeds[0]: problem})
             await env.sleep(RETRY.most_s)
             continue
-        else:
-            arrivals = plan_arrivals(
-                disks, ring, guess_replacements=guess_replacements, has_unique_zone=has_unique_zone
-            )
+        arrivals = plan_arrivals(
+            disks, ring, guess_replacements=guess_replacements, has_unique_zone=has_unique_zone
+        )
         problems: dict[HostPort, str] = {}
         try:
             asking = _ask_seeds(peers, seeds, arrivals, problems)
@@ -74,11 +69,7 @@ async def wait_for_admission(
             elif is_alive and any(disk.instead not in ("", must_replace) for disk in disks):
                 # That member has moved to another machine. Keep only the replacement that the operator asked for.
                 disks = [disk if disk.instead == must_replace else Arrival(disk.member) for disk in disks]
-            elif is_unknown:
-                # That member has been removed. The next attempt sees this in the ring, unless the seed shows none.
-                if ring is None:
-                    disks = [Arrival(disks[0].member), *disks[1:]]
-            else:
+            elif not is_unknown:  # the next attempt sees in the ring that an unknown member was removed
                 raise
         bootstrap.report_problems(problems)
         await env.sleep(next(pauses))

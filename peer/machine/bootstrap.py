@@ -80,9 +80,9 @@ _decode_offer = f.Decoder("an offer", Offer, grows=True)  # ignores the fields t
 
 
 class Cluster(NamedTuple):
-    """An existing cluster, and the addresses that reported it. `epoch` is None if they run version 0.8.0 or older."""
+    """An existing cluster, and the addresses that reported it."""
 
-    epoch: Epoch | None
+    epoch: Epoch
     seeds: tuple[HostPort, ...]
 
 
@@ -125,9 +125,9 @@ class Bootstrap:
     # --- answering other machines
 
     def on_message(self, message: messages.Founding, reply: Reply[FoundingOk]) -> None:
-        if self._cluster is not None and self._cluster.epoch is not None:
+        if self._cluster is not None:
             return reply(FoundingOk(self._cluster.epoch.encode()))
-        if self._cluster is not None or not self._me.may_bootstrap:  # FOUND-8
+        if not self._me.may_bootstrap:  # FOUND-8
             return reply(
                 Failed("WasMember", "it is no member now, but may have been one, so no cluster is founded")
             )
@@ -228,9 +228,7 @@ class Bootstrap:
         calls = [self._env.spawn(self._ask_one(*request), "founding") for request in requests.items()]
         answers = dict(zip(requests, await asyncio.gather(*calls), strict=True))
         if clusters := [answer for answer in answers.values() if isinstance(answer, Cluster)]:
-            # Prefer the entries that show their epoch, and of those the newest.
-            clusters = [cluster for cluster in clusters if cluster.epoch is not None] or clusters
-            clusters.sort(key=lambda cluster: cluster.epoch.order if cluster.epoch else (0, 0), reverse=True)
+            clusters.sort(key=lambda cluster: cluster.epoch.order, reverse=True)
             return Cluster(clusters[0].epoch, tuple(seed for cluster in clusters for seed in cluster.seeds))
         return _offers_of_all(answers)
 
@@ -318,9 +316,6 @@ def _parse_reply(reply: Sequence[Any], entry: HostPort) -> Offer | Cluster | Wai
                 raise ProtocolError(f"its ring cannot be read: {error}") from None
         case FoundingOk(epoch=None, offer=[*fields]):
             return _decode_offer((FOUNDING, *fields))
-        case Failed(code="AccessDenied"):
-            # A member with version 0.8.0 refuses every message from a non-member, except a request to join.
-            return Cluster(None, (entry,))
         case Failed() as failed if len(failed) == 3 and isinstance(failed.text, str):  # status, code and text
             return failed.text
     raise ProtocolError("its answer is malformed")

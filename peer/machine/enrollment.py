@@ -66,7 +66,7 @@ async def enroll(
     supervisor plans again.
 
     On return at least one of `new` is a member. The supervisor calls again for the rest. These are disks that were added
-    after the first epoch was agreed, or disks that a cluster of version 0.8.0 or older admits only one at a time.
+    after the first epoch was agreed.
     """
     for config in new:
         masterkeys.check(config)

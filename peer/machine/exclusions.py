@@ -1,7 +1,4 @@
-"""The messages that tell the operator why no peer process is started for a data directory, and what to do.
-
-Do not reword the texts that `peer.base.uncoded` matches: older peers recognise them by their words.
-"""
+"""The messages that tell the operator why no peer process is started for a data directory, and what to do."""
 
 from __future__ import annotations
 

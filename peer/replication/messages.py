@@ -253,7 +253,7 @@ class Ballot(Request[BallotOk], code=BALLOT):
 
 
 class Ticket(Request[Ack], code=TICKET, grows=True):
-    """From 0.33 on. Asks for the turn at a busy key, or ends it (`registers.tickets`)."""
+    """Asks for the turn at a busy key, or ends it (`registers.tickets`)."""
 
     key: f.RowKey
     ticket: f.Ballot
@@ -348,7 +348,7 @@ class EpochGet(Request[EpochOk], code=EPOCH_GET, grows=True):
 
 class Join(Request[EpochOk], code=JOIN):
     """`replaces`: the member that the new one replaces, or ""; `again`: the new one was that member itself; `more`:
-    [member, the one it replaces] of further disks that join in the same change, unknown to 0.8.0."""
+    [member, the one it replaces] of further disks that join in the same change."""
 
     level: f.Count
     member: Annotated[Member, f.member]
@@ -677,14 +677,13 @@ class InfoOk(Record, code=OK):
 
 
 class Info(Request[InfoOk], code=INFO, grows=True):
-    """Asks for the replier's report, or for that of the member `about`. 0.17.0 ignores `about`, and versions before 0.27
-    the other fields."""
+    """Asks for the replier's report, or for that of the member `about`."""
 
     about: Annotated[str, f.text] = ""
     known: f.Value = b""  # asks for a delta: the name of the report that the sender has
     watcher: Annotated[str, f.text] = ""  # the sender, if its alerts have nothing to tell (ALERT-7)
     counters: f.Flag = False  # the counters of requests are enough
-    check_links: f.Flag = False  # from 0.29 on: check them first, and answer with "unreached" alone
+    check_links: f.Flag = False  # check them first, and answer with "unreached" alone
 
 
 class KeysOk(Record, code=OK):
@@ -775,7 +774,7 @@ class BackupPull(Request[BackupPullOk], code=BACKUP_PULL, grows=True):
     number: f.Count
     scope: Annotated[str, f.text]
     complete_us: f.Count
-    accepts_saved: f.Flag = False  # from 0.30 on: the sender keeps JOURNAL-4 and LINEAGE-4
+    accepts_saved: f.Flag = False  # always true: without it, 0.35 continues no saved journal
 
 
 class BackupSync(Request[Items[Array]], code=BACKUP_SYNC, grows=True):
@@ -804,7 +803,7 @@ class BackupWake(Request[Ack], code=BACKUP_WAKE, grows=True):
     changed: f.Flag
     claim: f.Flag
     """Whether leaders shall write a claim to their targets."""
-    look: f.Flag = False  # from 0.33 on: leaders check for an exchanged target before the reply
+    look: f.Flag = False  # leaders check for an exchanged target before the reply
 
 
 class BackupSetOk(Record, code=OK):

@@ -22,7 +22,7 @@ from peer.jobs.clocks import AGREE_S, Trusted
 from peer.jobs.setbacks import STEP_S, Kept
 from peer.replication import messages, meta
 from peer.replication.env import Done, Reply, RowStore, Signal
-from peer.replication.messages import Answer, ClockOk, Failed, InfoOk
+from peer.replication.messages import Answer, ClockOk
 from peer.replication.quorum import Poll, call
 from peer.replication.replica import Replica
 
@@ -67,7 +67,6 @@ class Timekeeper:
         self._rounds = 0  # of `_read_anew`
         self._own = self._clocks.offset(self._env.own_us())  # at the last comparison
         self._readings: dict[str, _Reading] = {}  # by member, the newest last
-        self._older: set[str] = set()  # members that tell their time only in INFO
         self._wake = Signal(self._env)
         self._kept_s, self._sequence = -KEEP_EVERY_S + self._env.now(), -1
         self._has_news = False  # a clock is new or has moved
@@ -116,7 +115,6 @@ class Timekeeper:
         siblings_asked = {member for member in asked if zones[member] == own}
         send = self._replica.preference.patient(partial(self._send, siblings_asked))
         complete = not asked or await Poll(self._env, send, message, asked, ASK_S).run()
-        self._older &= zones.keys()
         self._readings = {
             member: one
             for member, one in self._readings.items()
@@ -169,38 +167,22 @@ class Timekeeper:
     ) -> None:
         sent_s = self._env.now()
 
-        def got(reply: Answer[ClockOk | InfoOk]) -> None:
-            if isinstance(reply, Failed) and member not in self._older:
-                self._older.add(member)
-                return self._send(siblings, member, message, deadline_s, done)
-            if isinstance(reply, ClockOk | InfoOk) and self._env.now() - sent_s <= LATE_S:
+        def got(reply: Answer[ClockOk]) -> None:
+            if isinstance(reply, ClockOk) and self._env.now() - sent_s <= LATE_S:
                 self._note(member, reply, is_sibling=member in siblings)
             return done(reply)
 
-        if member in self._older:
-            call(self._replica.send, member, messages.Info(0), deadline_s, got)
-        else:
-            call(self._replica.send, member, messages.Clock.of(message), deadline_s, got)
+        call(self._replica.send, member, messages.Clock.of(message), deadline_s, got)
 
-    def _note(self, member: str, reply: ClockOk | InfoOk, *, is_sibling: bool) -> None:
-        own_us: int | None
-        trusted_us, is_set_back, misdated = None, False, None
-        if isinstance(reply, ClockOk):
-            own_us, trusted_us = reply.own_us, reply.trusted_us
-            is_set_back, misdated = reply.is_set_back, reply.misdated
-        elif "own_us" in reply.report:
-            self._older.discard(member)
-            own_us = reply.report["own_us"]
-        else:
-            own_us = reply.report.get("wall_us")
-        self._clocks.setbacks.learn(misdated or ())
-        if own_us is not None:
-            before = self._readings.pop(member, None)
-            now = self._readings[member] = _Reading(self._clocks.offset(own_us), self._env.now(), is_set_back)
-            if before is None or before.is_set_back or abs(now.offset - before.offset) > LATE_S:
-                self._has_news = True
-        if is_sibling and trusted_us is not None:
-            self._clocks.vouched(trusted_us)
+    def _note(self, member: str, reply: ClockOk, *, is_sibling: bool) -> None:
+        self._clocks.setbacks.learn(reply.misdated or ())
+        before = self._readings.pop(member, None)
+        now = _Reading(self._clocks.offset(reply.own_us), self._env.now(), reply.is_set_back)
+        self._readings[member] = now
+        if before is None or before.is_set_back or abs(now.offset - before.offset) > LATE_S:
+            self._has_news = True
+        if is_sibling and reply.trusted_us is not None:
+            self._clocks.vouched(reply.trusted_us)
 
     def _knows(self, complete: bool, overdue: bool) -> bool:
         """CLOCK-4."""

@@ -40,7 +40,7 @@ class CheckReport(TypedDict):
     unread: int
     """Keys that could not be read back, as the target keeps a file of them in an archive class."""
     known: int
-    """Keys with a damaged earlier state that another check has reported. Versions before 0.25.0 lack it."""
+    """Keys with a damaged earlier state that another check has reported."""
     findings: list[str]
     """The first twenty, in words."""
 

@@ -46,7 +46,7 @@ class HealingReport(TypedDict, total=False):
     behind: bool
     """Whether the peer may lack writes that it missed."""
     new: bool
-    """Whether it is `behind` only because it has just joined, or fills new seats. Absent before 0.31."""
+    """Whether it is `behind` only because it has just joined, or fills new seats."""
     recovering: bool
     """Whether it does not vote yet, after an operator's override."""
     merging: int
@@ -56,9 +56,9 @@ class HealingReport(TypedDict, total=False):
     spreading: bool
     """Whether some of those chunks may be on too few machines until it has them."""
     relocating: bool
-    """Whether it only takes copies over from members, which keep them until then. Absent before 0.31."""
+    """Whether it only takes copies over from members, which keep them until then."""
     starting: bool
-    """Whether it has just started, and the ring has not changed since. This and the next two are absent before 0.33."""
+    """Whether it has just started, and the ring has not changed since."""
     admitted: list[str]
     """The members that it has just seen enter the ring."""
     kept_holders: bool
@@ -76,7 +76,7 @@ class HealingReport(TypedDict, total=False):
     hints: dict[str, int]
     """By member, the hints kept for it."""
     collecting: bool
-    """Whether living members may still keep hints for it. This and the next three are absent up to 0.33.1."""
+    """Whether living members may still keep hints for it."""
     read_repairs: TallyReport
     """Stale rows that its reads have repaired on any owner, and chunks that it has fetched because a read missed them."""
     fetched: TallyReport
@@ -110,15 +110,15 @@ class LossReport(TypedDict, total=False):
     """The entries in its copy of the list of damaged objects; absent unless it is an owner of that list."""
     first: Named
     checked_s: float
-    """How long ago all these entries were known to apply. Versions before 0.33.1 do not say."""
+    """How long ago all these entries were known to apply."""
     unsure: int
     """How much of its damage may be a loss, which it cannot decide now."""
     checking: bool
     """Whether it has yet to look for the chunks of its heads, after an operator's override."""
     is_search_due: bool
-    """Whether it has damage, and has yet to ask the others for good copies. Versions before 0.33.1 do not say."""
+    """Whether it has damage, and has yet to ask the others for good copies."""
     lacked_chunks: bool
-    """Whether its disk lacked chunks at the start, and has not healed since. Versions before 0.33.0 do not say."""
+    """Whether its disk lacked chunks at the start, and has not healed since."""
 
 
 class ServiceReport(TypedDict, total=False):
@@ -168,12 +168,12 @@ class StanceReport(TypedDict):
     seasoned: bool
     failures: int
     cut_off: NotRequired[bool]
-    """In place of `seasoned`, so that older versions, too, let such a peer send last."""
+    """In place of `seasoned`, so that such a peer sends last."""
 
 
 class AlertReport(StanceReport):
     later: NotRequired[StanceReport]
-    """For reminders, and the faults that versions up to 0.27 do not know (ALERT-9)."""
+    """For reminders, and the faults that are not in `ORIGINAL_CODES` (ALERT-9)."""
 
 
 class Fault(TypedDict):
@@ -197,7 +197,7 @@ class DiskReport(TypedDict):
     remedy: str
     hardware: NotRequired[str]
     shares: NotRequired[str]
-    fault: NotRequired[DiskFault]
+    fault: DiskFault
 
 
 class UnusedDatabase(TypedDict):
@@ -312,7 +312,7 @@ class ProbationReport(TypedDict):
 
 
 class Report(TypedDict, total=False):
-    """Any field may be missing: older versions send fewer, and {} stands for a member that has not answered."""
+    """Any field may be missing: another version may send other ones, and {} stands for a member that has not answered."""
 
     process: Process
     storage: dict[str, int]
@@ -387,7 +387,7 @@ class Report(TypedDict, total=False):
     backups: list[BackupReport]
     """Absent if its version cannot take part in backups."""
     is_loading_backups: bool
-    """Whether it has yet to read the backups' settings after its start. Versions before 0.33.1 do not say."""
+    """Whether it has yet to read the backups' settings after its start."""
     damage: str
     """What is wrong with the structure of its database."""
     damage_found_s: list[int]
@@ -407,11 +407,11 @@ class Report(TypedDict, total=False):
     rows_apart: tuple[str, str] | None
     """File system and directory of its rows, if they lie on another disk than its chunks, and that is no mirror."""
     database_disk: records.DatabaseDisk | None
-    """None if its database is with its chunks. Absent before 0.32."""
+    """None if its database is with its chunks."""
     full: str
     """What its full disk refuses."""
     out_of_inodes: bool
-    """Whether the file system of its chunks has free bytes, but no free inodes. Absent before 0.34."""
+    """Whether the file system of its chunks has free bytes, but no free inodes."""
     takes_deletions: bool
     """False if its last commit found no room, even without the ballast."""
     takes_rows: bool

@@ -110,10 +110,7 @@ async def _ask(peers: Caller, seeds: Sequence[Address], diverged: str = "") -> l
         reply = question.reply_in(response)
         if isinstance(reply, messages.Items):
             return list(reply.items)
-        if isinstance(reply, messages.Failed) and reply.code == "AccessDenied":  # an earlier version
-            cannot_tell = True
-        else:
-            lacks_majority = True
+        lacks_majority = True
     if cannot_tell and not lacks_majority:
         return _NoAnswer.NEVER
     return _NoAnswer.NOT_YET

@@ -246,7 +246,7 @@ def seeds_of(config: PeerConfig) -> list[tuple[str, int]]:
 
 
 def request(arrivals: Sequence[Arrival]) -> tuple[Any, ...]:
-    """The JOIN message for these members; `Arrival.instead` may be a name. Version 0.8.0 reads only that for one."""
+    """The JOIN message for these members; `Arrival.instead` may be a name."""
     first, *others = arrivals
     more = [[_pack_member(one.member), one.instead] for one in others]
     return (

@@ -186,7 +186,6 @@ class BackupHealth:
         return FIRST_LATE_S if self._is_advancing() or not self.report["complete_us"] else LATE_S
 
     def _is_advancing(self) -> bool:
-        """False for a leader before 0.30.0, which does not report that."""
         return (
             self._filling is not None and self._seconds_since(self._filling.get("advanced_us", 0)) <= LATE_S
         )

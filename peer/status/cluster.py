@@ -218,22 +218,6 @@ class ClusterView:
                 labels.append(f"{member.name} ({reason})")
         return labels
 
-    async def members_without_backups(self) -> list[str]:
-        """The members whose version cannot take part in a backup, each as "name (version)".
-
-        A member's last report decides. One that never reported is listed if its version differs from this peer's.
-        """
-        await self.polls.refresh(force=True)
-        snapshot, labels = self.snapshot(), []
-        for member in in_order(snapshot.epoch.members):
-            report, entry = snapshot.info(member.id), snapshot.views.get(member.id)
-            version = entry.version if entry is not None else self._version
-            # A version that can take part always has the key "backups" in its report, even if there is no backup.
-            is_capable = ("backups" in report) if report else (version == self._version)
-            if not is_capable:
-                labels.append(f"{member.name} (version {version})")
-        return labels
-
     # --- health
 
     def ready(self, *, for_reads: bool = False) -> tuple[bool, list[str]]:

@@ -14,9 +14,7 @@ import os
 from collections.abc import Collection, Iterable, Mapping
 from shlex import join
 
-from peer.base import uncoded
 from peer.reports.advice import Step, advice, step
-from peer.reports.disk_fault import DiskFault
 from peer.reports.records import Disk, Reason, Severity
 from peer.reports.report import DiskReport, Report
 from peer.status import health_texts as texts
@@ -65,14 +63,14 @@ class Disks:
         size = own_report.get("disk_bytes", member.weight if member else 0)
         if _missing_home(disk):
             steps = self._steps_to_regain_rows(reporter, disk)
-        elif (fault := _fault_of(disk)).get("older_database"):
+        elif (fault := disk["fault"]).get("older_database"):
             steps = _steps_for_older_database(machine, fault["approval"])
         else:
             steps = _repair_steps(machine, disk, size, is_lost=member_id in self._declared_lost)
         # A member that answers although this path is not in use must be running from another path.
         runs_elsewhere = member_id in self._answering and disk["state"] != "member"
-        # The zones given to this class are corrected from the members' reports. Older peers do not report their machine, so
-        # their zone may be out of date, and a different zone alone does not prove that their disk has moved.
+        # The zones given to this class are corrected from the members' reports. Without such a report a zone may be out of
+        # date, and a different zone alone does not prove that the disk has moved.
         zone_is_reliable = "machine" in own_report
         if member and member.zone != machine and (runs_elsewhere or zone_is_reliable):
             # The disk was moved to another machine, and this supervisor still lists its old path.
@@ -119,9 +117,9 @@ class Disks:
                 record["word"] = "in use"
             self.of_member[member] = record
             self.steps[member] = steps
-            if _fault_of(disk).get("readable"):
+            if disk["fault"].get("readable"):
                 self.readable.add(member)
-            if _missing_home(disk) or _fault_of(disk).get("older_database"):
+            if _missing_home(disk) or disk["fault"].get("older_database"):
                 self.missing_rows.add(member)
 
     def is_unusable(self, member: str) -> bool:
@@ -167,28 +165,9 @@ def problem_text(disk: Disk | DiskReport) -> str:
     )
 
 
-def _fault_of(disk: DiskReport) -> DiskFault:
-    """The details of a disk's problem. Supervisors up to 0.28.0 send only texts, in which patterns find them."""
-    if "fault" in disk:
-        return disk["fault"]
-    unmounted, approval = (
-        uncoded.DISK_UNMOUNTED.match(disk["problem"]),
-        uncoded.DISK_CONSENT.search(disk["remedy"]),
-    )
-    missing_rows = uncoded.DISK_ROWS_MISSING.match(disk["problem"])
-    return {
-        "missing_rows": missing_rows[1] if missing_rows else "",
-        "mount_point": (unmounted[1] or disk["path"]) if unmounted else "",
-        "approval": approval[0].strip("`") if approval else "",
-        "broken": bool(uncoded.DISK_BROKEN.match(disk["remedy"])),
-        "hangs": bool(uncoded.DISK_HANGS.match(disk["problem"])),
-        "readable": bool(uncoded.DISK_READS.match(disk["problem"])),
-    }
-
-
 def _missing_home(disk: DiskReport) -> str:
     """The directory of `--rows`, if the disk lacks only its database there; otherwise ""."""
-    return os.path.dirname(_fault_of(disk).get("missing_rows", ""))
+    return os.path.dirname(disk["fault"].get("missing_rows", ""))
 
 
 def _steps_for_older_database(machine: str, approval: str) -> list[Step]:
@@ -211,7 +190,7 @@ def _repair_steps(machine: str, disk: DiskReport, size: int, *, is_lost: bool) -
 
     A disk that is fine gets no steps. Nor does one with a rare problem, so that the supervisor's own remedy is shown.
     """
-    fault, state = _fault_of(disk), disk["state"]
+    fault, state = disk["fault"], disk["state"]
     bare_mount_point = fault.get("mount_point")  # set only if no disk is mounted there
     path = bare_mount_point or disk["path"]
     approve_command = fault.get("approval")  # with it, the operator lets Atoll use the directory as it is

@@ -125,7 +125,6 @@ ORIGINAL_DISKS: Final = (
     " Keep the present disks: files stored meanwhile are only on them, so download those first."
     " After the start, a file still counts as damaged until Atoll has checked it again."
 )
-"""`atoll repair damaged` of 0.33.0 looks for exactly this text."""
 STARTING: Final = "starting"
 """The `case` of the comparisons that every peer makes after its start."""
 MAY_BE_LOST: Final = "may_be_lost"
@@ -250,9 +249,10 @@ REQUESTS_FAILING = _code(
 
 
 def requests_fail(peer: str, operations: Sequence[str], fault: Fault | None) -> Reason:
-    which = f" ({listed(operations)})" if operations else ""
     cause = f": {_place_of(fault)}" if fault else ""
-    return _about(peer, REQUESTS_FAILING, f"requests keep failing by internal errors{which}{cause}")
+    return _about(
+        peer, REQUESTS_FAILING, f"requests keep failing by internal errors ({listed(operations)}){cause}"
+    )
 
 
 def requests_hang(peer: str) -> Reason:

@@ -146,7 +146,7 @@ class MemberStates:
         # A ring of only two is a mirror, or lacks a majority of voters. Both have their own advice.
         if epoch.table.width > 2 or len(epoch.members) <= epoch.table.width or self.diverged:
             return []
-        # A seed of 0.33.1 admits such a member. It is then joining, under the name of its former id.
+        # A stored epoch of 0.33.1 can have such a member as joining, under the name of its former id.
         waiting = self.rolled_back | epoch.joining | {member.id for member in self.without_database}
         names = {member.name for member in epoch.members if member.id in waiting}
         down = {member.name for member in epoch.everybody if member.id in self.dead}

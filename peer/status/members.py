@@ -25,7 +25,7 @@ from ring.levels import FLOOR, READS
 from ring.members import Member
 
 TLS = "tls"
-"""The gossip flag that a peer sets if its S3 and API ports use TLS. Older versions pass it on without knowing it."""
+"""The gossip flag that a peer sets if its S3 and API ports use TLS."""
 ALERTING = "alerting"
 """The gossip flag of a peer that takes care of alerts while links are cut (ALERT-12)."""
 

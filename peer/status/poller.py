@@ -158,7 +158,7 @@ class ReportPoller:
         reports show an unfinished check as a doubt (MTU-3)."""
         replica = self._replica
         others = [m.id for m in replica.epoch.members if m.id != replica.me and self._is_living(m.id)]
-        request = Info(0, counters=True, check_links=True)  # older versions answer with their counters
+        request = Info(0, counters=True, check_links=True)
         # Silent members are asked, too, but not waited for. The others check the links to them in both directions.
         for member in self.silent.intersection(others):
             call(replica.send, member, request, DEADLINE_S, lambda answer: None)
@@ -200,7 +200,7 @@ class ReportPoller:
         relays = {
             member: relay
             for relay, report in reports.items()
-            if "unreached" in report  # older versions lack this field, and cannot relay
+            if "unreached" in report
             for member in unreachable - report["unreached"].keys()
         }
         if not relays:
@@ -234,9 +234,8 @@ class ReportPoller:
                     reply = InfoOk(report)
                 except ProtocolError as error:
                     reply = error
-            if isinstance(reply, InfoOk) and "wall_us" in reply.report:
-                # "own_us" is the machine's clock. Peers correct "wall_us", except older versions, which send only that.
-                theirs_us = reply.report.get("own_us", reply.report["wall_us"])
+            if isinstance(reply, InfoOk) and "own_us" in reply.report:
+                theirs_us = reply.report["own_us"]  # the machine's clock; peers correct "wall_us"
                 offset = offset_s(theirs_us, sent_us, env.now() - sent_s)
                 if offset is not None:
                     self.offsets[member] = offset

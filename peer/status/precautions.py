@@ -81,7 +81,7 @@ def _kept_after_override(peer: Member, folders: list[str], sudo: str) -> str:
 def alert_summary(snapshot: Snapshot) -> AlertSummary | None:
     """None if no answering peer has a receiver of alerts."""
     # A peer reports two states of delivery for each receiver. The second, under "later", is for reminders and for kinds of
-    # alerts that were added in later versions. Older peers lack it.
+    # alerts that were added in later versions.
     states = [
         (receiver, state)
         for peer in snapshot.answering

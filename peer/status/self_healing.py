@@ -31,9 +31,7 @@ class _Peer(NamedTuple):
 class _Total(NamedTuple):
     """The sum of one tally over all peers."""
 
-    done: int | None
-    """None if it is 0, but older peers may have done work that they do not count."""
-    is_partial: bool
+    done: int
     ago_s: float
 
     @property
@@ -41,17 +39,17 @@ class _Total(NamedTuple):
         return bool(self.done) and self.ago_s < RECENT_S
 
     def text(self, singular: str, plural: str) -> str:
-        """As in "5 stale copies, the last 3 s ago". A plus sign says that older peers may have done more."""
+        """As in "5 stale copies, the last 3 s ago"."""
         if not self.done:
-            return "" if self.done is None else "none so far"
+            return "none so far"
         if self.ago_s < 10:
             whole_s = max(1, round(self.ago_s))  # no fractions, and never "0 s ago"
             ago = f"{whole_s} s"
         else:
             ago = seconds_text(self.ago_s)
-        if self.done == 1 and not self.is_partial:
+        if self.done == 1:
             return f"1 {singular}, {ago} ago"
-        return f"{self.done:,}{'+' if self.is_partial else ''} {plural}, the last {ago} ago"
+        return f"{self.done:,} {plural}, the last {ago} ago"
 
 
 def mechanisms(nodes: Sequence[Node], reports: Mapping[str, Report], now_us: int) -> list[Mechanism]:
@@ -113,15 +111,15 @@ def _hinted_handoff(peers: Sequence[_Peer], nodes: Sequence[Node], hints: Counte
 
 
 def _read_repair(peers: Sequence[_Peer], now_us: int) -> Mechanism:
-    total = _total([peer.healing.get("read_repairs") for peer in peers], now_us)
+    total = _total([peer.healing["read_repairs"] for peer in peers], now_us)
     now = "reads are repairing stale copies" if total.is_recent else "no recent repairs"
     return {
         "name": "read_repair",
         "title": "read repair",
         "purpose": "A read that finds a stale, missing or damaged copy has it replaced.",
-        "waiting": None if total.done is None else 0,
+        "waiting": 0,
         "done": total.done,
-        "now": "" if total.done is None else now,
+        "now": now,
         "total": total.text("stale copy", "stale copies"),
         "active": total.is_recent,
         "look": FINE,
@@ -129,7 +127,7 @@ def _read_repair(peers: Sequence[_Peer], now_us: int) -> Mechanism:
 
 
 def _anti_entropy(peers: Sequence[_Peer], now_us: int) -> Mechanism:
-    total = _total([peer.healing.get("fetched") for peer in peers], now_us)
+    total = _total([peer.healing["fetched"] for peer in peers], now_us)
     living = [peer for peer in peers if peer.is_living]
     # Its queue holds partitions to compare, nearly all of which are equal. So only failed fetches count as waiting.
     missing = sum(peer.healing.get("missing", 0) for peer in living)
@@ -144,7 +142,7 @@ def _anti_entropy(peers: Sequence[_Peer], now_us: int) -> Mechanism:
     elif behind:
         now = f"checking the copies of {_who(behind)}"
     else:
-        now = "" if total.done is None else "nothing to fetch"
+        now = "nothing to fetch"
     return {
         "name": "anti_entropy",
         "title": "anti-entropy",
@@ -159,7 +157,7 @@ def _anti_entropy(peers: Sequence[_Peer], now_us: int) -> Mechanism:
 
 
 def _moving_data(peers: Sequence[_Peer], partitions: int, now_us: int) -> Mechanism:
-    total = _total([peer.healing.get("taken_over") for peer in peers], now_us)
+    total = _total([peer.healing["taken_over"] for peer in peers], now_us)
     codings = [peer.healing["coding"] for peer in peers if peer.is_living and "coding" in peer.healing]
     fragments = sum(coding["misplaced"] for coding in codings)
     is_paused = partitions > 0 and bool(_paused(peers, "transition") or _paused(peers, "anti-entropy"))
@@ -188,13 +186,9 @@ def _moving_partitions(nodes: Sequence[Node], reports: Mapping[str, Report]) -> 
     return bits.bit_count()
 
 
-def _total(tallies: Sequence[TallyReport | None], now_us: int) -> _Total:
-    """`tallies` has None for each peer whose version does not count this work."""
-    known = [tally for tally in tallies if tally is not None]
-    is_partial = len(known) < len(tallies)
-    count = sum(tally["count"] for tally in known)
-    last_us = max((tally["last_us"] for tally in known), default=0)
-    return _Total(None if is_partial and not count else count, is_partial, (now_us - last_us) / SECOND_US)
+def _total(tallies: Sequence[TallyReport], now_us: int) -> _Total:
+    last_us = max((tally["last_us"] for tally in tallies), default=0)
+    return _Total(sum(tally["count"] for tally in tallies), (now_us - last_us) / SECOND_US)
 
 
 def _paused(peers: Sequence[_Peer], worker: str) -> list[_Peer]:

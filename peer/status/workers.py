@@ -15,7 +15,7 @@ from peer.errors import AtollError, NotFound, Unavailable
 from peer.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.env import Reply, answer_later
-from peer.replication.healing.ratelimit import RateLimit, is_too_old
+from peer.replication.healing.ratelimit import RateLimit
 from peer.replication.messages import Failed, Items
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
@@ -80,10 +80,7 @@ class WorkersView:
             member: "it did not answer, and learns the limit when it is back" for member, _ in poll.silent
         }
         for refuser, reply in poll.refusals:
-            if not is_too_old(reply):
-                problems[refuser] = reply.text if isinstance(reply, Failed) else "it refused the command"
-            elif bytes_per_s:
-                problems[refuser] = "it is too old to obey the limit; upgrade it"
+            problems[refuser] = reply.text if isinstance(reply, Failed) else "it refused the command"
         failed: list[records.Failure] = [
             {"node": member.name, "message": problems[member.id]}
             for member in members

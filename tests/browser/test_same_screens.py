@@ -199,7 +199,8 @@ def test_the_web_ui_shows_the_figures_of_self_healing_that_the_peers_send() -> N
         {"id": "1", "name": "peer-1", "state": "alive"},
         {"id": "2", "name": "peer-2", "state": "dead"},
     ]
-    report: Any = {"healing": {"hints": {"2": 110}, "read_repairs": {"count": 5, "last_us": 0}}}
+    tallies = {field: {"count": 5, "last_us": 0} for field in ("read_repairs", "fetched", "taken_over")}
+    report: Any = {"healing": {"hints": {"2": 110}, **tallies}}
     moment = recorded()[0] | {"requests": {"nodes": [], "self_healing": mechanisms(nodes, {"1": report}, 0)}}
     with browsers() as browser:
         page = page_without_peer(browser)

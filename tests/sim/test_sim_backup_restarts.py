@@ -10,13 +10,9 @@ import pytest
 from peer.backup.leader.claim_task import ClaimTask
 from peer.backup.leader.target_monitor import TargetMonitor
 from peer.backup.target.folders import read_folder
-from peer.backup.target.names import folder_of
 from peer.backup.target.serials import read_serials
-from peer.replication.messages import BackupPull, BackupPullOk
-from tests.support.backup.schedules import BUCKETS, ask, contents, put, report, run
-from tools.lab.sim.backup.controls import copy_after_snapshot
-from tools.lab.sim.backup.world import NAME, BackupWorld
-from tools.lab.sim.objects.ending import BUCKET
+from tests.support.backup.schedules import BUCKETS, contents, put, report, run
+from tools.lab.sim.backup.world import BackupWorld
 
 
 class Finished(Exception):
@@ -44,33 +40,6 @@ def test_restarts_without_a_claim_between_them_need_no_comparison_but_a_crash_do
         assert report(world)["compared_us"] > compared_us
 
     run(schedule)
-
-
-def test_after_a_rollback_without_a_trace_the_log_advises_the_check_that_corrects_it(caplog) -> None:
-    async def schedule(world: BackupWorld) -> None:
-        async def has_undone_object() -> bool:
-            return bool((await read_folder(world.target, folder_of(BUCKET, b"undone"))).at())
-
-        advice = f"atoll backup check {NAME}"
-        await world.restart_cleanly([world.leader()])
-        assert await world.until_complete() and advice not in caplog.text
-        # Like an old leader whose write of the tripwire has failed.
-        with patch.object(TargetMonitor, "require_serial", AsyncMock()):
-            snapshots = await copy_after_snapshot(world)
-        assert await has_undone_object()
-        for peer, snapshot in snapshots.items():
-            peer.crash()
-            peer.disk = snapshot
-        caplog.clear()
-        for peer in snapshots:
-            peer.start()
-        assert await world.until_complete() and caplog.text.count(advice) == 1
-        await ask(world, lambda _: world.backups[world.leader().name].check(NAME, False))
-        await world.nemesis.until(lambda: report(world)["checked"], 60.0)
-        assert not await has_undone_object()
-
-    with caplog.at_level("INFO", "peer.backup.leader.driver"):
-        run(schedule, damages=True)  # the check reports the difference
 
 
 def test_a_leader_that_outlives_a_restart_writes_a_serial() -> None:
@@ -179,17 +148,3 @@ def test_snapshots_that_were_taken_in_turn_do_not_pass_for_a_restart(groups: str
 
     with pytest.raises(Finished):
         run(schedule)
-
-
-def test_a_leader_before_0_30_gets_no_saved_journal() -> None:
-    async def schedule(world: BackupWorld) -> None:
-        peer, replies = world.cluster.peers[0], list[BackupPullOk]()
-        saved_id = world.backups[peer.name].journal.id
-        await world.restart_cleanly([peer])
-        await all_serve(world)
-        backups = world.backups[peer.name]
-        for journal, is_new in ((saved_id, True), (saved_id, False), (backups.journal.id, False)):
-            backups._on_pull(BackupPull(0, journal, 0, "", 0, is_new), replies.append)
-        assert [reply.entries is None for reply in replies] == [False, True, False]
-
-    run(schedule)

@@ -34,6 +34,7 @@ def healing_events() -> list[Event]:
     """peer-2 is dead, 110 hints wait for it, and reads have made 5 repairs."""
     nodes = degraded()["nodes"]
     report = {"hints": {nodes[1]["id"]: 110}, "read_repairs": {"count": 5, "last_us": 0}}
+    report |= {field: {"count": 0, "last_us": 0} for field in ("fetched", "taken_over")}
     event = requests(nodes, all=[41, None, 38], latency_ms=[2.1, None, 1500], hints=[0, 110, 0])
     event.data["self_healing"] = mechanisms(nodes, {nodes[0]["id"]: {"healing": report}}, 30_000_000)
     return [*healthy_events(degraded()), event]

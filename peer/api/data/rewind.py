@@ -29,8 +29,7 @@ from peer.rewind.rewinder import Change, Rewinder
 
 AS_OF_SKEW_S: Final = 60
 _TOKEN_SEPARATOR: Final = "\0rewind:"
-"""Separates a key from the sealed `Progress` in `next`. A 0.20 peer reads the whole value as a key, and continues there."""
-_LAST_KEY: Final = "\U0010ffff" * 4
+"""Separates a key from the sealed `Progress` in `next`."""
 _NO_UNDO: Final = (
     "Undoing this would need more than twice a quota, so an operator would have to raise it first."
 )
@@ -82,7 +81,7 @@ class Rewound(Struct):
     warnings: list[str]
     next: str | None
     """The `after` of the next page; null on the last page."""
-    refusal: KeyProblem | None = None  # older peers, which may delete before they add, leave it out
+    refusal: KeyProblem | None = None
     """Why the rewind would be refused; set on one page of a preview."""
 
 
@@ -126,10 +125,8 @@ async def rewind_objects(call: Call, bucket: str, body: Rewind) -> Rewound:
             {(change.bucket, payer()): NOTHING for change in answer.changes}
         )
     if progress.measuring or progress.kinds:
-        # After a failure, a peer of an older version must find nothing more to do.
-        key = _LAST_KEY if acts and progress.failed and not progress.measuring else text_of(progress.start)
         sealed = call.context.accounts.sealer.seal(msgpack.encode(progress), purpose)
-        answer.next = key + _TOKEN_SEPARATOR + url_text(sealed)
+        answer.next = text_of(progress.start) + _TOKEN_SEPARATOR + url_text(sealed)
     return answer
 
 

@@ -33,7 +33,7 @@ REFUSED = (
     409,
     "Nothing changed. CannotChange: the address, machine and recipient of a backup are fixed. TargetNotEmpty: the"
     " target has other files. OtherWriter, OtherBackup, OtherRecipient: the target has another backup. MachineDown: the"
-    " machine with the folder is down. OldVersion: a member is too old to take part. TooManyBackups: the cluster has"
+    " machine with the folder is down. TooManyBackups: the cluster has"
     " the maximum number. ChangedMeanwhile: another request changed the backup. BackupIsNewer: `confirm` needs a clock"
     " that is not behind the target.",
 )

@@ -33,7 +33,6 @@ rounds              reads the journals
 changes             turns journal entries into the keys to copy
 backlog             queues those keys, and distributes them among the peers
 target_monitor      writes claims to the target, and detects a missing, exchanged or rolled-back target
-tripwire            detects that a version before 0.30.0 has led since the stored claim
 interruptions       records at the target when the backup was interrupted or behind
 register            stores the progress in the cluster, for the next leader
 failures            tracks why the backup is not advancing, for status

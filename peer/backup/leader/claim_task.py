@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from peer.backup.instance import BackupInstance
-from peer.backup.leader import events, tripwire
+from peer.backup.leader import events
 from peer.backup.leader.backlog import Backlog
 from peer.backup.leader.changes import ChangeResolver
 from peer.backup.leader.claims import ClaimPhase, ClaimTracker
@@ -138,7 +138,7 @@ class ClaimTask:
             await self.register.store(
                 complete_us=round.time_us,
                 left_out=tuple(self.changes.left_out),
-                damaged=(tripwire.as_damage(self.register.progress.term),),  # all real damage is repaired
+                damaged=(),  # all damage is repaired
                 more=self._optional_fields(was_complete_us=0, is_repairing=False),
                 **round.journals,  # how far the round has read each peer's journal of changes
             )

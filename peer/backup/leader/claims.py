@@ -30,7 +30,7 @@ from collections import deque
 from enum import Enum, auto
 from typing import Final, assert_never
 
-from peer.backup.leader import events, tripwire
+from peer.backup.leader import events
 from peer.backup.leader.claim_schedule import ClaimSchedule
 from peer.backup.leader.events import EVERYTHING, Action, Event, Round
 from peer.backup.leader.gaps import GapTracker
@@ -65,7 +65,7 @@ class ClaimTracker:
         dated after it, so that a restore to a claimed time always gives the same result."""
         self.is_repairing = stored.is_repairing
         """Whether the target has lost files since the last claim."""
-        self.damaged = tripwire.real_damage(stored)
+        self.damaged = stored.real_damage
         """[folder, file names] for the files at the target that were found damaged since the last claim."""
         self.round = 0
         self.gaps = GapTracker(options, stored)

@@ -9,10 +9,9 @@ JOURNAL-2  After a break, the new journal lacks what its peer committed just bef
     to the client up to TRUST_AFTER_S after the break. So the new journal is **trusted** only from a round that begins at
     least that long after the break, and in which nothing is missing.
 JOURNAL-4  A new leader relies on saved journals only if it has read every member's journal without a break. The disks may
-    have been rolled back to a snapshot. A member that was running then, or is older than 0.30.0, may have led afterwards,
+    have been rolled back to a snapshot. A member that was running then may have led afterwards,
     and copied changes without a new serial (LINEAGE-4). Only a comparison finds those. Snapshots of stopped peers need no
     further rule: if one was taken after another peer had started again, it exposes that peer as an old copy (ID-1).
-    The stored claim must also have a tripwire (LINEAGE-5), or a downgrade would have left no trace. 0.30.0 stores none.
 """
 
 from __future__ import annotations
@@ -21,7 +20,6 @@ from collections.abc import Callable, Collection
 from typing import Any, Final
 
 from peer.backup.journal import Cursor
-from peer.backup.leader import tripwire
 from peer.backup.records import Progress
 from peer.base.roundtrips import FAR_S
 from peer.replication.agreement.epochs import tag_of
@@ -64,7 +62,6 @@ class Continuity:
         self.cursors = {member: Cursor(journal, number) for member, journal, number in stored.cursors}
         self._untrusted_since_s: dict[str, float] = {}
         self._stored_ids = {member: cursor.journal for member, cursor in self.cursors.items()}
-        self._has_tripwire = tripwire.folder_in(stored) is not None
         self._epoch_tag, self._replicas, self._members = stored.tag, stored.replicas, stored.members
         self._epoch: Epoch | None = None
         """None until the first `advance`: of the previous leader's epoch, only number, replicas and members are stored."""
@@ -93,7 +90,7 @@ class Continuity:
     def has_all_changes(self, epoch: Epoch, members: Collection[str]) -> bool:
         """Whether these members' journals have every change that was acknowledged since the last `advance` (JOURNAL-1)."""
         has_everybody = all(member.id in members for member in epoch.everybody)
-        if self._epoch is None and not (has_everybody and self._has_tripwire):
+        if self._epoch is None and not has_everybody:
             members = set(members) - self._restarted()  # JOURNAL-4
         epochs_passed = tag_of(epoch) - self._epoch_tag
         if not self._members or unobserved_partitions(epoch, members):
@@ -107,10 +104,6 @@ class Continuity:
         # two epochs cannot form a majority.
         absent = {*self._members, *(member.id for member in epoch.everybody)}.difference(members)
         return 0 < epochs_passed <= 2 and 2 * len(absent) <= min(self._replicas, _replica_count(epoch))
-
-    def needs_saved_journals(self, epoch: Epoch, members: set[str]) -> bool:
-        """Whether a new leader would have a gap without those of these members that have restarted."""
-        return self._epoch is None and not self.has_all_changes(epoch, members - self._restarted())
 
     def advance(self, epoch: Epoch, began_s: float) -> None:
         """Record that no change before `began_s` is missing, or that a comparison is starting that will find it."""

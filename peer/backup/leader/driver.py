@@ -184,12 +184,6 @@ class Leader:
                     self._comparison_tasks.expect_differences(areas)
                 case events.WriteSerial():
                     self.monitor.is_serial_due = True
-                case events.WarnOfRollback():
-                    log.info(
-                        "backup %(name)s: resumed without a comparison. If you have returned the disks to a snapshot"
-                        " after running a version before 0.30, run `atoll backup check %(name)s` now",
-                        {"name": self._target.backup.name},
-                    )
                 case events.WriteClaim(round):  # to the target
                     await self._claim_task.write_claim(round)
                 case events.StoreClaim(round):  # in the cluster

@@ -135,10 +135,6 @@ class WriteSerial(Struct):
     """Write a serial to the target soon, because a peer has continued a saved journal (LINEAGE-4)."""
 
 
-class WarnOfRollback(Struct):
-    """Only saved journals spare this leader a comparison, and they do not reveal every rollback (LINEAGE-5)."""
-
-
 class WriteClaim(Struct):
     """Write the claim to the target. Then send ClaimWritten."""
 
@@ -161,7 +157,6 @@ Action: TypeAlias = (
     | CaughtUp
     | ExpectDifferences
     | WriteSerial
-    | WarnOfRollback
     | WriteClaim
     | StoreClaim
     | StoreWithdrawal

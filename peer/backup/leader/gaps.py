@@ -58,11 +58,7 @@ class GapTracker:
             return RoundResult(counts=False, actions=[])  # too few peers have answered; a later round decides
         trusted_and_read = ended.answered & self.journals.trusted()
         if self.journals.has_all_changes(ended.epoch, trusted_and_read):
-            resumes = self.gap is None and self.journals.needs_saved_journals(ended.epoch, trusted_and_read)
-            result = self._end_round_with_all_changes(ended)
-            if resumes:
-                result.actions.append(events.WarnOfRollback())
-            return result
+            return self._end_round_with_all_changes(ended)
         return self._end_round_with_too_few_journals(ended)
 
     def _end_round_with_all_changes(self, ended: RoundEnded) -> RoundResult:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
 from peer.backup.journal import Cursor
@@ -15,9 +15,8 @@ from peer.backup.records import Progress
 from peer.base.roundtrips import MAX_GRACE_S
 from peer.errors import AtollError
 from peer.replication import messages
-from peer.replication.messages import Answer, BackupPullOk, Stale
+from peer.replication.messages import BackupPullOk, Stale
 from peer.replication.quorum import answer_of
-from peer.replication.record import Record
 from peer.replication.replica import Replica
 
 PULL_TIMEOUT_S: Final = 2.0
@@ -32,9 +31,6 @@ class LeaderHost(NamedTuple):
     options: Options
     change_progress: Callable[[Callable[[Progress], Progress]], Awaitable[Progress]]
     is_paused: Callable[[], bool]
-    members_without_journal: Collection[str]
-    """These run a version that is too old to have one."""
-    on_pull_reply: Callable[[str, Answer[Record]], None]
 
 
 class JournalReader:
@@ -62,10 +58,7 @@ class JournalReader:
         replica, env = self._replica, self._env
         await self._dispatch(events.RoundBegan())
         began_s, time_us, epoch = env.now(), env.wall_us(), replica.epoch
-        members = [
-            member.id for member in epoch.everybody if member.id not in self._host.members_without_journal
-        ]
-        members = list(filter(replica.may_be_alive, members))
+        members = [member.id for member in epoch.everybody if replica.may_be_alive(member.id)]
         pulls = [env.spawn(self._pull(member, replica.tag), "backup pull") for member in members]
         try:
             answered = [member for member, pull in zip(members, pulls, strict=True) if await pull]
@@ -92,7 +85,6 @@ class JournalReader:
                 epoch_tag, *cursor, self._scope, self._claims.complete_us, accepts_saved=True
             )
             reply = await answer_of(self._env, self._replica.send, member, message, PULL_TIMEOUT_S)
-            self._host.on_pull_reply(member, reply)
             try:
                 if isinstance(reply, Stale):  # the member knows a newer ring
                     await self._replica.catch_up(reply.tag)

@@ -21,14 +21,13 @@ from datetime import datetime
 from typing import Final
 
 from peer.backup.instance import BackupInstance, cause_of
-from peer.backup.leader import events, tripwire
+from peer.backup.leader import events
 from peer.backup.leader.claim_schedule import CLAIM_INTERVAL_S
 from peer.backup.leader.interruptions import MAX_NORMAL_LAG_US
 from peer.backup.leader.rollback_witnesses import NEWEST_KEPT, WitnessSet, file_exists
 from peer.backup.options import Options
 from peer.backup.records import Progress
 from peer.backup.target.claims import Cover, read_claimed_us, write_claim
-from peer.backup.target.folders import read_folder
 from peer.backup.target.interruptions import list_interruptions
 from peer.base.times import SECOND_US
 from peer.errors import AtollError
@@ -82,7 +81,6 @@ class TargetMonitor:
         self._inherits_claim = bool(stored.complete_us)
         self.has_seen_target = False
         self._identity_read_s = -math.inf
-        self._unchecked_tripwire = tripwire.folder_in(stored)
         self._last_check_s = -math.inf
         self._first_unchecked_s = math.inf
         """When the oldest unchecked witness was added; infinite if there is none."""
@@ -145,7 +143,6 @@ class TargetMonitor:
         )
         if not self.has_seen_target or await self._is_another_folder():
             await self.check_identity()
-        await self._check_tripwire()
         # The next claim will check new witnesses anyway, so they are checked here only if it is overdue.
         due_s = min(
             self._first_unchecked_s + OVERDUE_CLAIM_S,
@@ -218,13 +215,6 @@ class TargetMonitor:
                 span = tuple(former_span)
         if identity == self.identity:
             self.unverified = span
-
-    async def _check_tripwire(self) -> None:
-        """Withdraw the stored claim if an older version has led since (LINEAGE-5)."""
-        folder = self._unchecked_tripwire
-        if folder and (await read_folder(self._target.store, folder)).entries:
-            await self._dispatch(events.TargetGone())  # its contents are as unknown as after an absence
-        self._unchecked_tripwire = None
 
     async def _check_ownership(self, max_age_s: float) -> None:
         """Raise unless the target is present and ours to write. A result of up to `max_age_s` ago is reused."""

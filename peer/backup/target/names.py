@@ -23,7 +23,7 @@ from peer.base.times import LAST_SECOND, SECOND_US, iso_time
 ACCOUNTS, BUCKETS = ".accounts", ".buckets"
 """The two areas that are not buckets."""
 TRIPWIRES: Final = f"{ACCOUNTS}/tripwire-"
-"""Begins the folders of keys that never existed (LINEAGE-5)."""
+"""Begins the folders of made-up keys, by which 0.30.1 to 0.35 noticed a leader before 0.30."""
 MAX_FOLDER_BYTES: Final = 180
 NULL: Final = "null"
 LAST_US: Final = LAST_SECOND * SECOND_US

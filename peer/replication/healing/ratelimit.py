@@ -21,10 +21,6 @@ ASK_S = RETRY_S = 5.0
 _KEY = b"workers/bandwidth"
 
 
-def is_too_old(answer: object) -> bool:
-    return isinstance(answer, Failed) and answer.code == "NotImplemented"
-
-
 class RateLimit:
     """`on_change` is called when another limit is in force."""
 
@@ -69,7 +65,7 @@ class RateLimit:
         try:
             while self._is_live_member(member):
                 answer = await answer_of(replica.env, replica.send, member, self._message(), ASK_S)
-                if is_too_old(answer) or (isinstance(answer, RateOk) and answer.version >= self._version):
+                if isinstance(answer, RateOk) and answer.version >= self._version:
                     return
                 await replica.env.sleep(RETRY_S)
         finally:

@@ -46,7 +46,6 @@ ROWS = {
 }
 """The title and the hint for each field of `space.Rows`."""
 UNKNOWN = {
-    WhyUnknown.OLDER_VERSION: "Not known until all peers run version 0.28 or later.",
     WhyUnknown.TOO_FEW: "Not known while so many peers are down. See `atoll status`.",
     WhyUnknown.COUNTING: "Not known yet: a peer is still counting. If this lasts, see `atoll status`.",
     WhyUnknown.UNSETTLED: "Not known while the peers disagree about their members. If this lasts, see `atoll status`.",

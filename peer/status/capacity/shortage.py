@@ -253,11 +253,6 @@ def _step_to_reclaim(snapshot: Snapshot, member: Member, present_room: int) -> t
     if info.get("out_of_inodes"):
         return step("free", machine=member.zone, path=disk["path"], purpose=texts.FREE_INODES), possible_room
     how = DELETE_SNAPSHOTS if _may_have_snapshots(snapshot, member) else MOVE_OTHER_FILES
-    # Members before 0.32 show only in this way that the full disk is the one with the database.
-    separate_database_disk = None if "database_disk" in info else info.get("rows_apart")
-    if separate_database_disk and not info.get("takes_rows"):
-        _file_system, path = separate_database_disk
-        return step("free", machine=member.zone, path=path, purpose=how), possible_room
     if present_room >= TARGET_FILL * possible_room:
         return None
     if 0 < capacity_of(info) < _physical_room(snapshot, member):  # `--capacity` is what limits the member

@@ -24,9 +24,6 @@ from ring.epoch import Epoch
 class WhyUnknown(Enum):
     """Why no breakdown can be made."""
 
-    OLDER_VERSION = auto()
-    """A member's software does not report its space."""
-    """The cluster still uses an old storage format."""
     TOO_FEW = auto()
     """No owner of some partition has answered."""
     COUNTING = auto()
@@ -139,8 +136,6 @@ def _why_unknown(
     and agree on which members are absent.
     """
     absent = {member.id for member in epoch.everybody} - reports.keys()
-    if any("space" not in report for report in reports.values()):
-        return WhyUnknown.OLDER_VERSION
     for table in filter(None, (epoch.table, epoch.previous)):  # during a ring change, also the former owners
         owners_per_partition = table.width
         if len(absent) >= owners_per_partition and any(map(absent.issuperset, table.all_owners)):

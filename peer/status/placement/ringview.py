@@ -57,10 +57,7 @@ class RingView:
         knows_this_epoch = info.get("replication", {}).get("epoch_tag") == tag_of(snapshot.epoch)
         if snapshot.epoch.kind == "joint" and not (is_answering and knows_this_epoch):
             return all_gained  # silence must not look like progress
-        if (reported := info.get("pending")) is not None:
-            return reported
-        # Older versions of the software report only whether they are still merging.
-        return all_gained if snapshot.healing(member).get("merging") else b""
+        return info.get("pending", b"")
 
 
 def epoch_of(epoch: Epoch) -> records.Epoch:

@@ -169,30 +169,20 @@ class History:
     async def listed(self) -> records.History:
         """The answer of /v1/cluster/history: the samples of the last hour, oldest first.
 
-        `failed` names the living peers that did not report, or are too old to report durations. A peer that only
-        fails to send its samples is not named.
+        `failed` names the living peers that did not report. A peer that only fails to send its samples is not named.
         """
         infos = await self._cluster.poll_reports()
         living = in_order(self._cluster.snapshot().living)
         last = self._slot_at(SETTLED_S) - 1
-        samples = await self._fetch_samples(
-            [member_id for member_id, info in infos.items() if _reports_durations(info)],
-            max(0, last - KEPT),
-            last,
-        )
-        failures = {
-            member.id: "its version does not measure requests" if member.id in infos else "it did not answer"
-            for member in living
-            if not _reports_durations(infos.get(member.id, {}))
-        }
+        samples = await self._fetch_samples(list(infos), max(0, last - KEPT), last)
         return {
             "time": self._cluster.time(),
             "every_s": EVERY_S,
             "samples": [shown(sample) for sample in samples],
             "failed": [
-                {"node": member.name, "message": failures[member.id]}
+                {"node": member.name, "message": "it did not answer"}
                 for member in living
-                if member.id in failures
+                if member.id not in infos
             ],
         }
 
@@ -206,7 +196,7 @@ class History:
         if last == self._last_sent_slot:
             return None
         self._last_sent_slot = last
-        keepers = [keeper for keeper in self._keepers() if _reports_durations(infos.get(keeper, {}))]
+        keepers = [keeper for keeper in self._keepers() if keeper in infos]
         samples = await self._fetch_samples(keepers, last - 1, last)
         return shown(samples[-1]) if samples else None
 
@@ -271,11 +261,6 @@ def shown(one: Sample) -> records.HistorySample:
         "get": {"per_second": one.gets, "p50_ms": one.get_p50_ms, "p99_ms": one.get_p99_ms},
         "put": {"per_second": one.puts, "p50_ms": one.put_p50_ms, "p99_ms": one.put_p99_ms},
     }
-
-
-def _reports_durations(info: Report) -> bool:
-    """Whether the peer's version reports the durations of requests. Such a version also keeps samples."""
-    return "durations" in info
 
 
 def _ms(seconds: float | None) -> float | None:

@@ -5,8 +5,7 @@ Each member probes its network links to the others, and reports those that fail.
 REACH-1  A peer contacts the members that store the data directly; no request is forwarded. So members may stop only
     if every remaining peer still reaches a quorum for every partition: a majority of its copies and, with an
     erasure code, enough fragments to decode it.
-REACH-2  Missing information is read pessimistically. A member of an older version reports no links, so it is assumed
-    not to reach the members that cannot reach it. A member behind a cut link whose report does not arrive is assumed
+REACH-2  Missing information is read pessimistically. A member behind a cut link whose report does not arrive is assumed
     to reach nobody.
 REACH-3  A link that loses packets of full size is cut in both directions, because requests and replies can both be large.
 """
@@ -60,12 +59,10 @@ class Reach:
         self.cuts |= self.narrow
         self._unreported = {target for _, target in self.cuts} - reports.keys()
         """Members behind a cut link whose own reports did not arrive (REACH-2)."""
-        assumed_for_older_versions = {
-            (target, source) for source, target in self.cuts if "unreached" not in reports.get(target, {})
-        }
+        assumed = {(target, source) for source, target in self.cuts if target in self._unreported}
         self.unreached: dict[Place, set[str]] = {}
         """For each place, the members that its peers cannot reach, or are assumed not to reach (REACH-2)."""
-        for source, target in self.cuts | assumed_for_older_versions:
+        for source, target in self.cuts | assumed:
             self.unreached.setdefault(places[source], set()).add(target)
 
     def views(self, gone: Collection[str] = ()) -> set[frozenset[str]]:

@@ -104,8 +104,6 @@ def _describe_unusual_answers(views: Sequence[View], prevailing: Mapping[str, St
     gone = [view for view in views if prevailing.get(view["id"]) in ("dead", "left")]
     if returning := [view for view in gone if view["believes"] is not None]:
         yield f"{_names(returning)} answered just now, though considered gone: perhaps coming back"
-    if older := [view for view in without_view if view.get("answers")]:
-        yield f"no view reported by {_names(older)} (an older version?)"
 
 
 def _shorten(sentences: list[str]) -> list[str]:

@@ -28,7 +28,7 @@ from peer.status.reasons import read_only
 from peer.status.tolerance.coding import Coded
 from peer.status.tolerance.misplaced import may_have_unrecorded_misses
 from peer.status.tolerance.recoding import CODER
-from peer.status.verdict import machines, work
+from peer.status.verdict import machines
 from peer.status.verdict.rules import unhealed
 
 CATCHING_UP = ("hints", "anti-entropy", "recovery")
@@ -295,10 +295,7 @@ class Redundancy:
         if any(self._obstacle(member) or member in self._snapshot.silent for member in self._movers()):
             return None
         moving = [self._healing[member] for member in self._movers()]
-        if all("moving_s" in report for report in moving):
-            return self._throttled_s(longest(report["moving_s"] for report in moving) or None)
-        # An older peer reports only its workers' queues, which also hold routine comparisons.
-        return work.left_s(worker for member in self._healing for worker in self._workers(member, MOVING))
+        return self._throttled_s(longest(report.get("moving_s") for report in moving) or None)
 
     def _throttled_s(self, reported_s: float | None) -> float | None:
         """Seconds until the movers are done: their own estimate `reported_s`, or a better one if they are throttled.

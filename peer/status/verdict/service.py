@@ -124,9 +124,6 @@ def _blame(peer: str, report: Report, refused: Sequence[str]) -> Reason | None:
     # is blamed, even if another peer gave the answers.
     if refused and (troubled_pools or exception):
         return texts.requests_refused(peer, refused, troubled_pools, exception)
-    is_older_version = "service" not in report
-    if is_older_version and exception and report.get("requests", {}).get("status 500", 0) >= REPEATS:
-        return texts.requests_fail(peer, (), exception)
     return None
 
 

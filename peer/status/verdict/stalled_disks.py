@@ -10,7 +10,6 @@ up.
 
 from __future__ import annotations
 
-from peer.base.uncoded import ROWS_READ_ONLY
 from peer.reports.advice import Step, advice, step
 from peer.reports.records import Reason
 from peer.reports.report import Report
@@ -72,9 +71,7 @@ def _advise_read_only(snapshot: Snapshot, member: Member, fault: Reason) -> None
     report, disk = snapshot.info(member.id), snapshot.disks.of_member[member.id]
     cause, machine, path = read_only(report), member.zone, disk["path"]
     is_report_current = member.id not in snapshot.silent
-    # "rows_read_only" says that the fault is on the database's disk. Older peers say so only in the text of the cause.
-    is_database_disk = report.get("rows_read_only", ROWS_READ_ONLY.match(cause))
-    if is_report_current and is_database_disk:
+    if is_report_current and report.get("rows_read_only"):  # the fault is on the database's disk
         return
     others_have_its_data = report.get("dispensable")
     is_only_disk_of_machine = snapshot.machines[machine] == [member]

@@ -29,7 +29,7 @@ async def with_own_target(
         store, PLAIN, backup_id="b1", salt=bytes(32), cluster=cluster, generation=1, keep_s=60
     )
     backups = AsyncMock(table=BackupTable(it.replica))
-    members = AsyncMock(members_without_backups=AsyncMock(return_value=[]))
+    members = AsyncMock()
     return BackupConfigurator(it.replica, backups, it.objects, it.accounts.sealer, members), store
 
 

@@ -14,12 +14,12 @@ from hypothesis import strategies as st
 
 from peer.accounts.records import decode, encode
 from peer.backup.journal import ENTRY_BYTES, PAGE, Cursor, Journal, split_entry
-from peer.backup.leader import tripwire
 from peer.backup.leader.continuity import TRUST_AFTER_S, Continuity, may_be_far_apart, unobserved_partitions
 from peer.backup.leader.events import EVERYTHING, FillGap, RoundEnded
 from peer.backup.leader.gaps import GapTracker
 from peer.backup.options import DEFAULT
 from peer.backup.records import LISTING_KEY, Backup, Progress, Restored
+from peer.backup.target.names import TRIPWIRES
 from ring.epoch import Epoch
 from tests.support.ring_samples import ids, members, ring_of
 
@@ -192,7 +192,7 @@ def test_a_new_leader_with_saved_journals_waits_for_the_last_peer_and_then_compa
     """Goal: JOURNAL-4."""
     epoch, everybody, two = ring_of(EVERYBODY[:3], 3), set(ids(EVERYBODY[:3])), set(ids(EVERYBODY[:2]))
     stored = Progress(**followed(epoch).progress_fields(), more={LISTING_KEY: [listing_s, 0, 0]})
-    gaps = GapTracker(DEFAULT, stored._replace(damaged=(tripwire.as_damage(1),)))
+    gaps = GapTracker(DEFAULT, stored)
     gaps.journals.cursors |= dict.fromkeys(two, Cursor(77, 0))
     for now_s in (0, wait_s - 1):
         assert gaps.end_round(RoundEnded(epoch, two, now_s, 0)) == (False, [])
@@ -200,12 +200,6 @@ def test_a_new_leader_with_saved_journals_waits_for_the_last_peer_and_then_compa
     assert result.counts and (FillGap(EVERYTHING) in result.actions) != arrives
 
 
-@pytest.mark.parametrize("restarted", range(4))
-def test_after_a_claim_without_a_tripwire_a_restart_of_a_majority_is_compared(restarted: int) -> None:
-    """Goal (JOURNAL-4): 0.30.0 stores such claims."""
-    epoch = ring_of(EVERYBODY[:3], 3)
-    gaps = GapTracker(DEFAULT, Progress(**followed(epoch).progress_fields()))
-    gaps.journals.cursors |= dict.fromkeys(ids(EVERYBODY[:restarted]), Cursor(77, 0))
-    for compares in (restarted >= 2, False):
-        result = gaps.end_round(RoundEnded(epoch, set(ids(EVERYBODY[:3])), 0, 0))
-        assert result.counts and (FillGap(EVERYTHING) in result.actions) == compares
+def test_the_made_up_record_of_a_stored_claim_is_no_damage() -> None:
+    real = ["bucket/key@/", ["a file"]]
+    assert Progress(damaged=([f"{TRIPWIRES}0000000000000001@/", ["made up"]], real)).real_damage == (real,)

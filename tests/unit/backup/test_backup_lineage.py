@@ -29,7 +29,7 @@ class Writing:
     def __init__(self, it: CatalogPeer) -> None:
         self.it, self.cluster = it, it.replica.epoch.cluster_id
         self.store, self.table = MemoryStore(it.replica.env.wall_us), BackupTable(it.replica)
-        members = AsyncMock(members_without_backups=AsyncMock(return_value=[]))
+        members = AsyncMock()
         self.setup = BackupConfigurator(
             it.replica, AsyncMock(table=self.table), it.objects, it.accounts.sealer, members
         )

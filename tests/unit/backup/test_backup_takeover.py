@@ -187,7 +187,7 @@ class Spare:
 
     def __init__(self, it: CatalogPeer, real: RealCluster) -> None:
         self.it, self.real, self.table = it, real, BackupTable(it.replica)
-        members = AsyncMock(members_without_backups=AsyncMock(return_value=[]))
+        members = AsyncMock()
         self.setup = BackupConfigurator(
             it.replica, AsyncMock(table=self.table), it.objects, it.accounts.sealer, members
         )

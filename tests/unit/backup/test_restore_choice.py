@@ -210,7 +210,7 @@ def test_undelete_of_more_files_than_are_compared_one_by_one(swapped):
 
 
 def test_a_full_restore_passes_over_tripwires():
-    """Goal: LINEAGE-5. The source has one, and another backup has one from after the source's last claim."""
+    """The source has one, and another backup has one from after the source's last claim."""
     story = Story([(), ("docs",), ("docs",)], [("put", "docs", "y")])
     for place, time_us in (("/a", story.times_us[0]), ("/b", story.world.clock.tick())):
         asyncio.run(story.world.disks[place].store.put(Removal(f"{TRIPWIRES}1@/", time_us, NULL).name, b""))

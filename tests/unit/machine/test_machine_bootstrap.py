@@ -178,10 +178,11 @@ def test_a_machine_that_has_seen_a_member_accepts_no_founding() -> None:
     net = Network()
     machine, replies = net.add("a", "s"), list[Any]()
     machine.on_message(messages.Founding(0, 1, None), replies.append)
-    net.others["s", PORT] = [(FAILED, "AccessDenied", "a peer that is not a member may only ask to join")]
-    assert net.search() == {"a": Cluster(None, (("s", PORT),))}
-    machine.on_message(messages.Founding(0, replies[0][2][-1], RING.encode()), replies.append)
-    assert replies[1][:2] == (FAILED, "WasMember")
+    net.others["s", PORT] = [(OK, RING.encode())]
+    assert net.search() == {"a": Cluster(RING, (("s", PORT),))}
+    other = replace(RING, number=RING.number + 1)
+    machine.on_message(messages.Founding(0, replies[0][2][-1], other.encode()), replies.append)
+    assert replies[1][:2] == (OK, RING.encode())
 
 
 def test_all_disks_wait_for_their_turn_in_one_request() -> None:
@@ -199,13 +200,12 @@ def test_all_disks_wait_for_their_turn_in_one_request() -> None:
     ]
 
 
-def test_an_old_seed_is_asked_for_one_disk_and_a_refusal_ends_the_wait() -> None:
+def test_a_refusal_ends_the_wait_unless_the_replaced_member_is_just_gone() -> None:
     net = Network()
-    answers = [("AccessDenied", ""), ("NoSuchNode", "no p2"), ("InvalidRequest", "the name is taken")]
-    net.others["s", PORT] = [(FAILED, *one) for one in answers]
+    taken = (FAILED, "InvalidRequest", "the name is taken")
+    net.others["s", PORT] = [(OK, RING.encode()), (FAILED, "NoSuchNode", "no p2"), taken]
     with pytest.raises(StartupError, match="s:7402 refused this peer: the name is taken"):
         net.admit([Arrival(member(7), "p2"), Arrival(member(8))])
-    assert [one[1:] for one in net.joins] == [["p2", False], ["", False]]
 
 
 def test_a_disk_that_has_moved_to_another_machine_is_not_replaced() -> None:

@@ -20,19 +20,11 @@ from peer.machine.numbering import new_name, trailing_number
 from peer.machine.roster import NOTE_FILE
 from peer.runtime.cluster_file import Known
 from peer.runtime.settings import PeerConfig
-from peer.status.disks import _fault_of
 from tests.support.effort import few
 from tests.support.storage.disk_model import TB, Box, Medium, at, made_by_peer, peers, started, states
 
 THREE = (("nas-1", 7402), ("nas-2", 7402), ("nas-3", 7402))
 AS_FOUNDED = [("nas-1-disk1", 7402), ("nas-1-disk2", 7403), ("nas-1-disk3", 7404)]
-
-
-def assert_older_peers_read_the_fault(disk: disks.DiskPlan) -> None:
-    """They take from the words what this version takes from the fields."""
-    report: Any = {"path": str(disk.path), "problem": disk.problem, "remedy": disk.remedy}
-    in_words = {key: value for key, value in _fault_of(report).items() if value}
-    assert disk.state == "left" or in_words == {key: value for key, value in disk.fault.items() if value}
 
 
 def options(plan: MachinePlan, index: int) -> PeerConfig:
@@ -197,7 +189,6 @@ def test_a_doubtful_empty_directory_replaces_only_after_the_command(doubt: str) 
     waiting = disks.make_plan(box.plan().machine, box.where, seen, {}).disks[1]
     assert waiting.state == "waiting" and doubt in waiting.problem
     assert "`touch /mnt/disk2/use-this-disk`" in waiting.remedy
-    assert_older_peers_read_the_fault(waiting)
     new.set(approved=True)
     assert options(box.plan(), 1).replace == "nas-1-disk2"
 
@@ -226,7 +217,6 @@ def test_status_learns_the_fault_of_a_disk_from_fields(state: dict[str, Any]) ->
     box.mounted[at(2)].set(**state)
     disk = box.plan().disks[1]
     assert any(disk.fault.values())
-    assert_older_peers_read_the_fault(disk)
 
 
 def test_a_failed_disk_waits_for_a_new_mount_or_the_operator() -> None:
@@ -457,7 +447,6 @@ def test_whatever_happens_to_the_disks_the_plan_keeps_its_laws(steps: list[Any],
             medium = box.mounted.get(disk.path)
             if disk.peer is None:
                 assert disk.problem and disk.remedy
-                assert_older_peers_read_the_fault(disk)
                 assert not medium or medium.hangs or disk.state == "left", "DISK-5"
             else:
                 assert medium is not None, "DISK-2"

@@ -13,7 +13,6 @@ from peer.jobs import clocks
 from peer.jobs.clocks import AGREE_S, DOUBT_S, Clocks
 from peer.jobs.setbacks import MAX_SPANS, STEP_S
 from peer.replication import messages
-from peer.replication.messages import FAILED, OK
 from peer.replication.timekeeper import ASKED_AT_REST, EVERY_S, FORGET_S, KEEP_EVERY_S, PATIENCE_S, Timekeeper
 from tests.support.replication.world import Peer, SimPeers, simulate
 from tests.support.waiting import until
@@ -302,22 +301,6 @@ def test_a_new_disk_shares_the_doubt_of_its_machine():
         keeping(b, 400), keeping(c, 400)
         await asyncio.sleep(3 * EVERY_S)
         assert [cautious(peer) for peer in (a, b, c)] == [0, 0, 0]
-
-    simulate(scenario, founded=False)
-
-
-def test_the_clocks_of_older_peers_are_read_from_their_reports():
-    async def scenario(world, a, b, c):
-        await in_zones(world, "a", "b", "c")
-        for old in (b, c):
-            old.replica.serve(
-                messages.Clock, lambda _, reply: reply((FAILED, "NotImplemented", "")), votes=False
-            )
-            tell = lambda _, reply, env=old.env: reply((OK, {"wall_us": env.own_us()}))  # noqa: E731
-            old.replica.serve(messages.Info, tell, votes=False)
-        keeping(a, -400)
-        await until(lambda: a.env.clocks.known)
-        assert (days_off(world, a.env.wall_us()), cautious(a)) == (0, 0)
 
     simulate(scenario, founded=False)
 

@@ -83,7 +83,6 @@ def come_back(directory, monkeypatch):
     [
         CONTINUED,
         [OK, [{}]],
-        [FAILED, "AccessDenied", "an earlier version"],
         Refused("no", code="WrongKey"),
         ProtocolError("too large", code="ReplyNotSent"),
     ],
@@ -141,10 +140,10 @@ def test_an_override_during_the_wait_keeps_the_database(directory, come_back, mo
     )
 
 
-def test_an_earlier_version_is_no_permission_while_a_majority_is_missing(come_back):
-    answers = [FAILED, "AccessDenied", ""], [FAILED, "ServiceUnavailable", ""]
+def test_a_seed_that_cannot_tell_is_no_permission_while_a_majority_is_missing(come_back):
+    answers = ProtocolError("too large", code="ReplyNotSent"), [FAILED, "ServiceUnavailable", ""]
     with pytest.raises(StartupError, match="does not join again"):
-        come_back(*answers, answers[0], FORKED, seeds=(("old", 1), ("new", 1)))
+        come_back(*answers, answers[0], FORKED, seeds=(("one", 1), ("other", 1)))
 
 
 def test_a_database_that_is_older_than_its_disk_has_not_diverged(directory, come_back):

@@ -333,21 +333,21 @@ def test_a_warning_names_the_peer_whose_clock_differs_from_the_others() -> None:
     own. The skew of a peer that does not report its time is unknown."""
     peers = Peers()
     for name, ahead_s in (("two", 7), ("three", 0)):
-        peers.infos[name]["wall_us"] = peers.wall_us() + ahead_s * 1_000_000
+        peers.infos[name]["own_us"] = peers.wall_us() + ahead_s * 1_000_000
     (warning,) = peers.told()["warnings"]
     assert (warning["code"], warning["node"]) == ("clock_skew", "two") and "7 s ahead of the others" in str(
         warning
     )
-    peers.infos["three"]["wall_us"] = peers.wall_us() + 7_000_000
+    peers.infos["three"]["own_us"] = peers.wall_us() + 7_000_000
     (warning,) = peers.told()["warnings"]
     assert warning["node"] == "one" and "7 s behind the others" in warning["message"]
     skews = {name: node["clock_skew_s"] for name, node in peers.nodes().items()}
     assert skews["one"] == pytest.approx(-7, abs=0.5) and skews["two"] == pytest.approx(0, abs=0.5)
-    peers.infos["two"]["wall_us"] = peers.infos["three"]["wall_us"] = peers.wall_us() + 4_000_000
+    peers.infos["two"]["own_us"] = peers.infos["three"]["own_us"] = peers.wall_us() + 4_000_000
     assert peers.told()["warnings"] == []
-    del peers.infos["three"]["wall_us"]
+    del peers.infos["three"]["own_us"]
     assert peers.nodes()["three"]["clock_skew_s"] is None
-    peers.infos["two"]["wall_us"] = peers.wall_us() + 9_000_000
+    peers.infos["two"]["own_us"] = peers.wall_us() + 9_000_000
     peers.silent = {"two"}
     assert peers.nodes()["two"]["clock_skew_s"] is None, "what it said before it fell silent is no news"
 

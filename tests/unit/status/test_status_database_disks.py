@@ -22,7 +22,6 @@ class WithSsd(FakeReports):
     def __init__(self, used_part: float, free_gib: float, **changes: Any) -> None:
         super().__init__(3)
         self.used_bytes = 10 * GIB
-        self.older_peers: set[str] = set()
         disk = {"file_system": "ssd", "path": "/ssd", "movable": True, "full": used_part == 1}
         self.more = {
             "storage": {"room_bytes": 1000 * GIB, "live_bytes": 9 * GIB},
@@ -30,12 +29,6 @@ class WithSsd(FakeReports):
         }
         if used_part == 1:
             self.full, self.more["full"] = {member.name for member in self.epoch.members}, "no room"
-
-    def _report(self, member: str) -> Any:
-        report = super()._report(member)
-        if self.member(member).name in self.older_peers:
-            del report["database_disk"]
-        return report
 
 
 def test_a_roomy_disk_changes_nothing() -> None:
@@ -103,14 +96,6 @@ def test_the_forecast_covers_the_disk() -> None:
     message = cluster.message()
     assert message.title == "Working, but /ssd on m1 will be full in about 20 days"
     assert FREE_SPACE in str(message.lines) and "Add a disk" not in str(message.lines)
-
-
-def test_an_older_peer_hides_nothing_and_gets_no_fault_that_it_would_call_resolved() -> None:
-    cluster = WithSsd(0.9, 1)
-    cluster.older_peers = {"m1-2"}
-    assert cluster.faults() == {"filling"}
-    cluster.more["alerts"] = {"hook": {"told": (0, (), 0), "failures": 0}}
-    assert not cluster.faults() and "/ssd on m1" in cluster.told()["summary"]["title"]
 
 
 def test_a_peer_that_cannot_start_for_lack_of_room_gets_the_same_disk_named() -> None:

@@ -14,6 +14,10 @@ from ring.levels import READS
 from tests.support.status.machines import TROUBLES, Machines
 
 
+def rows_missing(folder: str) -> dict[str, Any]:
+    return {"problem": f"its rows are missing at {folder}", "fault": {"missing_rows": folder}}
+
+
 def made_by_setup(world: Machines) -> Machines:
     for one in world.epoch.members:
         machine = {"supervisor": one.zone, "name": one.zone, "host_name": one.zone, "given": False}
@@ -126,14 +130,14 @@ def test_missing_databases_are_not_blamed_on_the_data_disks() -> None:
     world = Machines(3)
     for number in (2, 3):
         world.fail(f"m1-{number}", "not_mounted")
-        world.disks["m1"][f"/mnt/disk{number}"]["problem"] = f"its rows are missing at /ssd/{number}.abcd1234"
+        world.disks["m1"][f"/mnt/disk{number}"] |= rows_missing(f"/ssd/{number}.abcd1234")
     assert {one["path"] for one in steps(world) if one["do"] == "mount"} == {"/ssd"}
     assert "database" in world.told()["summary"]["told"]
     assert [one["do"] for one in steps(world)] == ["mount", "recover"]
     assert steps(world)[1]["otherwise"] == "the databases are lost for good"
     assert "not mounted" not in json.dumps(world.told()) and "touch" not in json.dumps(world.told())
 
-    world.disk("m1", "/mnt/former", "not_mounted", "gone", "its rows are missing at /ssd/0.abcd1234")
+    world.disk("m1", "/mnt/former", "not_mounted", "gone", **rows_missing("/ssd/0.abcd1234"))
     assert "disk2/use-this-disk" not in json.dumps(world.told())
 
 
@@ -141,7 +145,7 @@ def test_one_command_rebuilds_the_databases_of_an_ssd() -> None:
     world = Machines(3, 3, 3)
     for number in (2, 3):
         world.fail(f"m1-{number}", "not_mounted")
-        world.disks["m1"][f"/mnt/disk{number}"]["problem"] = f"its rows are missing at /ssd/{number}.abcd1234"
+        world.disks["m1"][f"/mnt/disk{number}"] |= rows_missing(f"/ssd/{number}.abcd1234")
     touch = "touch /mnt/disk2/use-this-disk /mnt/disk3/use-this-disk"
     assert [one.get("command", one["do"]) for one in steps(world)] == ["mount", touch]
     assert len(world.told()["summary"]["advice"]) == 1

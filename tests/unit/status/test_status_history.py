@@ -47,7 +47,6 @@ class HistoryPeers:
         self.members = tuple(SimpleNamespace(id=one, name=f"peer-{int(one, 16)}") for one in self.ids)
         self.dead: set[str] = set()
         self.silent: set[str] = set()
-        self.old: set[str] = set()
         self.peers: dict[str, Peer] = {}
         self.views: dict[str, History] = {}
         self.handlers: dict[str, Any] = {}
@@ -84,8 +83,6 @@ class HistoryPeers:
     async def poll_reports(self) -> dict[str, Any]:
         """What the living peers answer. Those of an earlier version have no durations."""
         told = {one: self.peers[one].told() for one in self.ids if one not in self.dead | self.silent}
-        for one in self.old & told.keys():
-            del told[one]["durations"]
         return told
 
     poll_counters = poll_reports
@@ -94,7 +91,6 @@ class HistoryPeers:
         return [one for one in self.ids if one not in self.dead]
 
     def _send(self, member: str, message: Any, deadline_s: float, done: Any) -> None:
-        assert member not in self.old, "a version that does not know the question is not asked"
         if member in self.dead | self.silent:
             return done(Unavailable("no answer in time"))
         return self.handlers[member](decode([HISTORY, *message[1:]]), done)
@@ -148,17 +144,14 @@ def test_past_samples_survive_the_death_and_restart_of_a_peer() -> None:
     assert world.rates(0) == world.rates(1) == expected
 
 
-def test_older_and_silent_peers_are_named() -> None:
-    """Goal: the answer names peers that are silent and peers whose version reports no latencies. The requests of the latter
-    count."""
+def test_silent_peers_are_named() -> None:
     world = HistoryPeers(3)
-    world.old, world.silent = {world.ids[1]}, {world.ids[2]}
+    world.silent = {world.ids[2]}
     world.pass_slot()
     world.pass_slot()
     told = world.told(0)
     assert [one["peers"] for one in told["samples"]] == [2, 2]
     assert told["failed"] == [
-        {"node": "peer-2", "message": "its version does not measure requests"},
         {"node": "peer-3", "message": "it did not answer"},
     ]
 

@@ -115,18 +115,17 @@ SPREAD = Spread(["abcde"], {one: one for one in "abcde"})
 
 
 def reach_with(**unreached: str | None) -> Reach:
-    """By member, whom it cannot reach. "older" is a version that reports no links, and None a report that is missing."""
+    """By member, whom it cannot reach. None is a report that is missing."""
     reports: Any = {
-        one: {} if targets == "older" else {"unreached": dict.fromkeys(targets, 60.0)}
+        one: {"unreached": dict.fromkeys(targets, 60.0)}
         for one, targets in (dict.fromkeys("abcde", "") | unreached).items()
         if targets is not None
     }
     return Reach({one: Place(one, one) for one in "abcde"}, reports, least_s=0)
 
 
-def test_only_an_older_member_is_assumed_not_to_reach_those_that_cannot_reach_it() -> None:
+def test_a_link_may_be_cut_in_one_direction() -> None:
     assert reach_with(a="b").views() == {frozenset(), frozenset("b")}
-    assert reach_with(a="b", b="older").views() == {frozenset(), frozenset("a"), frozenset("b")}
 
 
 def test_a_member_behind_a_cut_link_that_does_not_report_is_assumed_to_reach_nobody() -> None:

@@ -46,7 +46,7 @@ def test_all_is_not_well_while_room_is_asked_for() -> None:
 
 def test_a_mirror_waits_for_its_failed_disk_and_then_for_the_comparison() -> None:
     alone, both = Machines(1, replicas=2), Machines(2)
-    alone.disk("m1", "/mnt/disk2", "failed", problem="it hangs")
+    alone.disk("m1", "/mnt/disk2", "failed", problem="it hangs", fault={"hangs": True})
     assert alone.told()["summary"]["answers"][3]["because"] == "when /mnt/disk2 on m1 is back or replaced"
     both.more["m1-1"] = {"mirrors": False}
     assert both.told()["summary"]["answers"][3]["answer"] == "Not yet"

@@ -69,9 +69,8 @@ def test_a_machine_may_stop_only_if_all_that_remain_can_serve(ring: Any, data: s
     world.dead = data.draw(st.sets(st.sampled_from(peers), max_size=1)) - {me.name}
     if data.draw(st.booleans()):
         world.cuts = {ends for a, b in world.cuts for ends in permutations((a, b.partition("-")[0]))}
-        world.older = data.draw(st.sets(st.sampled_from(zones), max_size=1)) - {me.zone}
     narrow = data.draw(st.sets(st.sampled_from(list(permutations(zones, 2))), max_size=2))
-    world.narrow = {ends for ends in narrow if ends[0] not in world.older and not world.dead}
+    world.narrow = set() if world.dead else narrow
     told = world.told()
     msgspec.convert(told, Cluster)
 

@@ -95,8 +95,7 @@ def test_missing_copies_decrease_while_a_dead_member_is_removed() -> None:
     """Goal: while a dead member is being removed, the number of objects that lack a copy falls as owners merge, and there is
     an estimate of the time left."""
     joint = joint_of(FIVE, removed(FIVE, member(2).id))
-    workers = [worker("transition", left_s=40.2), worker("scrub", left_s=80_000.0)]
-    told = judged(joint, infos(joint, 2, merging=16, workers=workers), dead=(2,))
+    told = judged(joint, infos(joint, 2, merging=16, moving_s=40.2), dead=(2,))
     assert told["message"] == "About 6 % of the objects lack one of their copies; about 40 s left."
     assert (told["whole"], told["left_s"]) == (False, 40.2)
     unbegun = judged(joint, infos(joint, 2), dead=(2,))
@@ -116,7 +115,7 @@ def test_objects_still_to_be_copied_to_new_owners_are_reported() -> None:
     """Goal: while objects are being copied to new owners, during a change of the ring or after it, the sentence says so."""
     joint = joint_of(FIVE, drained(FIVE, member(2).id))
     assert not judged(joint, infos(joint))["whole"]
-    told = judged(FIVE, infos(FIVE, fetching=32, workers=[worker("anti-entropy", left_s=150.0)]))
+    told = judged(FIVE, infos(FIVE, fetching=32, moving_s=150.0))
     assert told["message"] == (
         "About 12 % of the objects are still to be copied to their new owners; about 2 min left."
     )

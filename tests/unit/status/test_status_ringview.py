@@ -70,7 +70,7 @@ def test_during_a_ring_change_both_tables_and_the_pending_partitions_are_shown()
 
 
 def test_all_gained_partitions_are_pending_for_an_owner_that_does_not_report() -> None:
-    """Goal: if a new owner is dead, silent, of an older version or not in the new epoch yet, all partitions that it gains
+    """Goal: if a new owner is dead, silent or not in the new epoch yet, all partitions that it gains
     are pending."""
     third = PEERS[2]
     assert gained(third.id)
@@ -81,10 +81,6 @@ def test_all_gained_partitions_are_pending_for_an_owner_that_does_not_report() -
         view.to_map(snapshot(JOINT, known | {third.id: infos(FINAL)[third.id]})),
     ):
         assert pending_in(told) == gained(third.id)
-    older = {"replication": {"epoch_tag": tag_of(JOINT)}, "healing": {"merging": 3}}
-    assert pending_in(view.to_map(snapshot(JOINT, known | {third.id: older}))) == gained(third.id)
-    older = older | {"healing": {"merging": 0}}
-    assert pending_in(view.to_map(snapshot(JOINT, known | {third.id: older}))) == set()
 
 
 def test_a_partition_stays_pending_after_the_change_while_chunks_are_copied() -> None:

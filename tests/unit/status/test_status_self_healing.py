@@ -34,7 +34,6 @@ def worker(name: str, done: int = 0, state: str = "idle") -> dict[str, Any]:
 
 @st.composite
 def reports(draw: st.DrawFn) -> dict[str, Any]:
-    """The report of a peer of today or of 0.33.1."""
     states = st.sampled_from(["idle", "idle", "busy", "paused"])
     healing = {
         "hints": draw(st.dictionaries(st.sampled_from(IDS), COUNTS, max_size=3)),
@@ -44,8 +43,7 @@ def reports(draw: st.DrawFn) -> dict[str, Any]:
             worker(name, draw(COUNTS), draw(states)) for name in ("hints", "anti-entropy", "transition")
         ],
     }
-    if draw(st.booleans()):
-        healing |= {field: draw(TALLIES) for field in TALLY_FIELDS}
+    healing |= {field: draw(TALLIES) for field in TALLY_FIELDS}
     return {"healing": healing, "pending": draw(st.binary(max_size=4))}
 
 
@@ -77,16 +75,6 @@ def test_the_mechanisms_match_the_schema_and_fit_their_columns(cluster: tuple[An
         assert (mechanism["total"] == "") == (mechanism["done"] is None)
         assert not mechanism["done"] or mechanism["total"].startswith(f"{mechanism['done']:,}")
         assert mechanism["active"] or not mechanism["waiting"]
-
-
-@given(clusters())
-def test_older_peers_never_cause_a_false_zero(cluster: tuple[Any, Any]) -> None:
-    healings = [report["healing"] for report in cluster[1].values() if report]
-    for mechanism, field in zip(mechanisms(*cluster, NOW_US)[1:], TALLY_FIELDS, strict=True):
-        counted = sum(healing[field]["count"] for healing in healings if field in healing)
-        has_older_peer = any(field not in healing for healing in healings)
-        assert mechanism["done"] == (None if has_older_peer and not counted else counted)
-        assert ("+" in mechanism["total"]) == (has_older_peer and counted > 0)
 
 
 @given(clusters())
@@ -124,7 +112,7 @@ def test_one_missed_write_is_shown_as_one() -> None:
 
 def test_delivered_hints_stay_when_their_target_restarts_and_leave_out_redirected_ones() -> None:
     nodes: Any = [{"id": member, "name": member, "state": "alive"} for member in IDS[:2]]
-    keeper = {"workers": [worker("hints") | {"detail": {"delivered": 9, "redirected": 2}}]}
+    keeper = healing(workers=[worker("hints") | {"detail": {"delivered": 9, "redirected": 2}}])
     last_reports: Any = {IDS[0]: {"healing": keeper}, IDS[1]: {"healing": healing(hints=1)}}
     assert mechanisms(nodes, last_reports, NOW_US)[0]["total"] == "7 hints delivered"
 

@@ -117,7 +117,6 @@ def test_a_shared_file_system_counts_once() -> None:
 @pytest.mark.parametrize(
     ("change", "why"),
     [
-        (lambda one: one.pop("space"), WhyUnknown.OLDER_VERSION),
         (lambda one: one.update(space=None), WhyUnknown.COUNTING),
         (lambda one: one["space"].update(content=None), WhyUnknown.COUNTING),
         (lambda one: one["believes"].update(other="suspect"), WhyUnknown.UNSETTLED),

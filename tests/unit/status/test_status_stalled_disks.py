@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from peer.base.uncoded import DISK_HANGS
 from ring.changes import drained, joint_of
 from tests.support.status.machines import Machines
 
@@ -22,7 +21,6 @@ def reason(world: Machines, code: str):
     [
         (READ_ONLY | {"resigning": True}, "disk_read_only", "is read-only", ["wait"]),
         (READ_ONLY | {"resigning": False}, "disk_read_only", "is read-only", ["revive", "clone"]),
-        (READ_ONLY, "disk_read_only", "is read-only", ["revive", "clone"]),  # an older version
         (HANGS | {"resigning": False}, "disk_slow", "does not answer", ["revive"]),
     ],
 )
@@ -38,7 +36,6 @@ def test_a_disk_in_use_is_unmounted_only_after_a_stop(report, code, words, actio
     ("report", "code"),
     [
         (READ_ONLY | {"rows_read_only": True}, "disk_read_only"),
-        ({"condition": {"read_only": "rows/: Read-only file system"}}, "disk_read_only"),  # an older version
         ({"condition": {"slow": HANGS["condition"]["slow"] | {"disk": "rows/"}}}, "disk_slow"),
     ],
 )
@@ -74,7 +71,7 @@ def test_the_last_flags_of_a_released_disk_give_no_advice() -> None:
 def test_a_released_disk_that_still_hangs_is_to_be_unplugged() -> None:
     world = Machines(4)
     world.fail("m1-3")
-    world.disks["m1"]["/mnt/disk3"] |= {"problem": DISK_HANGS.pattern, "remedy": "Read the kernel's log."}
+    world.disks["m1"]["/mnt/disk3"] |= {"problem": "it hangs", "fault": {"hangs": True, "broken": True}}
     assert "unplug" in reason(world, "disk_failed")["remedy"]
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -12,7 +12,6 @@ from unittest.mock import AsyncMock, patch
 from peer.backup import takeover
 from peer.backup.copier import Copier
 from peer.backup.journal import Cursor, Journal, PullResult
-from peer.backup.leader import tripwire
 from peer.backup.leader.backlog import Backlog, Job
 from peer.backup.leader.claim_task import ClaimTask
 from peer.backup.leader.continuity import Continuity
@@ -33,7 +32,6 @@ from tools.lab.sim.backup.world import ENGINE, BackupOptions, BackupWorld, run_b
 from tools.lab.sim.cluster.peers import SimPeer
 from tools.lab.sim.control import Control, Replaced, answering, by_name, wrapped
 from tools.lab.sim.judges import linear
-from tools.lab.sim.machine.disk import SimDisk
 from tools.lab.sim.objects.ending import BUCKET
 from tools.lab.sim.objects.version_clients import VERSIONED
 
@@ -79,10 +77,6 @@ def _without_saved_entries(pull: Callable[..., PullResult], journal: Journal, cu
 
 async def snapshot_started_twice(world: BackupWorld) -> None:
     """The stopped cluster's disks are copied. It starts, copies a new object, and is rolled back before its first claim."""
-    await _roll_back(world, await copy_after_snapshot(world))
-
-
-async def copy_after_snapshot(world: BackupWorld) -> dict[SimPeer, SimDisk]:
     peers, value = world.cluster.peers, world.new_value(0)
     await asyncio.gather(*map(world.stop_cleanly, peers))
     snapshots = {peer: peer.disk.copy() for peer in peers}
@@ -93,20 +87,6 @@ async def copy_after_snapshot(world: BackupWorld) -> dict[SimPeer, SimDisk]:
         put = partial(world.stores[peers[0].name].objects.put, size=None, content_type=value)
         await peers[0].request(lambda: put(BUCKET, b"undone", world.body(value)))
         await asyncio.sleep(3.0)
-    return snapshots
-
-
-async def snapshot_started_by_old_version(world: BackupWorld) -> None:
-    """The same, but as before 0.30.0, the leader in between copies without a serial, and knows no tripwire."""
-    with (
-        patch.object(TargetMonitor, "require_serial", answering(None)),
-        patch.object(tripwire, "real_damage", lambda stored: stored.damaged),
-    ):
-        snapshots = await copy_after_snapshot(world)
-    await _roll_back(world, snapshots)
-
-
-async def _roll_back(world: BackupWorld, snapshots: Mapping[SimPeer, SimDisk]) -> None:
     for peer, snapshot in snapshots.items():
         peer.crash()
         peer.disk = snapshot
@@ -322,10 +302,6 @@ BACKUP_CONTROLS = by_name(
     _control(
         "copied_before_serial", "a rollback to a snapshot with saved journals goes unnoticed", snapshot_started_twice,
         Replaced(TargetMonitor, "require_serial", answering(None)),
-    ),
-    _control(
-        "tripwire_ignored", "a rollback after a downgrade goes unnoticed", snapshot_started_by_old_version,
-        Replaced(TargetMonitor, "_check_tripwire", answering(None)),
     ),
     _control(
         "claim_unfinished", "a time is claimed while its keys are being copied", slow_target,
