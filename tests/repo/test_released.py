@@ -50,9 +50,7 @@ def test_incompatible_changes_are_noticed() -> None:
     assert released.broken_by(function(lambda bucket, name: None))
 
 
-def test_what_the_laboratory_gains_is_not_recorded() -> None:
-    present = Surface()
-    for name in ("atoll sim new", "atoll simple"):
-        surface.add_command(present, name, click.Command("new", params=[click.Option(["--seeds"])]))
-    public = present.without(surface.LABORATORY)
-    assert public.has and all("simple" in sentence for sentence in (*public.has, *public.most))
+def test_only_what_is_documented_is_recorded() -> None:
+    public = {"command atoll simple", "python atoll.AsyncClient.stat(key=)", "error code NoSuchBucket"}
+    private = {"command atoll sim new", "python atoll.Client.core", "environment ATOLL_OF_NO_PAGE"}
+    assert Surface(public | private).documented().has == public

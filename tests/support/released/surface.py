@@ -1,6 +1,6 @@
-"""The interface that programs may rely on, read from Atoll's code and a running peer, and the record of released interfaces.
+"""The interface that programs may rely on, read from Atoll's code and a running peer, and the record of its released part.
 
-    python -m tests.support.released.surface          adds what this version has to tests/data/released.json
+    python -m tests.support.released.surface          adds what this version documents to tests/data/released.json
 
 The interface is a set of plain sentences. Most name something that exists, such as an option, a route or a field, and must
 stay true. Others list the most that a caller may have to provide or expect, such as the required arguments of a function,
@@ -10,7 +10,7 @@ and may only shrink. A version is compatible if it keeps the first ones and does
 from __future__ import annotations
 
 import dataclasses
-import importlib.util
+import importlib
 import inspect
 import json
 import re
@@ -32,7 +32,7 @@ from tools.clikit import exits
 from tools.clikit.config_file import option_keys
 
 RECORD = ROOT / "tests" / "data" / "released.json"
-MODULES = ("peer.client", "peer.errors", "atoll.testing")
+MODULES = ("atoll", "atoll.testing")
 OURS = ("peer", "atoll")
 METHODS = ("get", "put", "post", "delete", "head", "patch")
 PROTOCOLS = ("__enter__", "__aenter__", "__iter__", "__aiter__", "__len__", "__call__")
@@ -41,12 +41,7 @@ WHOSE = {"peer", "name", "zone", "cluster", "version", "code"}
 HAPPENED = ("atoll_cluster_conditions", "atoll_http_requests")
 """Metrics whose samples appear only when the events that they count have happened."""
 LABORATORY = re.compile(r"(command atoll |settings file \[)(bench|sim|chaos)\b")
-"""What these commands gain is not public, so it is not recorded."""
-WITHDRAWN = {
-    f"route HEAD /v1/buckets/{{bucket}}/objects/{{key}}{what}": "RFC 9110, 14.2: ranges are for GET, others ignore them"
-    for what in (" answers 206", " answers 416", ": header Range", ": header If-Range")
-}
-"""Released sentences that were withdrawn on purpose, by their beginnings, with the reason. Only for faults."""
+"""These commands are not public."""
 
 
 class Surface:
@@ -72,9 +67,23 @@ class Surface:
         """This record with the additions of a compatible version."""
         return Surface(self.has | other.has, self.most | other.most)
 
-    def without(self, subjects: re.Pattern[str]) -> Surface:
-        has = {sentence for sentence in self.has if not subjects.match(sentence)}
-        return Surface(has, {about: most for about, most in self.most.items() if not subjects.match(about)})
+    def documented(self) -> Surface:
+        """The part that the README, the manual, the references, `--help` and the list of metrics show."""
+        pages = [ROOT / "README.md", *ROOT.glob("docs/*.md"), *ROOT.glob("docs/reference/*.md")]
+        helps = [command.get_help(click.Context(command)) for _, command in _commands(cli, "atoll")]
+        words = set(re.findall(r"\w+", " ".join([*helps, *(page.read_text() for page in pages)])))
+        in_python = _in_python_reference()
+
+        def is_shown(sentence: str) -> bool:
+            if name := re.match(r"python atoll\.(?:testing\.)?([\w.]+)", sentence):
+                owner, _, member = name[1].partition(".")
+                return (owner if member in PROTOCOLS else name[1]) in in_python
+            if sentence.startswith(("environment ", "error code ")):
+                return sentence.split()[-1] in words
+            return not LABORATORY.match(sentence)
+
+        most = {about: most for about, most in self.most.items() if is_shown(about)}
+        return Surface(set(filter(is_shown, self.has)), most)
 
     def save(self, path: Path) -> None:
         told = {
@@ -86,8 +95,7 @@ class Surface:
     @staticmethod
     def load(path: Path) -> Surface:
         told = json.loads(path.read_text())
-        kept = {one for one in told["has"] if not one.startswith(tuple(WITHDRAWN))}
-        return Surface(kept, {about: set(what) for about, what in told["most"].items()})
+        return Surface(set(told["has"]), {about: set(what) for about, what in told["most"].items()})
 
 
 def read(page: str) -> Surface:
@@ -97,10 +105,6 @@ def read(page: str) -> Surface:
         add_command(found, name, command)
     for module in MODULES:
         _module(found, module)
-    # the package `atoll` has the same names; the first released version lacked it
-    if importlib.util.find_spec("atoll") is not None:
-        names = importlib.import_module("atoll")
-        found.has.update(f"python atoll.{name}" for name in names.__all__ if hasattr(names, name))
     _http(found, routes.document())
     _metrics(found, page)
     found.has.update(
@@ -109,7 +113,7 @@ def read(page: str) -> Surface:
     for path in sorted([*(ROOT / "peer").rglob("*.py"), *(ROOT / "tools").glob("cli*/**/*.py")]):
         text = path.read_text()
         found.has.update(f"environment {name}" for name in re.findall(r"\bATOLL_[A-Z_]*[A-Z]\b", text))
-        found.has.update(f"error code {code}" for code in re.findall(r'\bcode="([A-Z]\w*)"', text))
+        found.has.update(f"error code {code}" for code in re.findall(r'\bcode ?= ?"([A-Z]\w*)"', text))
     return found
 
 
@@ -159,17 +163,21 @@ def _option(found: Surface, name: str, option: click.Option) -> None:
 # --- Python
 
 
+def _in_python_reference() -> set[str]:
+    """The headings of the reference, and each word that a section quotes, also as a member of its class."""
+    found = set()
+    text = (ROOT / "docs/reference/python.md").read_text()
+    for heading, body in re.findall(r"^#+ (.*)\n((?:(?!#).*\n)*)", text, re.MULTILINE):
+        quoted = re.findall(r"`(\w+)`", body)
+        found |= {heading, *quoted, *(f"{heading.partition('.')[0]}.{word}" for word in quoted)}
+    return found | {f"Async{name}" for name in found if name.startswith("Client.")}
+
+
 def _module(found: Surface, module: str) -> None:
     """Add the public names of a module."""
     there = importlib.import_module(module)
-    for name in getattr(there, "__all__", None) or sorted(vars(there)):
+    for name in there.__all__:
         value = getattr(there, name)
-        if (
-            name[0] == "_"
-            or inspect.ismodule(value)
-            or not str(getattr(value, "__module__", "")).startswith(OURS)
-        ):
-            continue
         full = f"{module}.{name}"
         found.has.add(f"python {full}")
         if inspect.isclass(value):
@@ -340,7 +348,7 @@ def main() -> None:
     problems = released.broken_by(present)
     if problems:
         sys.exit("\n".join(["nothing recorded: this version breaks what was released", *problems]))
-    present = present.without(LABORATORY)
+    present = present.documented()
     released.with_new(present).save(RECORD)
     print(f"{RECORD.relative_to(ROOT)}: {len(present.has - released.has)} sentences added")
 
