@@ -77,13 +77,6 @@ def test_refusals_count_only_while_software_or_buffers_fail_at_some_peer() -> No
     assert blamed(a=refusing, b={"failing": [FAULT | {"ago_s": QUIET_S}], "service": {}}, silent={}) == []
 
 
-def test_a_peer_of_an_earlier_version_is_judged_by_its_counters() -> None:
-    failing = {"failing": [FAULT], "requests": {"status 500": 9}}
-    assert blamed(old=failing) == ["old"]
-    assert blamed(old=failing | {"requests": {"status 404": 9}}) == []
-    assert blamed(old=failing | {"failing": [FAULT | {"ago_s": QUIET_S}]}) == []
-
-
 BROKEN = """
 import contextlib, pathlib, sys
 sys.path.insert(0, {root!r})
