@@ -232,6 +232,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
             "peer.client",
             "peer.errors",
             "peer.base.addresses",
+            "peer.base.remedies",
             "peer.runtime.settings",
             "peer.storage.datadir",
         ),

@@ -13,9 +13,10 @@ from pathlib import Path
 from peer.accounts.machine import MACHINE, machine_secret
 from peer.accounts.sealing import Sealer
 from peer.base.addresses import address_text
+from peer.base.remedies import FROM_OLDER_VERSION
 from peer.client.protocol.attempts import PATIENCE_S
 from peer.client.sync import Client
-from peer.errors import Invalid
+from peer.errors import Conflict, Invalid
 from peer.runtime import settings
 from peer.storage.datadir import KEY_FILE, read_cluster_keys
 
@@ -47,7 +48,7 @@ def local_client(peer: settings.PeerConfig, patience_s: float = PATIENCE_S, root
 
 def may_stop(peer: settings.PeerConfig) -> bool:
     """Whether the others can spare this machine, or storage is offline anyway. It sends no key, so an expired
-    certificate does not matter."""
+    certificate does not matter. Raises Conflict if waiting is in vain, because other peers are too old."""
     unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     unverified.check_hostname, unverified.verify_mode = False, ssl.CERT_NONE
     connect = partial(HTTPSConnection, context=unverified) if peer.serves_tls else HTTPConnection
@@ -55,7 +56,10 @@ def may_stop(peer: settings.PeerConfig) -> bool:
         with closing(connect(local_url(peer).partition("://")[2], timeout=ASK_S)) as connection:
             connection.request("GET", "/health/cluster?maintenance=self")
             answer = json.load(connection.getresponse())
-        return bool(answer.get("safe") or answer.get("verdict") == "unavailable")
+        if answer.get("safe") or answer.get("verdict") == "unavailable":
+            return True
+        if answer.get("outdated"):
+            raise Conflict(f"Atoll is too old on another machine: {FROM_OLDER_VERSION}", code="OldVersion")
     return False
 
 

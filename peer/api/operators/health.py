@@ -42,6 +42,8 @@ class Majority(Struct):
 class NotSafe(Struct):
     verdict: Literal["healthy", "degraded", "unavailable"]
     safe: Annotated[bool, about(const=False)] = False
+    outdated: bool | UnsetType = UNSET
+    """True if some peers do not count, because their version is too old."""
 
 
 _STOPPING: Final = "this server is stopping"
@@ -131,8 +133,9 @@ async def cluster_health(
     await (polls.refresh() if maintenance is None else polls.check_and_refresh(before_stop=True))
     verdict = call.context.cluster.verdict()["verdict"]
     if maintenance is not None:
-        safe = call.context.cluster.safe_without(maintenance)
-        return Reply(Majority(verdict, safe=True)) if safe else Reply(NotSafe(verdict), 412)
+        if call.context.cluster.safe_without(maintenance):
+            return Reply(Majority(verdict, safe=True))
+        return Reply(NotSafe(verdict, outdated=bool(call.context.cluster.snapshot().outdated) or UNSET), 412)
     return Reply(Majority(verdict), 503 if verdict == "unavailable" else 200)
 
 

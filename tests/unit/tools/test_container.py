@@ -97,7 +97,10 @@ def test_the_hook_fails_if_the_pod_is_still_needed_at_its_deadline(monkeypatch: 
     monkeypatch.setenv("ATOLL_ZONE", "atoll-1")
     monkeypatch.setattr("sys.argv", ["may_stop", "0"])
     monkeypatch.setattr(may_stop, "LINGER_S", 0)
-    monkeypatch.setattr(may_stop, "is_needed", Mock(side_effect=[False, True]))
+    monkeypatch.setattr(may_stop, "is_needed", Mock(side_effect=[False, True, True]))
+    monkeypatch.setattr(may_stop, "ask", Mock(side_effect=[None, {"safe": False, "outdated": True}]))
     may_stop.main()
-    with pytest.raises(SystemExit, match="has not confirmed"):
+    with pytest.raises(SystemExit, match=r"has not confirmed that it can spare this pod$"):
+        may_stop.main()
+    with pytest.raises(SystemExit, match=r"too old.*From an older version"):
         may_stop.main()

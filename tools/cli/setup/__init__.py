@@ -45,6 +45,7 @@ Report and apply:
 messages       the error messages and advice for the rules' decisions
 summary        the summary of the plan, and the closing hints
 checks         preflight checks, and a prediction of the resulting ring
+versions       refuses an upgrade beside peers that are too old, or during a change of the ring
 firewall       finds the ports that ufw or firewalld blocks
 firewall_rules parses their rules, and decides which ports are open
 steps          the steps that change the machine and the cluster

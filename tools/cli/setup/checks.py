@@ -49,6 +49,7 @@ from tools.cli.setup.kit import CLUSTER, MASTER, KitTarget
 from tools.cli.setup.options import SMTP_PASSWORD
 from tools.cli.setup.plan import SetupPlan
 from tools.cli.setup.state import Task
+from tools.cli.setup.versions import Versions
 from tools.clikit.common_options import read_secret
 
 MIN_CLOCK_S = 1_767_225_600
@@ -84,6 +85,9 @@ class Preflight:
             raise Conflict(
                 "the cluster's format is newer than this version of Atoll; install the others' version"
             )
+        keys = plan.host.secrets.get(CLUSTER, "").split() if plan.host.member_dir else plan.kit.keys(CLUSTER)
+        self.versions = Versions(plan.host, self.ring, keys)
+        self.versions.check()
         self.move_plan: database_moves.MovePlan | None = None  # with --rows
         disk_plan = self._check_disks()
         self.directories = [disk.path for disk in disk_plan.disks if disk.peer]

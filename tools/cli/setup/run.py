@@ -108,6 +108,8 @@ class SetupRun(ExitStack):
     def _waits_for_others(self) -> bool:
         """Whether the cluster can survive without one machine, so that it is worth waiting for a safe moment to
         restart."""
+        if self._preflight.versions.is_left_behind:
+            return False
         return self._ring is not None and survives(checks.balanced_ring(self._ring)).zones > 0
 
     def run_live_checks(self) -> None:
@@ -157,7 +159,7 @@ class SetupRun(ExitStack):
         exit_codes.append(verify.report_health(host))
 
         advice = plan_kit.kit_advice(plan, observe_kits(state), is_verified=storage_code == DONE)
-        lines = [*summary.closing_lines(plan, host, self._ring, sign_in_link), *messages.advice_lines(advice)]
+        lines = [*summary.closing_lines(plan, host, sign_in_link), *messages.advice_lines(advice)]
         print(clean_lines("\n".join(lines)), flush=True)
         state.work = PendingWork()  # nothing is left for the next run to finish
         state.save()

@@ -8,7 +8,6 @@ from peer import __version__
 from peer.base.addresses import host_of, is_loopback
 from peer.runtime.tls_options import links_url
 from ring.epoch import Epoch
-from ring.levels import READS
 from ring.space import survives
 from tools.cli.setup import checks, messages, recovery, steps, system
 from tools.cli.setup.host import Host
@@ -101,14 +100,12 @@ def file_previews(plan: SetupPlan) -> Iterator[str]:
             yield "(hidden)" if path.parent == system.ETC else text.rstrip()  # a secret, or a systemd unit
 
 
-def closing_lines(plan: SetupPlan, host: Host, ring: Epoch | None, sign_in_link: str) -> Iterator[str]:
+def closing_lines(plan: SetupPlan, host: Host, sign_in_link: str) -> Iterator[str]:
     """Yield the warnings, what the user should do next, and the address of the web UI.
 
-    `ring` is from before the run. `host.peer` is the configuration with which the service now runs.
+    `host.peer` is the configuration with which the service now runs.
     """
     yield from (f"warning: {warning}" for warning in plan.warnings)
-    if ring and ring.format_level < READS:  # READS is the newest storage format that this version supports
-        yield "When all machines run this version: sudo atoll ring upgrade"
     if plan.work.task is Task.JOIN and host.peer.tls_cert:
         yield f"Add {host.lan_address(host.peer)} to the DNS records of your certificate, and renew it here, too."
     if "tls-cert" in plan.secret_files:
