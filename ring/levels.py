@@ -50,8 +50,6 @@ CLUSTER_KEY_LEVEL: Final = 8
 """Another cluster key (`Epoch.key_record`)."""
 SHARES_LEVEL: Final = 9
 """Shares with people, and links that receive files. Backups mark them with this level."""
-SERIALS_LEVEL: Final = 11
-CLOSED_LEVEL: Final = 14
 XXH3_LEVEL: Final = 15
 """Fragments whose sums are XXH3."""
 SHARE_IDS_LEVEL: Final = 17

@@ -34,8 +34,6 @@ STORE_LOCKED: Final = re.compile("Object is WORM|ObjectLocked")
 
 # --- released peers. This version writes the same words, for released clients (tests/repo/test_uncoded.py).
 
-UNKNOWN_ARGUMENT: Final = re.compile(r"unknown (?:query parameter|field) '([^']*)'")
-"""Later versions also send the field `unknown`."""
 MISSING_BUCKET: Final = re.compile(r"bucket '([^']+)' does not exist")
 """Which bucket an error NoSuchBucket is about. A copy names two."""
 POLICY_LINE: Final = re.compile(r"\bline (\d+)")
@@ -53,7 +51,5 @@ DISK_READS: Final = re.compile("it (is|became) read-only")
 """Begins its problem with a disk that can still be copied."""
 ROWS_READ_ONLY: Final = re.compile("rows/")
 """Begins the cause of a read-only peer if that is the disk of its database."""
-REWIND_MAKE_ROOM: Final = re.compile("delete something, old versions and unfinished uploads too, or ")
-"""Advice of peers before 0.21 for a rewind. It is cut out, because old versions may be the only copies."""
 CODER_WAITS: Final = re.compile("waits ")
 """Begins the `last_error` of a coder that is held back, and does not fail."""

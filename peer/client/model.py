@@ -145,7 +145,7 @@ class ObjectInfo:
     """Whether the object is encrypted with SSE-C, so that `get` raises KeyNeeded. Listings have this field, too."""
     public: bool = field(default=False, compare=False)
     """Whether the object's own ACL lets others read it. Only set in listings, and only for those who may read the ACL."""
-    storage_class: str | None = field(default=None, compare=False)  # peers before 0.20.0 leave it out
+    storage_class: str | None = field(default=None, compare=False)
     """The label that an S3 client gave the object. None for STANDARD, and in listings."""
 
     @classmethod
@@ -451,7 +451,7 @@ class ShareInfo(Record):
     """Whether visitors have to enter a password."""
     downloads: int | None
     """The maximum number of downloads; None for no limit."""
-    used: int | None  # peers before 0.7 leave it out
+    used: int | None
     """Downloads so far. Without a limit, the number may be a few seconds old."""
     to: Mapping[str, str] | None = field(default=None, hash=False)
     """The recipient of a share with people: {"user": NAME} or {"group": "TENANT/NAME"}."""
@@ -465,7 +465,7 @@ class ShareInfo(Record):
     """With `receive`: the bytes that have arrived."""
     files_gone: bool = False
     """Whether the link has ended because its files were deleted, or moved where it could not follow."""
-    expired: bool = False  # peers before 0.18 leave it out
+    expired: bool = False
     """Whether the link has expired, by the cluster's clock."""
 
     _IF_SET = ("to", "edit", "user", "files_gone", "expired")
@@ -529,7 +529,7 @@ class UsageInfo:
     """The tenant that owns the bucket."""
     complete: bool = True
     """False while some peers are still counting after their start: the numbers are too low then."""
-    old_bytes: int | None = None  # this and the next two need format level 7
+    old_bytes: int | None = None
     """How many of a bucket's `bytes` are in old versions."""
     old_objects: int | None = None
     """How many of a bucket's `objects` are old versions."""

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Browser, Locator, Page, Route
+from playwright.sync_api import Browser, Locator, Page
 
 from peer.bucketsettings.table import SETTINGS
 from tests.support.api.webhook_world import Hook
@@ -439,21 +439,14 @@ def test_a_bucket_is_made_encrypted_and_deleted_and_shows_its_acls(
 
 
 @pytest.mark.slow
-def test_quotas_of_people_and_what_an_earlier_peer_cannot_tell(
+def test_the_commands_for_the_quotas_of_people_work(
     cluster: ClusterWorld, browser: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Goal: the commands for quotas work. With a peer that refuses the new options, the page does without, and says so."""
     name, atoll = f"olga-{secrets.token_hex(4)}", Atoll(tmp_path, monkeypatch)
     atoll.use_real(cluster)
     for wanted in ({"name": name, "password": PASSWORD, "role": "operator"}, {"name": f"{name} x"}):
         assert cluster.call("POST", "/v1/users", json.dumps(wanted).encode()).status == 201
     run(atoll, f"atoll mb {name}")
-
-    def earlier(route: Route) -> None:
-        route.continue_(
-            url=route.request.url.replace("all=", "other="),
-            post_data=route.request.post_data and '{"other": 1}',
-        )
 
     with page_of(browser, f"{cluster.api_url()}/admin") as page:
         enter(page, name)
@@ -469,14 +462,6 @@ def test_quotas_of_people_and_what_an_earlier_peer_cannot_tell(
             assert cluster.json_of(path)["limits"] == {"bytes": 0, "objects": 1000}
             run(atoll, command.replace("1000", "7"))
             assert cluster.json_of(path)["limits"] == {"bytes": 0, "objects": 7}
-        page.route("**/v1/buckets?*", earlier)
-        page.route("**/v1/users/*/link", earlier)
-        page.get_by_role("button", name=f"What to do with {name} x").click()
-        page.get_by_text("Invite by link").click()
-        until(page, "earlier version, which cannot invite")
-        visit(page, "~control/buckets", "cannot tell now which are public")
-        page.get_by_label("Find by name").fill(name)
-        page.get_by_role("link", name=name).wait_for()
 
 
 def test_forms_name_a_repeated_key_and_a_rule_for_everything(signed_in: tuple[Page, Owner]) -> None:

@@ -194,24 +194,6 @@ def test_a_large_table_shows_its_beginning_and_grows_while_it_is_scrolled(desk: 
 
 
 @pytest.mark.slow
-def test_at_a_peer_without_details_and_previews_the_page_says_so_and_shows_text(desk: Desk) -> None:
-    page = desk.page
-    desk.put("old.md", gzip.compress(b"# Plan"), ContentEncoding="gzip")
-    page.route(
-        "**/v1/buckets/*/details/**",
-        lambda route: route.fulfill(status=404, json={"error": {"code": "NoSuchPath"}}),
-    )
-    page.route(
-        "**/*preview=large", lambda route: route.fulfill(status=400, json={"error": {"unknown": "preview"}})
-    )
-    try:
-        assert "# Plan" in desk.open("old.md", "cannot format Markdown")
-        until(page, "cannot tell tags", "aside")
-    finally:
-        page.unroute_all()
-
-
-@pytest.mark.slow
 def test_details_that_cannot_be_read_say_so_and_are_asked_for_again(desk: Desk) -> None:
     page = desk.page
     desk.put("a.bin", b"a")

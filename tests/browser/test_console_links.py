@@ -155,27 +155,6 @@ def test_what_is_shared_or_public_is_marked_wherever_it_is_shown(
 
 
 @pytest.mark.slow
-def test_at_an_older_peer_the_page_says_that_a_link_ends_and_revokes_it(
-    cluster: ClusterWorld, browser: Browser
-) -> None:
-    with page_of(browser, cluster.api_url()) as page:
-        owner = Owner(cluster, page, "links-dee")
-        owner.store("Trip/a.txt")
-        share(owner, "Trip/")
-        page.route("**/v1/shares/moves", lambda route: route.fulfill(status=405, json={}))
-        page.route(
-            "**/v1/shares?*", lambda route: route.fulfill(status=400, json={"error": {"unknown": "bucket"}})
-        )
-        show(page, "Shared")
-        row(page, "Trip").click()
-        page.keyboard.press("Delete")
-        until(page, "Your link to “Trip” ends")
-        press(page, "Delete")
-        until(page, "” deleted", ".toasts")
-        assert not links(owner)
-
-
-@pytest.mark.slow
 def test_an_emptied_shared_folder_stays_in_sight_and_every_way_into_it_says_who_will_see(
     cluster: ClusterWorld, browser: Browser, tmp_path: Path
 ) -> None:

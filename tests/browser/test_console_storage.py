@@ -288,36 +288,6 @@ def test_phones_reach_storage_from_every_warning_and_look_into_folders(
 
 
 @pytest.mark.slow
-def test_an_older_peer_deletes_a_folder_and_refuses_to_delete_forever(
-    cluster: ClusterWorld, browser: Browser
-) -> None:
-    """Goal: a peer that cannot spare current files is not asked to remove versions without that."""
-
-    def older(route: Route) -> None:
-        if unknown := set(route.request.post_data_json or {}) - {"objects"}:
-            error = {"code": "InvalidArgument", "message": "unknown field", "unknown": unknown.pop()}
-            route.fulfill(status=400, json={"error": error})
-        else:
-            route.continue_()
-
-    with keeper(cluster, browser, "tidy-gil") as gil:
-        gil.put("Docs/a")
-        gil.put("Docs/x/b")
-        gil.page.route("**/delete", older)
-        gil.page.reload()
-        choose(gil.page, "Docs")
-        gil.page.keyboard.press("Delete")
-        until(gil.page, "“Docs” deleted")
-        gil.go("~deleted", "2 files")
-        gil.click("Empty")
-        gil.sure("2 files frees")
-        until(gil.page, "earlier version")
-        gil.click("Restore: “Docs”")
-        until(gil.page, "is there again")
-        assert gil.keys() == ["Docs/a", "Docs/x/b"]
-
-
-@pytest.mark.slow
 def test_a_deletion_in_a_full_drive_without_versions_lifts_the_warning(
     cluster: ClusterWorld, browser: Browser
 ) -> None:

@@ -179,7 +179,7 @@ def test_a_merge_names_the_folder_that_vanishes_after_the_check(page: Page, ann:
     def delete_trip(route: Route) -> None:
         if route.request.method == "POST":
             delete(ann, "Trip/x.txt")
-        route.fulfill(status=501, json={}) if way == "page" else route.continue_()
+        route.fulfill(status=403, json={}) if way == "page" else route.continue_()
 
     ann.store("Home/1", "Home/2", "Work/Home/0", "Work/Trip/x.txt")
     page.reload()
@@ -200,7 +200,7 @@ def test_what_an_earlier_try_has_settled_has_not_vanished(
     def take_the_name(route: Route) -> None:
         if route.request.method == "POST" and "Home/1" in keys(ann):
             ann.store("Work/Trip/x.txt")
-        route.fulfill(status=501, json={}) if way == "page" else route.continue_()
+        route.fulfill(status=403, json={}) if way == "page" else route.continue_()
 
     ann.store("Home/1")
     page.reload()

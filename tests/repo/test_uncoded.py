@@ -28,7 +28,6 @@ def of_page(name: str) -> re.Pattern[str]:
         (re.compile(f"^{uncoded.CODER_WAITS.pattern}"), "peer/replication/healing/coder/turns.py"),
         (of_page("NO_MAJORITY"), "peer/replication/registers/refusals.py"),
         (of_page("NO_MAJORITY"), "peer/replication/chunks/put.py"),
-        (of_page("EARLIER_TENANT"), "peer/api/accounts/users.py"),
         (of_page("STORED_BEFORE"), "peer/api/data/forms.py"),
     ],
 )

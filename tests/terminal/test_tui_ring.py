@@ -21,7 +21,7 @@ from textual.widgets import Static
 
 import tui
 from peer.client import Event
-from peer.errors import Invalid, NotFound, Unavailable
+from peer.errors import NotFound, Unavailable
 from tests.support.status.busy_join import busy_join
 from tests.support.terminal.canned import (
     JSON,
@@ -455,13 +455,10 @@ class Asked:
     def __init__(self, *answers: dict[str, Any] | Exception) -> None:
         self.answers = list(answers)
         self.calls: list[tuple[str, str | None, int]] = []
-        self.older: dict[str, Any] = {}
 
     async def lookup(
         self, bucket: str, key: str | None = None, *, chunks: bool = False, after: int = 0
     ) -> dict[str, Any]:
-        if not chunks:
-            return self.older
         self.calls.append((bucket, key, after))
         answer = self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
         if isinstance(answer, Exception):
@@ -581,7 +578,7 @@ def test_m_pages_through_chunks_and_a_failed_refresh_shows_the_age_of_the_lookup
 
 
 def test_each_kind_of_lookup_without_chunks_has_its_own_text() -> None:
-    """Goal: a lookup of a bucket, a missing object, an object without chunks, or through an older peer has its own text
+    """Goal: a lookup of a bucket, a missing object, an object without chunks, or an incomplete answer has its own text
     each."""
     older = answer()
     del older["object"]
@@ -598,21 +595,6 @@ def test_each_kind_of_lookup_without_chunks_has_its_own_text() -> None:
     rows = rows_of(found_of(older), {}, unicode=False)
     assert [row.what for row in rows] == ["owner 1", "owner 2", "owner 3"]
     assert not any(row.exists for row in rows)
-
-
-def test_a_lookup_through_an_older_peer_shows_only_the_owners() -> None:
-    """Goal: if a peer's version cannot report chunks, only the key's owners are requested and shown."""
-    client = Asked(Invalid("unknown query parameter 'chunks'"))
-    client.older = answer()
-    del client.older["object"]
-
-    async def story(app: TopApp, pilot: Pilot[None]) -> None:
-        await pilot.press(*asks("photos/a/b.jpg"), "enter")
-        await answered(app, pilot, lambda: "owner 3" in screen(app))
-        assert "does not report chunks" in str(app.query_one("#ring-found", Static).content)
-        assert "◉" in screen(app)
-
-    play(events(), story, size=(140, 40), client=client)
 
 
 @pytest.mark.slow

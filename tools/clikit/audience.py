@@ -10,7 +10,7 @@ from typing import Any
 
 from peer.client.model import ShareInfo
 from peer.client.sync import Client
-from peer.errors import AtollError, Denied, Invalid, NotFound, UnknownArgument
+from peer.errors import AtollError, Denied, Invalid, NotFound
 from tools.clikit.output import clean
 from tools.clikit.session import note
 
@@ -77,8 +77,6 @@ class _Openings:
             self._rules = dict(info.granted or {}) | ({"the public": info.public} if info.public else {})
         try:
             shares = client.shares(people=True, bucket=bucket, brief=True)
-        except UnknownArgument:  # an earlier peer has only links
-            shares = [share for share in client.shares(brief=True) if share.bucket == bucket]
         except NotFound:
             received = client.shares(received=True, bucket=bucket, brief=True)
             self.owner = ", ".join(sorted({share.user for share in received}))

@@ -6,21 +6,13 @@ from collections.abc import Iterator
 from typing import Any
 
 from peer.client.sync import Client
-from peer.errors import AtollError, Invalid
 
 
 def each_damaged(client: Client) -> Iterator[dict[str, Any]]:
     """Pages are fetched as they are needed."""
     after: str | None = ""
     while after is not None:
-        try:
-            rows, after = client.damaged(after=after or None)
-        except Invalid as error:
-            if error.code == "NoSuchPath":
-                raise AtollError(
-                    "this peer's version keeps no list of damaged objects; upgrade all peers"
-                ) from None
-            raise
+        rows, after = client.damaged(after=after or None)
         yield from rows
 
 

@@ -20,7 +20,7 @@ from peer.client.profile import Profile, config_path, load_profile, read_profile
 from peer.client.protocol.attempts import PATIENCE_S
 from peer.client.protocol.peers import normal_url
 from peer.client.sync import Client
-from peer.errors import AtollError, Denied, Invalid, NotFound
+from peer.errors import AtollError, Invalid, NotFound
 from tools.clikit.common_options import Settings, current
 from tools.clikit.common_options import read_secret as read_secret
 from tools.clikit.exits import OfOtherTenant, UnsafeRefusal
@@ -162,20 +162,11 @@ def _is_of_cluster(url: str, profile: Profile, ca_file: str | None) -> bool:
 
 def members_of(profile: Profile, *, brief: bool = False) -> dict[str, str]:
     """The id and the normalised API address of each member, as one of the profile's endpoints reports them; {} if that
-    fails. Does not retry. The profile's credentials are sent only if the peer refuses to answer without them.
-    `brief`: as for `Client.members`."""
-    # Without credentials first, because a session that has ended would be refused.
+    fails. Does not retry. `brief`: as for `Client.members`."""
+    # Without credentials, because a session that has ended would be refused.
     anonymous = replace(profile, access_key=None, secret_key=None, token=None)
-    with suppress(AtollError):
-        try:
-            with Client.from_profile(anonymous, pin=True, patience_s=0.0) as client:
-                nodes = client.members(brief=brief)
-        except (Denied, NotFound):  # peers of earlier versions name their members only to operators
-            if profile == anonymous:
-                raise
-            with Client.from_profile(profile, pin=True, patience_s=0.0) as client:
-                nodes = client.nodes()
-        return {node.id: normal_url(node.api_url) for node in nodes if node.api_url}
+    with suppress(AtollError), Client.from_profile(anonymous, pin=True, patience_s=0.0) as client:
+        return {node.id: normal_url(node.api_url) for node in client.members(brief=brief) if node.api_url}
     return {}
 
 

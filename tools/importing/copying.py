@@ -39,7 +39,7 @@ MIN_PART, LARGEST_PUT, MAX_PARTS = 5 << 20, 5 << 30, 10_000
 """The limits of S3, and of Atoll."""
 BLOCK_BYTES = 1 << 20
 OPTIONAL = {REDIRECT: "its website redirect", STORAGE_CLASS: "its storage class"}
-"""Headers that a target below format level 10 refuses, and what the report calls them."""
+"""Headers that a target may refuse, and what the report calls them."""
 _MD5 = re.compile("[0-9a-f]{32}")
 _SUM = re.compile("Checksum([A-Z0-9]+)")
 

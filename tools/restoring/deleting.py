@@ -13,7 +13,6 @@ from itertools import islice
 from typing import Any
 
 from peer.client.sync import Client
-from peer.errors import Invalid
 from tools.clikit.output import clean, count_text
 from tools.clikit.progress import Steps
 from tools.restoring.plan import MAX_NAMED, RestorePlan
@@ -27,12 +26,7 @@ def delete_later_objects(plan: RestorePlan, client: Client, *, dry: bool, names_
     progress_label = "compared" if dry else "looked at"
     with Steps(progress_label) as steps:
         while batch := list(islice(entries, MAX_BATCH_RECORDS)):
-            try:
-                outcomes = client.restore_step("delete", batch, dry=dry)
-            except Invalid as error:
-                if error.code != "InvalidArgument":
-                    raise
-                raise Invalid("this peer's version has no --delete; upgrade all peers first") from None
+            outcomes = client.restore_step("delete", batch, dry=dry)
             for entry, outcome in zip(batch, outcomes, strict=True):
                 is_already_done = outcome.outcome == "there"  # "there" is the API's word for "nothing to do"
                 if not is_already_done:

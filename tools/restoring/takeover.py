@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from peer.backup.takeover import RestoreState, TargetChange, change_between, is_restored
-from peer.backup.takeover_text import OLDER_ACCESS_WARNING, UNCERTAIN_WARNINGS, require_takeover
+from peer.backup.takeover_text import OLDER_ACCESS_WARNING, require_takeover
 from peer.backup.target.marks import Marks
 from peer.backup.target.names import BUCKETS, folder_of, key_of, prefix_of
 from peer.backup.target.records import VersionDescription
@@ -38,8 +38,6 @@ class BackupRelation(NamedTuple):
     restore: RestoreState | None
     """The full restore that the cluster has begun or finished from this backup, if any."""
     is_writer: bool = False
-    is_known: bool = True
-    """False for a peer before 0.25.0, which does not report the other fields."""
 
 
 def check_takeover(source: Source, client: Client) -> str:
@@ -50,11 +48,8 @@ def check_takeover(source: Source, client: Client) -> str:
     if relation.is_writer:
         # The cluster may still lack files, if its disks were rolled back since it took the backup over.
         return _missing_files_warning(source, client)
-    no_snapshot = TargetChange.NOT_NOTED
-    if not relation.is_known:
-        return UNCERTAIN_WARNINGS[no_snapshot]
     earlier = relation.restore.snapshot if relation.restore and is_restored(relation.restore) else None
-    change = change_between(earlier, snapshot_of(source, earlier)) if earlier else no_snapshot
+    change = change_between(earlier, snapshot_of(source, earlier)) if earlier else TargetChange.NOT_NOTED
     warning = require_takeover(relation.restore, change, str(source.address))
     warnings = (
         warning,
@@ -104,7 +99,7 @@ def takeover_warnings(
         with closing(open_source(address)) as source:
             relation = read_relation(source, client)
             # A cluster that has neither written nor restored this backup is refused anyway.
-            if relation.is_writer or relation.restore or not relation.is_known:
+            if relation.is_writer or relation.restore:
                 yield _missing_files_warning(source, client)
             if relation.restore and relation.restore.at_us and not relation.is_writer:
                 yield (
@@ -216,7 +211,6 @@ def read_relation(source: Source, client: Client) -> BackupRelation:
     return BackupRelation(
         msgspec.convert(outcome.restore, RestoreState | None),
         is_writer=marks.writer is not None and marks.writer.cluster == outcome.cluster,
-        is_known=bool(outcome.cluster),
     )
 
 

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from peer.reports.records import Mechanism
 
 TITLES = ("hinted handoff", "read repair", "anti-entropy", "moving data")
-"""Shown without figures if the peer that answers is too old to send them."""
+"""Shown without figures until a peer has sent them."""
 TITLE_WIDTH = 18
 FIGURES_WIDTH = 44
 GAP = 3

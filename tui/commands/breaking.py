@@ -32,8 +32,7 @@ FOR_ALL: Final = {
 async def states(top: Top) -> dict[str, str]:
     """Ask the cluster for its deliberate failures: peer name -> state, which is "runs" without a failure.
 
-    Empty if `atoll dev` does not run the cluster, or if the request fails, as it does with peers that are too old. Also
-    empty if the UI is read-only or has no client.
+    Empty if `atoll dev` does not run the cluster, if the request fails, or if the UI is read-only or has no client.
     """
     client = top.source.client()
     if client is None or top.readonly:

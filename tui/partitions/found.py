@@ -1,6 +1,6 @@
 """Where a key is stored: the answer of `GET /v1/cluster/ring/lookup` as rows and as marks on the map. Pure.
 
-What the peer did not report is unknown: `holds` if it is null, and the chunks if an older peer answers.
+What the peer did not report is unknown, such as `holds` if it is null.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def summary(lookup: Lookup, *, unicode: bool) -> tuple[str, str]:
         return f"bucket {bucket}: its first rows are in partition {partition}", ""
     where = f"{bucket}/{clean_name(lookup['key'], unicode=unicode)}: partition {partition}"
     if "object" not in lookup:
-        return f"{where}; the peer that answered does not report chunks (an older version?)", "yellow"
+        return f"{where}; the peer that answered does not report chunks", "yellow"
     if (stored := lookup["object"]) is None:
         return f"{where}; there is no such object", "yellow"
     size, chunks = size_words(stored.get("size")), stored["chunks"]

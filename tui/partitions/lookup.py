@@ -7,13 +7,12 @@ from typing import TYPE_CHECKING
 
 from textual.worker import Worker
 
-from peer.errors import AtollError, Invalid, NotFound
+from peer.errors import AtollError, NotFound
 from tui import reading
 from tui.page import Page
 from tui.partitions.found import next_of
 
 if TYPE_CHECKING:
-    from peer.client import AsyncClient
     from peer.reports import records
 
 REFRESH_S = 3.0
@@ -83,7 +82,7 @@ class Lookup:
             self._answered(first=False)
             return
         try:
-            answer = await _request(client, bucket, key or None, self._after)
+            answer = await client.lookup(bucket, key or None, chunks=True, after=self._after)
         except NotFound as error:
             self.result, self.problem = None, str(error)
         except AtollError as error:
@@ -91,13 +90,3 @@ class Lookup:
         else:
             self.result, self.problem, self._answered_at = reading.lookup(answer), "", self._page.top.clock()
         self._answered(first=first)
-
-
-async def _request(client: AsyncClient, bucket: str, key: str | None, after: int) -> object:
-    """Look up the owners and the chunks. Older peers reject the request for chunks, and are asked for the owners alone."""
-    try:
-        return await client.lookup(bucket, key, chunks=True, after=after)
-    except NotFound:
-        raise
-    except Invalid:
-        return await client.lookup(bucket, key)

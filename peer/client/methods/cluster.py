@@ -14,7 +14,7 @@ from peer.client.protocol.calls import Call, Headers, Steps, directly, given, ha
 from peer.client.protocol.core import SIDE_PATIENCE_S, Core
 from peer.client.protocol.peers import normal_url
 from peer.client.protocol.wire import Repeat, Request, parse_json
-from peer.errors import AtollError, Conflict, Denied, Invalid
+from peer.errors import AtollError, Denied, Invalid
 
 
 class ClusterOperations:
@@ -235,7 +235,7 @@ class ClusterOperations:
         return _change_ring("ring/replicas", "set replicas", {"replicas": replicas}, plan=plan)
 
     @Operation
-    def set_code(self, code: str, *, plan: bool = False) -> Steps[dict[str, Any]]:
+    def set_code(self, code: str, *, plan: bool = False) -> Call[dict[str, Any]]:
         """Set the erasure code of large chunks: "auto", data+parity fragments as in "4+2", or "off" for copies.
 
         Returns before the stored data is recoded. With `plan` nothing changes. In the result, `outlook` compares the
@@ -243,19 +243,7 @@ class ClusterOperations:
         survive. Raises Invalid for a malformed erasure code, and Conflict if it does not suit the cluster or the data would
         not fit.
         """
-        try:
-            answer: dict[str, Any] = yield _change_ring(
-                "ring/code", "set the code", {"code": code}, plan=plan
-            )
-        except AtollError as error:
-            if not wire.is_unknown(error):
-                raise
-            raise Conflict(
-                "set the code: the peer runs a version without erasure coding; start all peers with this version,"
-                " then run `atoll ring upgrade`",
-                code="OldVersion",
-            ) from error
-        return answer
+        return _change_ring("ring/code", "set the code", {"code": code}, plan=plan)
 
     @Operation
     def set_root_key(self, access_key: str, secret_key: str) -> Call[int | None]:

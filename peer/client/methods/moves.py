@@ -76,7 +76,7 @@ class MoveOperations:
         """Have the cluster rename objects and folders, with their share links. Returns at once; `moves` shows the progress.
 
         `steps` pairs each old name with its new name. The name of a folder ends with a slash. Raises Conflict if the names
-        overlap a running move. Needs format level 13.
+        overlap a running move.
         """
         body = _body(bucket, steps, to_bucket, replace) | {"id": secrets.token_hex(8)}
         what = f"move in {bucket}"

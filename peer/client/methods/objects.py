@@ -20,7 +20,6 @@ from peer.client.model import (
     DESCRIBED,
     MARKER,
     SHARE_LIFE,
-    TAGS,
     VERSION,
     Deleted,
     Moved,
@@ -47,8 +46,8 @@ from peer.client.protocol.calls import (
     send,
     without_retries,
 )
-from peer.client.protocol.wire import Repeat, Request, is_unknown, parse_json
-from peer.errors import AtollError, Conflict, UnknownOutcome, invalid_argument
+from peer.client.protocol.wire import Repeat, Request, parse_json
+from peer.errors import Conflict, invalid_argument
 
 T = TypeVar("T")
 Conditions = tuple[str | None, str | None]
@@ -100,19 +99,11 @@ class ObjectOperations:
             "delimiter": delimiter or None,
             "after": after or None,
             "limit": limit,
+            "metadata": "true" if metadata else None,
+            "at": format_time(at) if at else None,
         }
-
-        def ask(metadata: bool) -> Call[dict[str, Any]]:
-            more = {"metadata": "true" if metadata else None, "at": format_time(at) if at else None}
-            path = f"{wire.bucket_path(bucket)}/objects{wire.query({**asked, **more})}"
-            return read(path, f"list {bucket}/{prefix}", dict[str, Any])
-
-        try:
-            answer = yield ask(metadata)
-        except AtollError as refused:
-            if not (metadata and is_unknown(refused)):
-                raise
-            answer = yield ask(False)
+        path = f"{wire.bucket_path(bucket)}/objects{wire.query(asked)}"
+        answer = yield read(path, f"list {bucket}/{prefix}", dict[str, Any])
         errors = ((one["key"], one["error"]) for one in answer.get("missing", ()))
         missing = {key: wire.error_of_one(error, f"{bucket}/{key}") for key, error in errors}
         return replace(Page.from_json(bucket, answer), missing=missing)
@@ -155,16 +146,7 @@ class ObjectOperations:
         found: list[Deleted] = []
         for page in pages(bucket, keys):
             while page.left:
-                try:
-                    page.take((yield page.call()))
-                except AtollError as error:
-                    refused = error
-                    if isinstance(error, UnknownOutcome) and isinstance(error.__cause__, AtollError):
-                        refused = error.__cause__  # of the retry, which may have reached an older peer
-                        page.note_doubt()
-                    if not is_unknown(refused) or any(version for _, version in page.left):
-                        raise
-                    page.take((yield from self._delete_each(bucket, [key for key, _ in page.left])))
+                page.take((yield page.call()))
                 if page.left:
                     yield page.pause_s
             found += page.results
@@ -411,18 +393,6 @@ class ObjectOperations:
         path = wire.object_path(bucket, key, route="uploads") + wire.query({"upload": upload})
         return revoke(path, f"abort the upload of {bucket}/{key}")
 
-    @staticmethod
-    def _delete_each(bucket: str, keys: Sequence[str]) -> Steps[list[Deleted]]:
-        """Delete objects one by one, at peers that cannot delete several at a time. Returns a result for each key, in
-        order; an AtollError is put into the result, not raised."""
-        found = []
-        for key in keys:
-            try:
-                found.append((yield ObjectOperations.delete.make(None, bucket, key)))
-            except AtollError as problem:
-                found.append(Deleted(bucket, key, error=problem))
-        return found
-
 
 def put(
     name: str,
@@ -435,24 +405,15 @@ def put(
     tags: Mapping[str, str] | None = None,
 ) -> Call[Stored]:
     """Build the call that stores an object in the bucket `name`. The body is passed separately. `described`: values for
-    the headers in DESCRIBED, in that order.
-
-    The result's size is -1 if the peer does not report it. The call raises AtollError (501) if an older peer has stored
-    the object without its tags.
-    """
+    the headers in DESCRIBED, in that order."""
     conditions = wire.conditions(if_match, if_none_match)
     headers = conditions | kept_headers(content_type, metadata, described, tags) | wire.operation_header()
     repeat = Repeat.NEVER if conditions else Repeat.SAME_RESULT
     what = f"put {name}/{key}"
 
     def parse(status: int, answered: Headers, body: bytes) -> Stored:
-        """Read from the answer what was stored. Raises AtollError (501) if `tags` were sent but are not confirmed."""
         answer = parse_json(body, what)
         etag = unquoted(str(answer.get("etag") or answered.get("etag", "")))
-        if tags and TAGS not in answered:
-            raise AtollError(
-                f"{what}: the object is stored, but without its tags; upgrade all peers", status=501
-            )
         return Stored(name, key, int(answer.get("size", -1)), etag, answered.get(VERSION))
 
     path = wire.object_path(name, key)

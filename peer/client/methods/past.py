@@ -13,11 +13,6 @@ from peer.client.protocol.calls import Call, given, send
 from peer.client.protocol.wire import Repeat
 from peer.errors import AtollError
 
-_EARLIER_PEER = (
-    "The peer runs an earlier version, which deletes objects even if others fail to come back."
-    " Keep all old versions until the rewind has succeeded."
-)
-
 
 @dataclass(frozen=True, slots=True)
 class Change:
@@ -69,8 +64,8 @@ class RewindPage:
     next: str | None
     refusal: AtollError | None = None
     """Why the rewind would be refused. A preview sets this on only one of its pages, so check them all."""
-    adds_first: bool = True  # False from peers before 0.21
-    """Whether deletions are skipped after a failed addition."""
+    adds_first: bool = True
+    """Always True: deletions are skipped after a failed addition."""
 
     @classmethod
     def from_json(cls, answer: Mapping[str, Any]) -> RewindPage:
@@ -79,10 +74,9 @@ class RewindPage:
             parse_time(answer.get("as_of")),
             tuple(map(Change.from_json, answer.get("changes", ()))),
             int(answer.get("looked") or 0),
-            (*answer.get("warnings", ()), *(() if "refusal" in answer else (_EARLIER_PEER,))),
+            tuple(answer.get("warnings", ())),
             answer.get("next"),
             wire.error_of_one(answer["refusal"], "cannot rewind") if answer.get("refusal") else None,
-            "refusal" in answer,
         )
 
 

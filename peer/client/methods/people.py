@@ -30,7 +30,7 @@ from peer.client.protocol.calls import (
 )
 from peer.client.protocol.core import Core
 from peer.client.protocol.wire import Repeat, parse_json
-from peer.errors import AtollError, Denied, Invalid, invalid_argument
+from peer.errors import Denied, Invalid, invalid_argument
 
 
 @dataclass(frozen=True, slots=True)
@@ -487,7 +487,7 @@ class AccountOperations:
         plan: bool = False,
         policies: Iterable[str] | None = None,
         policy: str | None = None,
-    ) -> Steps[GivenKey]:
+    ) -> Call[GivenKey]:
         """Give a user an access key that a program already uses. For operators. Repeating the call changes nothing.
 
         `lifetime_s` counts from the key's creation. `grants` lists everything that the key allows; if it is empty, the key
@@ -506,16 +506,7 @@ class AccountOperations:
             body["grants"] = [grant.to_json() for grant in grants] or None
         path, what = _path("keys", access_key), f"give access key {access_key}"
         repeat = Repeat.FREELY if plan else Repeat.ONCE if replace else Repeat.SAME_RESULT
-        try:
-            found: GivenKey = yield send("PUT", path, what, body, GivenKey.from_json, repeat)
-        except Invalid as error:
-            if error.status != 405:
-                raise
-            advice = "upgrade all peers first, then run `atoll ring upgrade`"
-            raise AtollError(
-                f"{what}: this peer cannot; {advice}", code="NotImplemented", status=501
-            ) from None
-        return found
+        return send("PUT", path, what, body, GivenKey.from_json, repeat)
 
     @Operation
     def note_applied(

@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from peer.client.protocol.calls import Call, Steps, nothing
 from peer.client.protocol.peers import PeerBook
-from peer.client.protocol.wire import Repeat, Request, error_of, is_unknown, parse_json
+from peer.client.protocol.wire import Repeat, Request, parse_json
 from peer.errors import AtollError, Invalid, UnknownOutcome
 
 T = TypeVar("T")
@@ -34,8 +34,6 @@ def once(call: Call[T], book: PeerBook) -> Steps[T]:
             with suppress(AtollError):
                 look = Request("GET", call.trace.path, what, Repeat.FREELY)
                 status, headers, body = yield Call(look, lambda *answer: answer, ok=(200, 404))
-                if status == 404 and is_unknown(error := error_of(status, headers, body, what)):
-                    raise error from None  # an earlier peer lacks the route, so it cannot tell
                 if call.trace.shows(parse_json(body, what) if status == 200 else None):
                     return call.parse(status, headers, body)
         raise

@@ -14,7 +14,6 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import quote, unquote, urlencode
 
-from peer.base.uncoded import UNKNOWN_ARGUMENT
 from peer.client.model import META_PREFIX, TAGS
 from peer.errors import (
     AtollError,
@@ -341,8 +340,6 @@ def error_of(status: int, headers: Mapping[str, str], body: bytes, what: str) ->
     kind = _CODES.get(code) or _CLASSES.get(status) or (Invalid if 400 <= status < 500 else AtollError)
     tail = f" (request {request_id})" if status >= 500 and request_id else ""
     text = f"{what}: {message}{tail}"
-    if not unknown and code == UnknownArgument.code and (named := UNKNOWN_ARGUMENT.search(message)):
-        unknown = named[1]
     if unknown:
         return UnknownArgument(text, argument=unknown, code=code, status=status)
     error = kind(text, code=code or kind.code, status=status)
@@ -359,11 +356,6 @@ def error_of_one(details: Mapping[str, Any], what: str) -> AtollError:
     error = kind(f"{what}: {details.get('message', '')}", code=code or kind.code)
     error.retry = retry
     return error
-
-
-def is_unknown(error: AtollError) -> bool:
-    """Whether a peer refused a request as an older version does: for an unknown route or parameter, or with any 501."""
-    return error.status == 501 or error.code == "NoSuchPath" or isinstance(error, UnknownArgument)
 
 
 def retry_after_s(headers: Mapping[str, str]) -> float:

@@ -5,12 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 
-from peer.client.content.bodies import AsyncSource, Bytes, Source
+from peer.client.content.bodies import AsyncSource, Source
 from peer.client.content.pieces import Cutter, Piece
 from peer.client.methods.operations import CoroutineClient
 from peer.client.model import Stored
 from peer.client.transfers.aio_download import AsyncMetered, blocks_of
-from peer.client.transfers.assembly import joined
 from peer.client.transfers.uploading import EMPTY, UploadBase
 from peer.errors import AtollError
 
@@ -24,8 +23,7 @@ class AsyncUploading(UploadBase[CoroutineClient]):
         first = await anext(pieces, None) or EMPTY  # `anext` of Python 3.11 fails on a tuple as default
         if self._needs_no_parts(first):
             return first.source
-        if not await self._client._run_steps(self._begin(first)):
-            return AsyncSource(_joined(first, pieces)) if self._streams else self._source
+        await self._client._run_steps(self._begin(first))
         try:
             return await self._send(first, pieces)
         except AtollError as problem:
@@ -74,12 +72,3 @@ class AsyncUploading(UploadBase[CoroutineClient]):
         finally:
             piece.close()
             turns.release()
-
-
-async def _joined(first: Piece, pieces: AsyncIterator[Piece]) -> AsyncIterator[Bytes]:
-    """The bytes of all parts as one stream, for peers of older versions, which take no parts."""
-    for block in joined(iter([first])):
-        yield block
-    async for piece in pieces:
-        for block in joined(iter([piece])):
-            yield block

@@ -19,7 +19,6 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from peer.base.etag import EtagHasher, etag_of_parts
-from peer.client.content.bodies import Bytes
 from peer.client.content.parts import RULE, part_bytes
 from peer.client.content.pieces import Piece
 from peer.client.methods.objects import Conditions, uploads_page
@@ -27,7 +26,7 @@ from peer.client.model import CUT, META_PREFIX, VERSION, Stored, UploadInfo, unq
 from peer.client.protocol import wire
 from peer.client.protocol.calls import Call, Headers, Steps
 from peer.client.protocol.wire import Repeat, Request, parse_json
-from peer.errors import AtollError, Corrupt, Denied, UnknownArgument
+from peer.errors import AtollError, Corrupt, Denied
 
 T = TypeVar("T")
 
@@ -287,14 +286,6 @@ def is_whole(piece: Piece) -> bool:
     return piece.size < part_bytes(1)
 
 
-def joined(pieces: Iterator[Piece]) -> Iterator[Bytes]:
-    """The bytes of all parts as one stream, for peers of older versions, which take no parts. Closes each part after
-    its bytes."""
-    for piece in pieces:
-        yield from piece.source.blocks()
-        piece.close()
-
-
 def _metadata(headers: Mapping[str, str]) -> dict[str, str]:
     """Those headers that have the user's metadata. The names in `headers` must be in lower case."""
     return {name: value for name, value in headers.items() if name.startswith(META_PREFIX)}
@@ -302,10 +293,8 @@ def _metadata(headers: Mapping[str, str]) -> dict[str, str]:
 
 def is_gone(error: AtollError) -> bool:
     """Whether an error means that a resumed upload cannot be used any more, and a new one is needed. Another client has
-    completed or aborted it, or has sent other parts; or the peer's version is too old to change the metadata at the
-    end."""
-    old = isinstance(error, UnknownArgument) and error.argument == "metadata"
-    return old or error.code in ("NoSuchUpload", "InvalidPart")
+    completed or aborted it, or has sent other parts."""
+    return error.code in ("NoSuchUpload", "InvalidPart")
 
 
 def _megabytes(size: int) -> str:

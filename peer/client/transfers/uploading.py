@@ -9,14 +9,13 @@ from itertools import chain
 from typing import Any, Generic, TypeVar
 
 from peer.base.etag import EtagHasher
-from peer.client.content.bodies import AsyncSource, IterableSource, MemorySource, Progress, Source
+from peer.client.content.bodies import AsyncSource, MemorySource, Progress, Source
 from peer.client.content.pieces import Cutter, Piece, pieces_of
 from peer.client.methods.operations import BlockingClient, ClientBase
 from peer.client.model import Stored
 from peer.client.protocol.calls import Steps
 from peer.client.protocol.core import Metered
-from peer.client.protocol.wire import is_unknown
-from peer.client.transfers.assembly import Assembly, Part, is_gone, is_whole, joined
+from peer.client.transfers.assembly import Assembly, Part, is_gone, is_whole
 from peer.client.transfers.transfer import check_put
 from peer.errors import AtollError, Unavailable
 
@@ -62,17 +61,11 @@ class UploadBase(Generic[ClientT]):
     def _needs_no_parts(self, first: Piece) -> bool:
         return first is EMPTY or (self._streams and is_whole(first))
 
-    def _begin(self, first: Piece) -> Steps[bool]:
-        """Resume an unfinished upload that matches (`Assembly.find`) if `resume` allows it, or begin a new one. Returns
-        False if the peers are too old to take parts. `first` is the first part of the body."""
-        try:
-            if not (self._resume and (yield from self._assembly.find(first, self._pieces, self._tell))):
-                self._assembly.adopt((yield self._assembly.begin()), ())
-        except AtollError as refused:
-            if not is_unknown(refused):
-                raise
-            return False
-        return True
+    def _begin(self, first: Piece) -> Steps[None]:
+        """Resume an unfinished upload that matches (`Assembly.find`) if `resume` allows it, or begin a new one. `first`
+        is the first part of the body."""
+        if not (self._resume and (yield from self._assembly.find(first, self._pieces, self._tell))):
+            self._assembly.adopt((yield self._assembly.begin()), ())
 
     def _begin_again(self, problem: AtollError) -> Steps[None]:
         """Recover from `problem` by beginning a new upload, and reset the progress.
@@ -122,18 +115,16 @@ class Uploading(UploadBase[BlockingClient]):
         """Send the body in parts, and return what was stored. If the upload cannot be used any more (`is_gone`), it is
         begun anew once, unless the body is a stream.
 
-        Returns a source instead if the caller must put the body with one request: it is empty, it is a stream shorter
-        than one part, or the peers are too old to take parts.
+        Returns a source instead if the caller must put the body with one request: it is empty, or it is a stream
+        shorter than one part.
         """
         pieces = self._pieces() or self._cut()
         first = next(pieces, EMPTY)
         if self._needs_no_parts(first):
             return first.source
-        every = chain([first], pieces)
-        if not self._client._run_steps(self._begin(first)):
-            return IterableSource(joined(every)) if self._streams else self._body
+        self._client._run_steps(self._begin(first))
         try:
-            return self._send(every)
+            return self._send(chain([first], pieces))
         except AtollError as problem:
             self._client._run_steps(self._begin_again(problem))
         return self._send(self._pieces() or iter(()))

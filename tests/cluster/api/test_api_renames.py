@@ -10,11 +10,9 @@ from typing import Any
 import pytest
 
 from peer.client import Denied, Grant
-from peer.recovery.audit import audit
 from tests.support.api.openapi_check import check
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_RENAMES, earlier_code, replace_code
-from tests.support.waiting import wait_until
+from tests.support.released.earlier import earlier_code, replace_code
 from tools.cli.data.share import links_following
 
 
@@ -104,38 +102,6 @@ def test_a_command_that_gives_up_with_links_under_way_ends_without_a_traceback(
         client.share(bucket, "a")
         with links_following(client, [((bucket, "a"), (bucket, "b"))]):
             client.close()
-
-
-@pytest.mark.slow
-def test_peers_of_an_earlier_version_keep_renamed_files_and_refuse_to_rename(tmp_path: Path) -> None:
-    """Goal: also with a dead peer. Their copies do not pass for renamed files, and the disks can be audited and exported."""
-    body, home = bytes(range(256)) * 1000, "/v1/buckets/box"
-    with ClusterWorld(tmp_path / "peers", code=earlier_code(tmp_path / "earlier", BEFORE_RENAMES)) as world:
-        assert world.call("PUT", home).status == 201
-        keep_versions(world, "box")
-        world.call("PUT", f"{home}/objects/a", body)
-        replace_code(world, 0, None)
-        refused = world.atoll("mv", "--rename", "box/a", "box/b", peer=1)
-        assert (
-            refused.returncode and "upgrade all peers" in refused.stderr and len(versions(world, "box")) == 1
-        )
-        assert rename(world, "box", "a", "b").json["removed"]
-        assert world.call("GET", f"{home}/objects/b", peer=1).body == body
-        listed = world.call("GET", f"{home}/versions", peer=2).json["versions"]
-        assert [(one["key"], one["moved"]) for one in listed] == [("a", True), ("b", False)]
-        assert world.call("POST", f"{home}/copy", b'{"key": "b", "to_key": "copy"}', peer=1).status == 200
-        assert versions(world, "box", "prefix=copy")[0]["moved_from"] == []
-        disks = [world.place(peer).directory for peer in range(3)]
-        wait_until(lambda: not audit(disks).lacking, "no copy is missing")
-        world.kill(2)
-        assert rename(world, "box", "b", "c").json["removed"]
-        assert world.stop(0) == world.stop(1) == 0
-        out = tmp_path / "out"
-        exported = world.atoll(
-            "recover", "export", "--data", str(disks[0]), "--data", str(disks[1]), str(out)
-        )
-        assert exported.returncode == 0, exported.stderr
-        assert {file.name: file.read_bytes() for file in out.glob("box/*")} == {"c": body, "copy": body}
 
 
 @pytest.mark.slow

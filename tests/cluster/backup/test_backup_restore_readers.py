@@ -12,11 +12,10 @@ import pytest
 
 from peer.client import Client
 from peer.client.methods.people import Grant
-from peer.errors import AtollError, Invalid, UnknownArgument
+from peer.errors import AtollError
 from tests.support.backup.drills import Target, claimed_at_target, site, succeed
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_CONTENT, earlier_code
 from tools.restoring.reading.source import Damaged, Source
 
 Restore = Callable[..., Ran]
@@ -167,26 +166,6 @@ def test_limited_users_and_keys_of_the_same_tenant_are_new_readers(made: Made, r
     assert restore("ann-files", "--into", "homes/ann").code == 0
 
 
-@pytest.mark.slow
-def test_at_an_earlier_peer_it_asks_and_refuses_other_tenants(
-    made: Made, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    atoll, line = Atoll(tmp_path, monkeypatch), (*made.target.restore, "ann-files", "--into")
-    code = earlier_code(tmp_path / "code", BEFORE_CONTENT)
-    with ClusterWorld(tmp_path / "old", 1, replicas=1, code=code) as world, world.client() as client:
-        atoll.use_real(world, 0)
-        client.create_tenant("other")
-        client.create_bucket("theirs", tenant="other")
-        assert "upgrade all peers" in atoll(*line, "theirs", "--yes").err
-        assert "cannot name" in new_readers(atoll(*line, "copy"))
-        assert atoll(*line, "copy", "--yes").code == 0 and keys(client, "copy") == ["in/ann"]
-        client.share("copy", prefix="in/")
-        assert "your link" in atoll("put", "-", "copy/in/new").err
-        before_content(monkeypatch, lambda: succeed(world, "bucket", "set", "late", "--tenant", "other"))
-        ran = atoll(*line, "late", "--yes")
-        assert ran.code == 6 and "during the restore" in ran.err, ran.err
-
-
 def before_content(monkeypatch: pytest.MonkeyPatch, change: Callable[[], object]) -> None:
     """Make the change while a version's request is under way."""
     content = Source.content
@@ -227,38 +206,6 @@ def test_it_stops_if_the_bucket_becomes_somebody_elses_meanwhile(
     ran = restore("ann-files", "--into", bucket, "--yes")
     assert not keys(made.ben, bucket)
     assert ran.code == 6 and "during the restore" in ran.err, ran.err
-
-
-def test_it_goes_on_through_a_peer_that_cannot_check_the_destination(
-    made: Made, restore: Restore, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    step = Client.restore_step
-
-    def older(*args: Any, **more: Any) -> Any:
-        if "destination" in more.get("note", {}):
-            raise UnknownArgument("unknown field", argument="destination")
-        return step(*args, **more)
-
-    monkeypatch.setattr(Client, "restore_step", older)
-    assert restore("ann-files", "--into", "mixed").code == 0 and keys(made.ann, "mixed") == ["in/ann"]
-
-
-def test_it_asks_first_if_an_older_peer_among_new_ones_cannot_name_the_readers(
-    made: Made, restore: Restore, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    step = Client.restore_step
-
-    def older(client: Client, name: str, *args: Any, **more: Any) -> Any:
-        if name == "readers":
-            raise Invalid("no such step", code="InvalidArgument")
-        return step(client, name, *args, **more)
-
-    monkeypatch.setattr(Client, "restore_step", older)
-    monkeypatch.setattr(Client, "ring", lambda _: {"format_level": 10})
-    ran = restore("ann-files", "--into", "unnamed")
-    assert ran.code == 6 and "cannot name" in ran.err, ran.err
-    assert restore("ann-files", "--into", "unnamed", "--yes").code == 0
-    assert keys(made.ann, "unnamed") == ["in/ann"]
 
 
 @pytest.mark.slow

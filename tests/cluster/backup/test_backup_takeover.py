@@ -20,7 +20,7 @@ from tests.support.backup.cutting import cut_at
 from tests.support.backup.drills import PASSWORD, Target, s3_of, site, succeed
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_SNAPSHOTS, earlier_code, replace_code
+from tests.support.released.earlier import BEFORE_SNAPSHOTS, earlier_code
 from tests.support.s3.comparison import Account
 from tools.restoring.reading.source import Source
 from tools.restoring.sending import sender as sending
@@ -265,19 +265,9 @@ def sites() -> Iterator[ExitStack]:
 
 
 @slow
-@pytest.mark.parametrize("earlier", ["command", "peer"])
-def test_a_restore_by_an_earlier_version_gets_warnings(
-    drill: Drill, sites: ExitStack, tmp_path: Path, earlier: str
-) -> None:
+def test_a_restore_by_an_earlier_version_gets_warnings(drill: Drill, tmp_path: Path) -> None:
     code = earlier_code(tmp_path / "earlier", BEFORE_SNAPSHOTS)
-    if earlier == "peer":
-        drill.spare = sites.enter_context(site(tmp_path / "earlier spare", code=code))
-        drill.atoll.use_real(drill.spare, 0)
-        drill.restore()
-        assert "before 0.25.0" in drill.check() and "before 0.25.0" in drill.restore(code=7)
-        replace_code(drill.spare, 0, None)
-    else:
-        assert drill.spare.atoll(*drill.target.restore, code=code).returncode == 0
+    assert drill.spare.atoll(*drill.target.restore, code=code).returncode == 0
     drill.client.put("docs", "c", b"new")
     drill.back_up()
     assert "before 0.25.0" in drill.check() and "before 0.25.0" in drill.atoll(*drill.target.add).err

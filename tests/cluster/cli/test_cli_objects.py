@@ -306,9 +306,6 @@ def test_a_recursive_rm_removes_nothing_without_confirmation(
     assert sorted(cluster.buckets["box"]) == ["p/a", "p/b-", "p/ü x"]
     assert atoll("-y", "rm", "-r", "box").code == 0 and not cluster.buckets["box"]
     assert sum(method == "DELETE" for method, _ in cluster.seen) == 0
-    cluster.released = True
-    atoll("put", "-r", str(tmp_path / "src"), "box/p")
-    assert "removed 6 objects" in atoll("-y", "rm", "-r", "box").err and not cluster.buckets["box"]
 
 
 def test_cp_and_mv_name_targets_like_unix_and_copy_within_the_cluster(

@@ -18,7 +18,6 @@ import pytest
 
 from peer.client import Client, NotFound, ObjectInfo
 from peer.client.model import format_time
-from peer.client.protocol.wire import error_of
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cli.watching import interruptible
 from tests.support.cluster.world import ClusterWorld
@@ -212,19 +211,6 @@ def test_refusals_name_their_cause(atoll: Atoll, bucket: str) -> None:
         assert "'yesterday 18:00'" in (unread := atoll(*line, "soon")).err and unread.code == 2
     atoll("bucket", "versioning", bucket, "--enable")
     assert "future" in (early := atoll("rewind", bucket, "--to", "2999-01-01")).err and early.code == 2
-
-
-def test_an_older_peer_is_named_as_the_cause(
-    atoll: Atoll, cluster: ClusterWorld, bucket: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Method: the client gets the answers of a real peer to a route and a parameter that it does not know."""
-    for method, path, call, line in (
-        ("POST", "unwind", "rewind_page", ("rewind", bucket, "--to", "1h")),
-        ("GET", "objects?when=1", "list_page", ("ls", bucket, "--at", "1h")),
-    ):
-        answer = cluster.call(method, f"/v1/buckets/{bucket}/{path}")
-        monkeypatch.setattr(Client, call, Mock(side_effect=error_of(answer.status, {}, answer.body, call)))
-        assert "upgrade all peers" in (refused := atoll(*line)).err and refused.code == 6
 
 
 def test_a_printed_command_survives_the_shell() -> None:

@@ -114,16 +114,6 @@ def test_a_sync_within_the_cluster_copies_without_uploading(atoll: Atoll, cluste
     assert atoll("sync", "box/p", "box").code == 2
 
 
-def test_a_second_run_transfers_nothing_although_listings_have_no_file_times(
-    atoll: Atoll, cluster: FakeCluster
-) -> None:
-    """Goal: a second run transfers nothing, although listings of earlier versions have no modification times."""
-    cluster.released = True
-    atoll("sync", "src", "box/p")
-    assert moved(cluster, "PUT") == 5
-    assert "5 unchanged" in atoll("sync", "src", "box/p").err and moved(cluster, "PUT") == 0
-
-
 def test_deleting_needs_the_option_stays_below_the_target_and_waits_for_transfers(
     atoll: Atoll, cluster: FakeCluster
 ) -> None:

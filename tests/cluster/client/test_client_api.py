@@ -31,7 +31,6 @@ from peer.client.methods.operations import BlockingClient
 from tests.support.api.fake_api import CHUNK_BYTES, FakeCluster, fake_cluster, with_box
 from tests.support.client.adapter import BlockingAsyncClient
 from tests.support.client.tools import BIG, open_client
-from tests.support.effort import only
 
 cluster = pytest.fixture(with_box)
 
@@ -74,13 +73,9 @@ def test_keys_survive_byte_for_byte(kind: Any, cluster: FakeCluster, key: str) -
     assert not cluster.buckets["box"]
 
 
-@pytest.mark.parametrize("released", only([False], [True]))
-def test_delete_many_sends_batches_and_returns_a_result_for_each_key(
-    kind: Any, cluster: FakeCluster, released: bool
-) -> None:
+def test_delete_many_sends_batches_and_returns_a_result_for_each_key(kind: Any, cluster: FakeCluster) -> None:
     """Goal: `delete_many` sends up to 1,000 keys in a request and returns a result for each. It repeats keys that got a
-    temporary error, and sends single requests to peers of earlier versions."""
-    cluster.released = released
+    temporary error."""
     keys = [f"{number:04}" for number in range(1001)]
     with open_client(kind, cluster) as client:
         for key in keys[-3:]:
@@ -88,9 +83,8 @@ def test_delete_many_sends_batches_and_returns_a_result_for_each_key(
         cluster.refused.add(keys[0])
         done = client.delete_many("box", iter(keys))
         assert sorted(one.key for one in done) == keys and not any(one.error for one in done)
-        if not released:
-            assert sum(bool(one.existed) for one in done) == 3
-            assert sum(path.endswith("/delete") for _, path in cluster.seen) == 3
+        assert sum(bool(one.existed) for one in done) == 3
+        assert sum(path.endswith("/delete") for _, path in cluster.seen) == 3
         assert not cluster.buckets["box"]
         with pytest.raises(NotFound):
             client.delete_many("nobody", ["k"])

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from peer.client import (
-    AtollError,
     Client,
     Deleted,
     Denied,
@@ -90,17 +89,6 @@ def test_a_file_that_shrinks_before_the_retry_leaves_the_outcome_unknown(
     assert cluster.buckets["box"]["k"].data == b"abc"
 
 
-def test_dropped_tags_are_reported_as_such_after_a_successful_retry(
-    client: Client, cluster: FakeCluster
-) -> None:
-    """Goal: if the retry stores the object, but an older peer drops its tags, that is the error."""
-    cluster.released = True
-    cluster.peers[0].plan("lose-answer")
-    with pytest.raises(AtollError, match="without its tags") as raised:
-        client.put("box", "k", b"x", tags={"a": "b"})
-    assert raised.value.status == 501
-
-
 def test_a_key_refused_in_a_retry_of_delete_many_has_an_unknown_outcome(
     client: Client, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -110,19 +98,6 @@ def test_a_key_refused_in_a_retry_of_delete_many_has_an_unknown_outcome(
     )
     assert [type(one.error) for one in client.delete_many("box", ["k"])] == [Full]
     cluster.peers[0].plan("lose-answer")
-    assert [type(one.error) for one in client.delete_many("box", ["k"])] == [UnknownOutcome]
-
-
-def test_delete_many_deletes_one_by_one_if_its_retry_reaches_an_older_peer(
-    client: Client, cluster: FakeCluster
-) -> None:
-    """Goal: a lost answer does not keep `delete_many` from using single requests at an older peer, as during an
-    upgrade. The outcome for a key that is then refused is unknown."""
-    cluster.released = True
-    client.put("box", "k", b"x")
-    cluster.peers[0].plan("drop")
-    assert [one.error for one in client.delete_many("box", ["k"])] == [None] and not cluster.buckets["box"]
-    cluster.peers[0].plan("drop", "", "early-403")
     assert [type(one.error) for one in client.delete_many("box", ["k"])] == [UnknownOutcome]
 
 
@@ -179,14 +154,3 @@ def test_a_write_that_is_sent_only_once_goes_to_a_peer_that_has_just_answered(an
     core.book.done(urls[answered], worked=True)
     write = steps.send(None)
     assert isinstance(write, Call) and core.attempts(write.request).pick() == urls[answered]
-
-
-@pytest.mark.parametrize(("code", "ends"), [("NoSuchUser", StopIteration), ("NoSuchPath", UnknownOutcome)])
-def test_a_removal_counts_as_done_only_if_the_peer_knows_where_to_look(
-    code: str, ends: type[Exception]
-) -> None:
-    steps = once(calls.remove("/v1/users/ann", "delete user ann"), Core("peer:1", None, None, pin=True).book)
-    next(steps)
-    steps.throw(UnknownOutcome("the answer was lost"))
-    with pytest.raises(ends):
-        steps.send((404, {}, b'{"error": {"code": "%s", "message": "no"}}' % code.encode()))

@@ -254,15 +254,6 @@ def test_no_part_is_sent_if_the_condition_fails_or_the_bucket_is_missing(
         client.put("box", "new", BODY, parts=2, if_match=stored.etag)
 
 
-def test_a_put_succeeds_on_older_peers_without_multipart_uploads(kind: Any, cluster: FakeCluster) -> None:
-    """Goal: a put in parts stores the whole body also at peers of an earlier version, which have no uploads in parts."""
-    cluster.released = True
-    with open_client(kind, cluster) as client:
-        client.put("box", "k", BODY, parts=2)
-        client.put("box", "s", iter([BODY]), parts=2)
-    assert cluster.buckets["box"]["k"].data == cluster.buckets["box"]["s"].data == BODY
-
-
 def test_uploads_are_listed_and_aborted(kind: Any, cluster: FakeCluster) -> None:
     """Goal: an unfinished upload can be listed and aborted."""
     with open_client(kind, cluster, patience_s=0.0) as client:

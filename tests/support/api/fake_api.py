@@ -215,11 +215,11 @@ class FakePeer:
             return await self._bucket(request, parts[2])
         if parts[2] not in store.buckets:
             raise ApiError(404, "NoSuchBucket", f"there is no bucket {parts[2]}")
-        if parts[3] == "delete" and not store.released:
+        if parts[3] == "delete":
             return await store.delete_many(parts[2], request)
-        if parts[3] == "uploads" and not store.released:
+        if parts[3] == "uploads":
             return await store.upload(parts[2], parts[4] if len(parts) > 4 else "", request)
-        if parts[3] in ("copy", "move") and not store.released:
+        if parts[3] in ("copy", "move"):
             return await store.copy(parts[2], request, moves=parts[3] == "move")
         if parts[3] != "objects":
             raise ApiError(501, "NotImplemented", f"{parts[3]!r} of a bucket is not implemented")
@@ -329,8 +329,6 @@ class FakeCluster:
         self.believes: dict[str, str] = {}  # the states that every peer reports for others, by id
         self.uploads: dict[str, Upload] = {}
         self.refused: set[str] = set()  # keys that cannot be stored
-        self.released = False
-        """Whether the peers behave like the first released version, which has fewer routes."""
         self.for_operator = True
         """Whether the access key is that of an operator."""
         self.operations: list[str] = []  # the ids of puts and deletes of objects that arrived
@@ -459,8 +457,6 @@ class FakeCluster:
 
     def list_page(self, bucket: str, request: web.Request) -> web.Response:
         query = request.query
-        if self.released and "metadata" in query:
-            raise ApiError(400, "InvalidArgument", "unknown query parameter 'metadata'; known here: limit")
         prefix, delimiter, after = (query.get(name, "") for name in ("prefix", "delimiter", "after"))
         limit = min(int(query.get("limit", self.page_limit)), self.page_limit)
         objects: list[dict[str, Any]] = []

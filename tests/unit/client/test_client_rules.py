@@ -33,14 +33,12 @@ from peer.client.protocol.wire import (
     Repeat,
     Request,
     error_of,
-    is_unknown,
     quote_key,
     range_header,
     retry_after_s,
     tags_header,
 )
 from peer.client.transfers.aio_download import AsyncMetered
-from peer.client.transfers.assembly import is_gone
 from peer.client.transfers.transfer import Incoming
 from peer.errors import (
     AtollError,
@@ -378,17 +376,8 @@ def test_each_status_and_code_maps_to_its_exception() -> None:
     assert [retry_after_s({"retry-after": v}) for v in ("2", "999", "soon", "")] == [2.0, 5.0, 0.0, 0.0]
 
 
-@pytest.mark.parametrize(
-    "answer",
-    [
-        {"message": "changed words", "unknown": "metadata"},
-        {"message": "unknown query parameter 'metadata'; known here: limit"},
-        {"message": "the upload: unknown field 'metadata'; known here: parts"},
-    ],
-)
-def test_an_argument_unknown_to_the_peer_is_recognised_by_field_or_message(answer: dict[str, object]) -> None:
-    """Goal: the client recognises that a peer does not know an argument: by a field of the answer, and at peers of
-    earlier versions, which lack that field, by the message."""
+def test_an_argument_unknown_to_the_peer_is_recognised_by_a_field() -> None:
+    answer = {"message": "any words", "unknown": "metadata"}
     body = json.dumps({"error": {"code": "InvalidArgument", "retry": False, **answer}}).encode()
     error = error_of(400, {}, body, "list box")
     assert (
@@ -396,9 +385,8 @@ def test_an_argument_unknown_to_the_peer_is_recognised_by_field_or_message(answe
         and error.argument == "metadata"
         and error.code == "InvalidArgument"
     )
-    assert is_unknown(error) and is_gone(error)
     other = {"error": {"code": "InvalidArgument", "message": "limit is a number", "retry": False}}
-    assert not is_unknown(error_of(400, {}, json.dumps(other).encode(), "list box"))
+    assert not isinstance(error_of(400, {}, json.dumps(other).encode(), "list box"), UnknownArgument)
 
 
 @settings(deadline=None, max_examples=examples(100))

@@ -60,18 +60,13 @@ def audit(since: datetime, until: datetime | None, user: str | None, kind: str |
     """
     columns = [
         Column("TIME", lambda row: time_text(parse_time(row["time"]))),
-        Column("WHAT HAPPENED", _text),
+        Column("WHAT HAPPENED", lambda row: row["text"]),
         Column("KIND", lambda row: row["kind"]),
         Column("FROM", lambda row: row["network"]),
         Column("KEY", lambda row: row.get("access_key", "")),
     ]
     with connect() as client:
         emit(_rows(client, since, until, user, kind), columns, lambda row: str(row["kind"]))
-
-
-def _text(row: dict[str, Any]) -> str:
-    """The event as a sentence. Peers of earlier versions send none."""
-    return str(row.get("text") or f"{row['who']}: {row['about']} ({row['result']})")
 
 
 def _rows(

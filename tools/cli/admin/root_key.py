@@ -97,7 +97,7 @@ def recover_root(data: Path) -> int:
         try:
             revoked = client.set_root_key(*keys)
         except AtollError as problem:
-            if not isinstance(problem, Conflict | Unavailable) and problem.code != "NotImplemented":
+            if not isinstance(problem, Conflict | Unavailable):
                 raise
             _show(machine_pass(data))
             outcome = "no new root key"

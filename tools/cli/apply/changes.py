@@ -35,7 +35,7 @@ from peer.bucketsettings.table import (
 from peer.client.methods.people import GivenKey, TenantInfo, UserInfo
 from peer.client.model import BucketInfo
 from peer.client.sync import Client
-from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound, Unavailable, UnknownArgument
+from peer.errors import Conflict, Denied, Invalid, NotFound, Unavailable
 from tools.cli.apply.providers import FIELDS
 from tools.cli.apply.rights import Rights, get_or_none
 from tools.cli.apply.settings import DOCUMENTS, Ambiguous, Public, WithWarnings, unpublishes
@@ -122,18 +122,14 @@ class Comparison:
             TENANTS: self._tenant, POLICIES: self._policy, GROUPS: self._group, USERS: self._user,
             PROVIDERS: self._provider, BUCKETS: self._bucket, KEYS: self._key,
         }[entry.kind]  # fmt: skip
-        try:
-            changes = list(compare(entry))
-            if changes and self._rights.lifts(entry):
-                whose = "its user may" if entry.kind == KEYS else "its role allows in its tenant"
-                changes.append(Change(f"loses its last limit, and may do all that {whose}"))
-            text = entry.values.get("text" if entry.kind == POLICIES else "policy")
-            if changes and entry.kind in (POLICIES, KEYS) and text and (warning := warning_about(text)):
-                changes.append(Change(warning))
-            return [*changes, *map(Change, entry.warnings)]
-        except UnknownArgument as error:
-            advice = "this peer is of an earlier version; upgrade all peers first"
-            raise AtollError(f"{error}; {advice}", code="NotImplemented", status=501) from None
+        changes = list(compare(entry))
+        if changes and self._rights.lifts(entry):
+            whose = "its user may" if entry.kind == KEYS else "its role allows in its tenant"
+            changes.append(Change(f"loses its last limit, and may do all that {whose}"))
+        text = entry.values.get("text" if entry.kind == POLICIES else "policy")
+        if changes and entry.kind in (POLICIES, KEYS) and text and (warning := warning_about(text)):
+            changes.append(Change(warning))
+        return [*changes, *map(Change, entry.warnings)]
 
     def _tenant(self, entry: Entry) -> Iterator[Change]:
         client, wanted = self._client, _settings(entry)

@@ -104,9 +104,7 @@ def _register(client: Client, spec: Spec, entries: Sequence[Entry], **flags: boo
         due = set(
             client.note_applied(spec.digest, {entry.heading: entry.digest for entry in entries}, **flags)
         )
-    except AtollError as error:
-        if error.status != 501 and error.code != "NoSuchPath" and not isinstance(error, Denied):
-            raise
+    except Denied:
         return entries
     return [entry for entry in entries if entry.heading in due]
 

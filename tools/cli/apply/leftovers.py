@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from peer.client.sync import Client
-from peer.errors import Denied, NotFound, UnknownArgument
+from peer.errors import Denied, NotFound
 from tools.cli.apply.settings import expiry_rules, unpublishes
 from tools.cli.apply.wishes import Entry, Spec
 from tools.cli.data.aws_forms import Json
@@ -30,7 +30,7 @@ def missing_lines(spec: Spec, client: Client, *, will_apply: bool = False) -> st
 def _problems(entry: Entry, client: Client, will_apply: bool) -> Iterator[str]:
     def unmentioned(setting: str) -> Json | None:
         if setting not in entry.values:
-            with suppress(NotFound, Denied, UnknownArgument):
+            with suppress(NotFound, Denied):
                 return client.bucket_setting(entry.name, setting, tenant=entry.values.get("tenant"))
         return None
 

@@ -14,7 +14,7 @@ from peer.accounts.names import folded
 from peer.accounts.providers import WHOLE_TENANT
 from peer.accounts.records import CONFINED, NARROWING, OPERATOR, OPERATORS_TENANT
 from peer.client.sync import Client
-from peer.errors import NotFound, UnknownArgument
+from peer.errors import NotFound
 from tools.cli.apply.tables import heading
 from tools.cli.apply.wishes import KEYS, NOUN, POLICIES, USERS, Entry, Spec
 
@@ -95,10 +95,7 @@ class Rights:
 
 
 def get_or_none(fetch: Callable[[str], T], name: str) -> T | None:
-    """Raises UnknownArgument if the peer is too old to have the route."""
     try:
         return fetch(name)
-    except NotFound as error:
-        if error.code == "NoSuchPath":
-            raise UnknownArgument(str(error)) from None
+    except NotFound:
         return None

@@ -88,7 +88,7 @@ class Spec(NamedTuple):
 
     @property
     def needs_policies(self) -> bool:
-        """Whether an entry needs the format level that has policies."""
+        """Whether an entry is or names a policy, a group or a provider."""
         return any(
             entry.kind in (POLICIES, GROUPS, PROVIDERS)
             or (entry.kind != BUCKETS and any(map(entry.values.get, (*records.NARROWING, records.POLICY))))

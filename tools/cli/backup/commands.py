@@ -8,7 +8,6 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -19,7 +18,7 @@ from peer.base.backoff import Backoff
 from peer.base.bandwidths import parse_bandwidth
 from peer.client.methods.backups import BackupInfo
 from peer.client.sync import Client
-from peer.errors import AtollError, Invalid, NotFound
+from peer.errors import Invalid, NotFound
 from tools.cli.backup import text as backup_text
 from tools.cli.backup.reading import get, ls
 from tools.cli.backup.restore import open_source, opened, reads_target, restore
@@ -165,7 +164,7 @@ def add(
     """
     encrypt_to = _recipient(recipients)
     credentials = store_credentials(keys, ca)
-    with _connected() as client:
+    with connect() as client:
         old = _existing(client, name) if buckets or confirmed else None
         if old and buckets and (narrowing := backup_text.narrowing(_record(old), buckets)):
             confirm(clean(f"{narrowing}. Go on?"))
@@ -263,7 +262,7 @@ def _place(client: Client, to: str) -> str:
 @connects
 def list_backups() -> None:
     """List the backups of the cluster. `atoll backup ls` lists the files in one."""
-    with _connected() as client:
+    with connect() as client:
         infos = client.backups()
     emit((info.raw for info in infos), backup_text.COLUMNS, lambda row: str(row["name"]))
     if not infos and current().output == "table":
@@ -282,7 +281,7 @@ def status(name: str | None, wait: bool) -> int:
     behind, failing or damaged. 3: there is no backup. --wait gives up if a backup waits for --confirm, or has failed
     for a minute (--patience). Without NAME and --wait, a disk that is rotated out does not count.
     """
-    with _connected() as client:
+    with connect() as client:
         infos, reached = _find_backups(client, name), True
         if wait:
             goals = {info.name: info.as_of for info in infos}
@@ -361,7 +360,7 @@ def check(name: str | None, everything: bool, share: float | None, place: str | 
         state = _record(info)["check"]
         return state is not None and state["ended"] is not None and state["asked"] >= asked
 
-    with _connected() as client:
+    with connect() as client:
         asked = client.check_backup(name, everything=everything).raw["check"]["asked"]
         result = _follow(client, name, has_ended, backup_text.checking, first_s=PATIENCE_IF_FAILING_S)
     record = _record(result)
@@ -378,22 +377,11 @@ def check(name: str | None, everything: bool, share: float | None, place: str | 
 @connects
 def remove(name: str) -> None:
     """Stop a backup. Its data stays at the target; if you add the backup again, it continues from there."""
-    with _connected() as client:
+    with connect() as client:
         (existing,) = _find_backups(client, name)
         confirm(clean(f"Stop copying to {existing.to}?"))
         client.remove_backup(name)
     note(clean(f"backup {name} removed; what is at {existing.to} stays there"))
-
-
-@contextmanager
-def _connected() -> Iterator[Client]:
-    with connect() as client:
-        try:
-            yield client
-        except NotFound as error:
-            if error.code != "NoSuchPath":
-                raise
-            raise AtollError("this peer's version has no backups; upgrade all peers first") from None
 
 
 def _record(info: BackupInfo) -> Backup:

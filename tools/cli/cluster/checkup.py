@@ -18,7 +18,6 @@ from peer.status.health_texts import MAY_BE_LOST
 from peer.status.health_texts import remedy as remedy_of
 from peer.status.node_status import FINE, MAX_SKEW_S, URGENT, free_bytes, used_part
 from peer.status.summary.todo import BY_ITSELF, PAUSED
-from peer.status.verdict import opinions
 from tools.cli.cluster import text
 from tools.clikit.exits import remedy, sentence
 from tools.clikit.output import count_text, size_text
@@ -107,7 +106,7 @@ def health(cluster: Cluster) -> Iterator[Finding]:
 def _peer_reachability(client: Client) -> Iterator[Finding]:
     """Check that the peers agree on who is alive. Peers that report no view are ignored."""
     try:
-        opinion = opinions.with_opinion(cast("Views", client.views()))["opinion"]
+        opinion = cast("Views", client.views())["opinion"]
     except AtollError as problem:
         yield Finding("reach", WARNING, sentence(problem), "ask another peer with --endpoint")
         return
@@ -214,7 +213,7 @@ def _access_keys(client: Client) -> Iterator[Finding]:
     except AtollError:
         try:
             keys = client.access_keys()
-        except AtollError:  # peers of earlier versions have no access keys
+        except AtollError:
             return
     yield from expiring(keys, datetime.now(UTC))
 

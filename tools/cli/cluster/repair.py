@@ -257,10 +257,7 @@ def _limit_bandwidth(rate: str, worker: str, node: str | None) -> int:
             f"a rate holds for all workers and peers: atoll repair throttle {shlex.quote(rate)}"
         )
     with connect() as client:
-        try:
-            answer = client.command_workers("throttle", bytes_per_s=bytes_per_s)
-        except Invalid as error:  # the request is valid
-            raise Invalid(f"this peer is too old to limit bytes; upgrade all peers ({error})") from error
+        answer = client.command_workers("throttle", bytes_per_s=bytes_per_s)
     if current().output == "table":
         write(_limit_text(answer))
     else:

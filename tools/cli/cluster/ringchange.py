@@ -178,9 +178,7 @@ def abort() -> None:
 
 
 def _describe_change(ring: Answer) -> str:
-    before, owners = ring.get("before"), ring["owners"]
-    if not before:  # peers of earlier versions do not name the former owners
-        return "moving data between peers"
+    before, owners = ring["before"], ring["owners"]
     old, new = ({ring["members"][i]["name"] for row in table for i in row} for table in (before, owners))
     words = [f"moving data to {' and '.join(sorted(new - old))}"] * bool(new - old)
     words += [f"moving all data off {' and '.join(sorted(old - new))}"] * bool(old - new)

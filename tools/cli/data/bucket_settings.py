@@ -29,7 +29,7 @@ from tools.cli.data.public_access import (
     with_public,
     with_statements,
 )
-from tools.cli.env_command import s3_access, s3_addresses
+from tools.cli.env_command import s3_addresses
 from tools.clikit.candidates import buckets, targets, tenants
 from tools.clikit.common_options import confirms, connects, current, lists, warn
 from tools.clikit.limits import LIMITS, limits, limits_text
@@ -340,7 +340,7 @@ def _setting_or_empty(client: Client, name: str, setting: str) -> Json:
     try:
         return client.bucket_setting(name, setting)
     except NotFound as error:
-        if error.code in ("NoSuchBucket", "NoSuchPath"):
+        if error.code == "NoSuchBucket":
             raise
         return {}
 
@@ -384,10 +384,9 @@ def setting(name: str, called: str, source: str | None, remove: bool) -> None:
         emit_done()
     except Invalid as error:
         if error.code == "NoSuchPath":
-            raise NotFound(f"this peer knows no setting {called!r}; {advice}, or upgrade it") from None
-        if error.status == 405 and value is None:
-            why = "it can only be replaced" if remove else "peers before 0.8.0 cannot, so upgrade this one"
-            raise Invalid(f"{called} of {name} was not {'removed' if remove else 'read'}: {why}") from None
+            raise NotFound(f"this peer knows no setting {called!r}; {advice}") from None
+        if error.status == 405 and remove:
+            raise Invalid(f"{called} of {name} was not removed: it can only be replaced") from None
         raise
     note(f"the setting {called} of {name} was {'removed' if remove else 'set'}")
 
@@ -489,54 +488,19 @@ def _removal_text(name: str, before: list[Json], after: list[Json]) -> str:
     return f"{text}; {count_text(changed, 'rule')} kept with fewer events" if changed else text
 
 
-# Earlier peers have policy and CORS rules only on their S3 port.
-
-
 def _get_setting(profile: Profile, name: str, kind: str) -> Json:
-    try:
-        with client_of(profile, current()) as client:
-            return client.bucket_setting(name, kind)
-    except NotFound as error:
-        if error.code != "NoSuchPath":
-            raise
-    answer = _ask_s3(profile, name, kind, "get")
-    return (
-        cors_from_aws({"CORSRules": answer["CORSRules"]}) if kind == "cors" else {"policy": answer["Policy"]}
-    )
+    with client_of(profile, current()) as client:
+        return client.bucket_setting(name, kind)
 
 
 def _set_setting(profile: Profile, name: str, kind: str, value: Json | None) -> None:
     try:
         with client_of(profile, current()) as client:
-            return client.set_bucket_setting(name, kind, value)
+            client.set_bucket_setting(name, kind, value)
     except AtollError as error:
         if error.status == 501:  # such as a condition that Atoll lacks: the exit code is that of bad input
             raise Invalid(str(error), code=error.code) from None
-        if error.code != "NoSuchPath":
-            raise
-    if value is None:
-        _ask_s3(profile, name, kind, "delete")
-    elif kind == "cors":
-        _ask_s3(profile, name, kind, "put", CORSConfiguration=cors_to_aws(value))
-    else:
-        _ask_s3(profile, name, kind, "put", Policy=value["policy"])
-
-
-def _ask_s3(profile: Profile, name: str, kind: str, verb: str, **arguments: object) -> Json:
-    about = f"{'CORS rules' if kind == 'cors' else kind} of {name}"
-    if not profile.access_key:
-        raise Invalid(
-            f"{about}: this peer is of an earlier version, which serves this only to S3 clients, and they need an access"
-            " key. Upgrade the peer, or create a key with `atoll key create -o json > key.json`, and run"
-            f" `atoll --credentials-file key.json bucket {kind} {name}`"
-        )
-    from tools.importing.places import Place  # imported here, as boto3 is slow to import
-
-    _, addresses = s3_access(f"bucket {kind} {name}", profile)
-    place = Place(
-        addresses, profile.access_key, profile.secret_key, jobs=1, ca_file=profile.ca_file, name=about
-    )
-    return place.ask(f"{verb}_bucket_{kind}", Bucket=name, **arguments)
+        raise
 
 
 def prefix_warnings(name: str, prefix: object) -> list[str]:
@@ -629,13 +593,7 @@ def encryption_ends_backup(client: Client, bucket: BucketInfo) -> bool:
 
 
 def _open(client: Client, name: str) -> None:
-    try:
-        is_open = client.restore_step("open", [], dry=True, note={"into": name})[0].outcome == "there"
-    except Invalid as error:
-        if error.code not in ("InvalidArgument", "NoSuchPath"):  # peers before 0.21.0 close nothing
-            raise
-        is_open = True
-    if is_open:
+    if client.restore_step("open", [], dry=True, note={"into": name})[0].outcome == "there":
         note(f"{name} is open already")
         return
     note("clients take files that are not restored for deleted, and `sync --delete` deletes their own copies")

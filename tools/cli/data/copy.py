@@ -14,12 +14,12 @@ import click
 from peer.client.model import Moved, ObjectInfo, Stored, name_of
 from peer.client.protocol.wire import MAX_KEY_BYTES
 from peer.client.sync import Client
-from peer.errors import Conflict, Invalid, NotFound, UnknownArgument
+from peer.errors import Conflict, Invalid, NotFound
 from tools.cli.data.describing import of_version, pairs_in
 from tools.cli.data.measure import COUNT_S, measure
 from tools.cli.data.move_folder import move_folder
 from tools.cli.data.places import Below, below, local_names
-from tools.cli.data.share import cannot_rename, links_following
+from tools.cli.data.share import links_following
 from tools.cli.root import tell
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import objects
@@ -162,10 +162,7 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
                 return code
 
     def move(client: Client, pair: Pair) -> Moved:
-        try:
-            moved = client.move(*pair.source, *pair.target, if_none_match=if_none_match, rename=rename)
-        except UnknownArgument:
-            raise cannot_rename() from None
+        moved = client.move(*pair.source, *pair.target, if_none_match=if_none_match, rename=rename)
         if not moved.removed:
             raise Conflict(
                 "it was replaced while it was copied, so it exists in both places now; move it again"

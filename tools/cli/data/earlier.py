@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
 from datetime import datetime
 from typing import Any, TypeVar
 
 import click
 
 from peer.client.model import ObjectInfo, Page, Prefix
-from peer.client.protocol.wire import is_unknown
 from peer.client.sync import Client
-from peer.errors import AtollError, Conflict, NotFound
+from peer.errors import NotFound
 from tools.clikit.moments import PastTime, moment_text
 from tools.clikit.output import clean
 from tools.clikit.session import note
@@ -23,19 +21,6 @@ F = TypeVar("F", bound=Callable[..., Any])
 def at_time(command: F) -> F:
     text = "As it was then, in a bucket with versions: 'yesterday 18:00', '2h ago', 2026-12-24T18:00 (local)."
     return click.option("--at", type=PastTime(), help=text)(command)
-
-
-@contextmanager
-def needing_rewind(what: str) -> Iterator[None]:
-    """Explain the error of a peer that is too old for `what`, an option or command that reads earlier states."""
-    try:
-        yield
-    except AtollError as error:
-        if not is_unknown(error):
-            raise
-        raise Conflict(
-            f"the peer runs a version without {what}; upgrade all peers, or name a newer one with --endpoint"
-        ) from None
 
 
 class Warnings:
@@ -101,9 +86,8 @@ class Earlier:
         )
 
     def _page(self, prefix: str, delimiter: str | None, after: str | None, limit: int | None) -> Page:
-        with needing_rewind("--at"):
-            page = self._client.list_page(
-                self._bucket, prefix, delimiter=delimiter, after=after, limit=limit, at=self._at
-            )
+        page = self._client.list_page(
+            self._bucket, prefix, delimiter=delimiter, after=after, limit=limit, at=self._at
+        )
         self._warnings.tell(page.warnings)
         return page

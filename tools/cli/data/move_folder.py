@@ -9,7 +9,7 @@ import click
 
 from peer.client.methods.moves import MoveInfo, MoveStep
 from peer.client.model import ObjectInfo
-from peer.client.protocol.wire import error_of_one, is_unknown
+from peer.client.protocol.wire import error_of_one
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, NotFound, Unavailable
 from tools.cli.data.places import Below
@@ -30,7 +30,7 @@ STILL_RUNNING = "the cluster continues the move; run the command again to follow
 def move_folder(client: Client, source: Below, target: Below, *, replace: bool) -> int | None:
     """Start the move, or join it if it runs, and return the exit code.
 
-    None if the objects must move one by one: the cluster is too old, or the credentials may cover only some."""
+    None if the objects must move one by one, because the credentials may cover only some."""
     steps = {source.prefix: target.prefix}
     wanted = source.bucket, target.bucket, (MoveStep(source.prefix, target.prefix, replace),)
     try:
@@ -38,10 +38,8 @@ def move_folder(client: Client, source: Below, target: Below, *, replace: bool) 
         move = next((move for move in running if (move.bucket, move.to_bucket, move.steps) == wanted), None)
         if move is None:
             _confirm_backup_traffic(client, source, target)
-    except AtollError as error:
-        if is_unknown(error) or isinstance(error, Denied):
-            return None
-        raise
+    except Denied:
+        return None
     if move is not None:
         note("this move is already running")
         return _report(_follow(client, move), [])

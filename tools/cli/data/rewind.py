@@ -14,12 +14,11 @@ from functools import partial
 
 import click
 
-from peer.base.uncoded import REWIND_MAKE_ROOM
 from peer.client.methods.past import Change, RewindPage
 from peer.client.model import UsageInfo, format_time
 from peer.client.sync import Client
-from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
-from tools.cli.data.earlier import Warnings, needing_rewind
+from peer.errors import AtollError, Denied, Invalid, NotFound
+from tools.cli.data.earlier import Warnings
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import CLUSTER, confirms, connects, current, lists
@@ -34,10 +33,6 @@ MAX_NAMED = 5
 """How many keys of each kind are listed before the confirmation."""
 KINDS = {"returns": "come back", "changes": "change", "goes": "go"}
 STAYS = "cannot be rewound"
-UPGRADE_ADVICE = (
-    "not all can come back, and the peer's earlier version would delete objects all the same; upgrade all peers,"
-    " name a newer one with --endpoint, or rewind a smaller folder"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,8 +55,7 @@ class Range:
         prefix, key = (self.name, None) if self.folder else ("", self.name)
         after = None
         while True:
-            with needing_rewind("`rewind`"):
-                page = client.rewind_page(self.bucket, to, prefix=prefix, key=key, after=after, as_of=as_of)
+            page = client.rewind_page(self.bucket, to, prefix=prefix, key=key, after=after, as_of=as_of)
             yield page
             if page.next is None:
                 return
@@ -88,7 +82,6 @@ class Summary:
         self._added_bytes = Counter[str]()  # by bucket
         self._added_objects = Counter[str]()
         self.refusal: AtollError | None = None
-        self.adds_first = True
         self.addition_failed = False
 
     @property
@@ -131,21 +124,10 @@ class Summary:
         if added := self._added_bytes.total():
             yield f"the new versions count as {size_text(added)} towards quotas"
 
-    def check(self, *, overruns: bool) -> None:
-        """Raise if the peer would refuse the rewind, or is so old that it would still delete after a failed addition."""
-        if self.refusal:
-            raise self.refusal
-        if not self.adds_first and self._counts[KINDS["goes"]] and (overruns or self.addition_failed):
-            raise Conflict(UPGRADE_ADVICE)
-
     def overruns(self, client: Client) -> Iterator[str]:
         """A warning for each quota that has no room for the new versions, as far as the caller may see quotas."""
         usage: list[UsageInfo] = []
-        effect = (
-            "a rewind may use twice the quota, but uploads are refused while it is exceeded"
-            if self.adds_first
-            else "what does not fit stays as it is"
-        )
+        effect = "a rewind may use twice the quota, but uploads are refused while it is exceeded"
         if self._added_objects and not self.refusal:
             with suppress(AtollError):
                 usage = client.usage()
@@ -189,10 +171,10 @@ def rewind(target: str, to: datetime, dry_run: bool) -> int:
         note(clean(f"{place} as of {moment_text(to)}:"))
         plan, as_of, pages = _preview(client, place, to, dry_run)
         sys.stdout.flush()
-        overruns = list(plan.overruns(client))
-        for line in (*plan.lines(names=not dry_run), *overruns):
+        for line in (*plan.lines(names=not dry_run), *plan.overruns(client)):
             note(clean(line))
-        plan.check(overruns=bool(overruns))
+        if plan.refusal:
+            raise plan.refusal
         if not plan.changed:
             note("nothing can be rewound" if plan.failed else "nothing to rewind: it is as it was then")
         if dry_run or not plan.changed:
@@ -241,7 +223,7 @@ def _preview(client: Client, place: Range, to: datetime, dry_run: bool) -> tuple
         for page in place.pages(client, to):
             as_of, pages = as_of or page.as_of, pages + 1
             warnings.tell(page.warnings)
-            plan.refusal, plan.adds_first = plan.refusal or page.refusal, plan.adds_first and page.adds_first
+            plan.refusal = plan.refusal or page.refusal
             for change in page.changes:
                 plan.add(change)
                 if not change.error and change.change != "goes":
@@ -272,10 +254,8 @@ def _apply(client: Client, place: Range, to: datetime, as_of: datetime, total: i
                         done.add(change)
                         records.add(change.to_json(), change.key)
                         if change.error:
-                            steps.say(REWIND_MAKE_ROOM.sub("", f"atoll: {change.error}"))
+                            steps.say(f"atoll: {change.error}")
                     steps.advance(done.changed - steps.done)
-                    if done.addition_failed and not page.adds_first and page.next is not None:
-                        raise Conflict(UPGRADE_ADVICE)
             finally:
                 records.end()
     except (AtollError, KeyboardInterrupt) as problem:

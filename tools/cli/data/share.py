@@ -13,7 +13,7 @@ import click
 
 from peer.client.model import SHARE_LIFE, ShareInfo, parse_time
 from peer.client.sync import Client
-from peer.errors import AtollError, Conflict, Denied, NotFound, UnknownArgument
+from peer.errors import AtollError, Denied, NotFound
 from tools.cli.data.describing import of_version
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import LIFETIME, connects, current, lists, to_be_set
@@ -129,7 +129,7 @@ def create(
     if ask:
         secret = click.prompt("Password of the link", hide_input=True, confirmation_prompt=True, err=True)
     folder: dict[str, Any] = {"prefix": key and key.removesuffix("/") + "/"}
-    with connect() as client, _needs_feature("links that receive files"):
+    with connect() as client:
         info = client.share(
             bucket,
             **(_share_target(client, bucket, key, version) if receive is None else folder),
@@ -153,7 +153,7 @@ def create(
 
 def _share_with(bucket: str, key: str, recipient: str, **terms: Any) -> None:
     terms["group" if recipient.startswith(GROUP) else "user"] = recipient.removeprefix(GROUP)
-    with connect() as client, _needs_feature("shares with people"):
+    with connect() as client:
         info = client.share_with(bucket, **_share_target(client, bucket, key, None), **terms)
     if current().output == "table":
         write(info.id)
@@ -161,16 +161,6 @@ def _share_with(bucket: str, key: str, recipient: str, **terms: Any) -> None:
         note(clean(f"{message}; `atoll share revoke {info.id}` ends it"))
     else:
         emit_one(info.to_json(), info.id, [])
-
-
-@contextmanager
-def _needs_feature(feature: str) -> Iterator[None]:
-    try:
-        yield
-    except UnknownArgument:
-        raise Conflict(
-            f"the peer runs a version without {feature}; upgrade all peers, then run `atoll ring upgrade`"
-        ) from None
 
 
 def _expiry(row: Mapping[str, Any]) -> str:
@@ -224,12 +214,9 @@ def list_links() -> None:
     Expired links are still listed for 30 days. `-o name` prints only your own, as `atoll share revoke` takes them.
     """
     with connect() as client:
-        try:
-            infos = list(client.shares(people=True))
-            if current().output != "name":
-                infos += [entry for entry in client.shares(received=True) if entry.user]
-        except UnknownArgument:  # an earlier peer has only links
-            infos = list(client.shares())
+        infos = list(client.shares(people=True))
+        if current().output != "name":
+            infos += [entry for entry in client.shares(received=True) if entry.user]
     columns = [
         Column("ID", lambda row: row["id"]),
         Column("EXPIRES", _expiry),
@@ -270,7 +257,7 @@ def links_following(client: Client, renames: Sequence[tuple[Name, Name]]) -> Ite
                 announce = partial(
                     client.announce_moves, bucket, dict(steps[start : start + MAX_STEPS]), to_bucket=to_bucket
                 )
-                links = _begin(announce)
+                links = announce("begin")
                 begun += [announce] if links else []
                 name_links(bucket, links)
         yield
@@ -293,20 +280,6 @@ def name_links(bucket: str, links: Sequence[Mapping[str, Any]]) -> None:
                 "will still see the files" if "to" in link else "can still use it"
             )  # "use", as it may only receive
             note(clean(f"note: {whose} to {bucket}/{link['key']} follows, so {who} {does}"))
-
-
-def _begin(announce: Callable[[str], Sequence[Mapping[str, Any]]]) -> Sequence[Mapping[str, Any]]:
-    try:
-        return announce("begin")
-    except AtollError as error:
-        if error.status != 405:  # older peers mistake the path for that of a link
-            raise
-        raise cannot_rename() from None
-
-
-def cannot_rename() -> Conflict:
-    """The error for a peer that does not know `--rename`."""
-    return Conflict("the peer runs a version without `rename`; upgrade all peers, or move without --rename")
 
 
 def _end(begun: Sequence[Callable[[str], object]]) -> None:

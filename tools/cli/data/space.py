@@ -26,15 +26,13 @@ def upload_lines(usage: Sequence[UsageInfo], place: Below | None) -> Iterator[st
 
 
 def table_lines(client: Client) -> Iterator[str]:
-    """The table of the cluster's space. Empty if the caller may not see the cluster, or the peer is older than 0.28."""
+    """The table of the cluster's space. Empty if the caller may not see the cluster."""
     try:
-        space = client.cluster().raw.get("space")
+        space = client.cluster().raw["space"]
     except Denied:
         return
     except AtollError as error:
         space = {"rows": [], "caveat": f"Not known: {error}"}
-    if space is None:
-        return
     yield ""
     yield "Where the space went, for all tenants and disks"
     if space["caveat"]:

@@ -223,7 +223,7 @@ class Up(_IntoBucket[Path]):
         target = self.destination.bucket, old.origin.key
         kept = {name: value for name, value in old.origin.metadata.items() if name != MTIME}
         metadata = with_time(kept, new.modified_ns)
-        with suppress(AtollError):  # an older peer cannot copy; then the next run compares the contents again
+        with suppress(AtollError):  # then the next run compares the contents again
             self._client.copy(*target, *target, metadata=metadata, source_if_match=old.origin.etag)
 
     def transfer(self, entry: Entry, transfers: Transfers) -> None:

@@ -18,7 +18,6 @@ from peer.backup.target.records import VersionDescription
 from peer.client.methods.restoring import Reader
 from peer.client.sync import Client
 from peer.errors import Conflict, Invalid, NotFound
-from ring.levels import SERIALS_LEVEL
 from tools.restoring.access.grants import allows_more, last_settings_if_changed
 from tools.restoring.access.object_acls import RevokedAcls
 from tools.restoring.base_command import print_notes
@@ -137,10 +136,8 @@ def _query_readers(
         if links := list(_links_in_backup(plan, answer.readers, links_at_us)):
             (answer,) = client.restore_step("readers", [bucket, *links], dry=True, note=note)
     except Invalid as error:
-        if error.code in ("NoSuchBucket", "NoSuchPath"):  # the restore will fail, too, and say what to do
+        if error.code == "NoSuchBucket":  # the restore will fail, too, and say what to do
             return ()
-        if _may_come_from_older_peer(error, client):
-            return _readers_at_older_peer(plan, part, client)
         raise
     return answer.readers
 
@@ -156,32 +153,3 @@ def _links_in_backup(
             for link in plan.source.read_records(records)
             if isinstance(link, VersionDescription)
         )
-
-
-def _may_come_from_older_peer(error: Invalid, client: Client) -> bool:
-    """A peer before 0.18.0 lacks the step "readers", and rejects it as an invalid argument.
-
-    Asking for the peer's version would prove nothing, since each request may reach another peer. But 0.18.0 introduced the
-    storage format SERIALS_LEVEL, so a cluster that has reached it has no older peer."""
-    return error.code == "InvalidArgument" and client.ring().get("format_level", 0) < SERIALS_LEVEL
-
-
-def _readers_at_older_peer(plan: RestorePlan, part: Part, client: Client) -> Sequence[Reader]:
-    """Assume the worst, since a peer before 0.18.0 cannot name readers.
-
-    With --into, such a peer does not even check whose bucket gets the files. So this refuses any other tenant itself."""
-    scope, tenant_by_bucket = part.scope, {}
-    for bucket in (scope.bucket, scope.destination):
-        with suppress(NotFound):
-            tenant_by_bucket[bucket] = client.bucket(bucket).tenant
-    original_tenant, new_tenant = tenant_by_bucket.get(scope.bucket), tenant_by_bucket.get(scope.destination)
-    # The tenant "operators" is safe: it is that of the administrators, who run the restore.
-    goes_to_other_tenant = new_tenant not in (None, "operators", original_tenant)
-    if plan.tenant or goes_to_other_tenant:
-        raise Conflict(
-            "this peer's version cannot check a restore into another tenant; upgrade all peers first"
-        )
-    recreates_original_bucket = new_tenant is None and not scope.into
-    if plan.is_full_restore or recreates_original_bucket:
-        return ()  # the bucket gets its settings from the backup, and so the readers that it had
-    return [Reader("people whom this peer's version cannot name", is_new=True)]

@@ -43,7 +43,7 @@ def share_again_lines(plan: RestorePlan, client: Client) -> Iterator[str]:
         # This step of the restore API is only a query. `note` holds its parameters.
         (outcome,) = client.restore_step("shares", [entry_of(settings)], dry=True, note={"into": scope.into})
         shares = [share for share in outcome.shares if _has_restored_files(plan, scope, share)]
-    except AtollError:  # peers before 0.21 lack this step, but the files are restored anyway
+    except AtollError:  # the files are restored anyway
         yield general_advice
         return
     for maker, own_shares in groupby(sorted(shares, key=itemgetter("maker")), itemgetter("maker")):

@@ -7,8 +7,7 @@
     PERMISSIONS   access keys, groups, policies and sign-in providers
     LINKS         public links to files and folders, and shares of them; a link needs its bucket to exist
 
-Usually all buckets are created early, closed to clients, so that all accounts can precede the objects. A cluster with an old
-storage format cannot close buckets. It gets each bucket only together with its objects, and so gets the links last.
+All buckets are created early, closed to clients, so that all accounts can precede the objects.
 """
 
 from __future__ import annotations
@@ -33,15 +32,9 @@ class AccountSteps:
         self._unreadable = list(plan.lost_accounts)
         """The accounts that are lost or damaged in the backup, by the names of their directories there."""
 
-    def try_all(self) -> None:
-        """Send all accounts in dry steps. The cluster raises an error if its storage format is too old for any."""
-        self._send((USERS, TENANTS, PERMISSIONS, LINKS), dry=True)
-
     def send_before_objects(self, create_buckets: Callable[[], None]) -> bool:
         """Return False if the restore must stop, because a failure would leave buckets without tenants, or let users see
         that buckets are missing."""
-        if not self._steps.can_close_buckets:
-            return self._restore((USERS, TENANTS, PERMISSIONS))
         # A bucket needs its tenant. The users come after the buckets, so that nobody can sign in and find a bucket missing.
         if not self._restore((TENANTS,)):
             return False
@@ -50,10 +43,6 @@ class AccountSteps:
             return False
         self._declare_accounts_done()
         return True
-
-    def send_after_objects(self) -> None:
-        if not self._steps.can_close_buckets:
-            self._send((LINKS,), dry=False)
 
     def _declare_accounts_done(self) -> None:
         """Tell the cluster to accept no more accounts from this restore. If an administrator now deletes a user, and the
@@ -65,17 +54,19 @@ class AccountSteps:
 
     def _restore(self, groups: Sequence[bytes]) -> bool:
         """Send the groups, and return whether nothing has failed, apart from damage in the backup."""
-        self._send(groups, dry=False)
+        self._send(groups)
         # A remark may say that a user was renamed. Print it now, since this run may be cut off, and the next cannot know.
         for line in self._report.pop_remarks():
             self._report.print_line(line)
         return self._report.tally.failed == self._report.damaged
 
-    def _send(self, groups: Sequence[bytes], *, dry: bool) -> None:
+    def _send(self, groups: Sequence[bytes]) -> None:
         for group in groups:
             for batch in self._reader.list_batches(self._source.histories(prefix_of(ACCOUNTS, group))):
                 accounts = self._read(batch)
-                answers = self._steps.send_batch("account", [account.entry for account in accounts], dry=dry)
+                answers = self._steps.send_batch(
+                    "account", [account.entry for account in accounts], dry=False
+                )
                 for account, answer in zip(accounts, answers, strict=True):
                     if answer.outcome == "restored":
                         self._report.remark_if_maybe_deleted_on_purpose(account.name)

@@ -101,12 +101,7 @@ class BucketSteps:
 
         Usually the "bucket" step gives it, but that needs the settings. The query for a bucket's readers gives it, too."""
         entry = {"area": BUCKETS, "key": scope.destination, "state": {}}
-        try:
-            answers = self._steps.send("readers", [entry], dry=True, note={"tenant": self._plan.tenant})
-        except Invalid as error:
-            if error.code == "InvalidArgument":  # peers before 0.18.0 lack this step
-                return ""
-            raise
+        answers = self._steps.send("readers", [entry], dry=True, note={"tenant": self._plan.tenant})
         return answers[0].destination
 
     def _send_and_report(
@@ -158,9 +153,9 @@ class BucketSteps:
     def _parameters(self, part: Part, is_incomplete: bool) -> dict[str, Any]:
         plan, scope = self._plan, part.scope
         note = {"into": scope.into, "prefix": scope.destination_name, "everything": plan.is_full_restore}
-        if plan.tenant:  # older peers refuse the field, so it is sent only if the user gave --tenant
+        if plan.tenant:
             note["tenant"] = plan.tenant
-        if not (is_entire_bucket(scope) and self._steps.can_close_buckets):
+        if not is_entire_bucket(scope):
             return note
         note["close"] = True
         # A full restore was interrupted, and is run again. It can skip the buckets that are complete, also one that the user

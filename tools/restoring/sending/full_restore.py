@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -11,7 +10,7 @@ from peer.backup.takeover import RepeatAction, RestoreState, TargetChange, chang
 from peer.backup.takeover_text import outdated_text, repeat_warning
 from peer.backup.target.records import VersionDescription
 from peer.backup.target.snapshots import Snapshot, read_serial
-from peer.errors import Conflict, UnknownArgument
+from peer.errors import Conflict
 from tools.restoring.plan import RestorePlan
 from tools.restoring.sending.report import RestoreReport
 from tools.restoring.sending.step_client import StepClient
@@ -111,10 +110,9 @@ class FullRestore:
         if not self._report.tally.failed:
             self._send_with_snapshot("end", {"backup": backup_id})
             self._check_backup_unchanged()
-        elif self._steps.can_close_buckets and not self._report.transient_failures:
+        elif not self._report.transient_failures:
             # All failures are permanent, such as files that the backup has lost, so "end" will never come. A last report
             # of progress, with 100 percent of everything, tells `atoll status` that another run could not bring more.
-            # Only clusters that can close buckets during a restore accept such reports.
             self._steps.send("stopped", [], note={"everything": True, "percent": 100})
 
     def _check_backup_unchanged(self) -> None:
@@ -139,7 +137,5 @@ class FullRestore:
 
     def _send_with_snapshot(self, step: str, note: dict[str, Any]) -> None:
         if self._snapshot is not None:
-            with suppress(UnknownArgument):  # a peer before 0.25.0 gets the step without the snapshot
-                self._steps.send(step, [], note=note | {"snapshot": msgspec.to_builtins(self._snapshot)})
-                return
+            note = note | {"snapshot": msgspec.to_builtins(self._snapshot)}
         self._steps.send(step, [], note=note)

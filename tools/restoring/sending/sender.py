@@ -21,7 +21,6 @@ from collections.abc import Callable, Iterator
 from peer.backup.target.records import VersionDescription
 from peer.client.methods.restoring import EntryResult
 from peer.client.sync import Client
-from ring.levels import SHARES_LEVEL
 from tools.clikit.progress import Transfers
 from tools.restoring.formatting import join_names
 from tools.restoring.parts import Part, stored_size
@@ -38,10 +37,6 @@ from tools.restoring.sending.uploading import JOBS, Uploader, send_metadata
 
 VERSION_WEIGHT_BYTES = 200_000
 """The percentage is measured in **weight**: the bytes of each version, plus this much for the work of handling it."""
-CANNOT_CLOSE_WARNING = (
-    "warning: this cluster cannot close buckets before `atoll ring upgrade`, so clients take what is not yet restored for"
-    " deleted; stop every sync until the restore is finished"
-)
 
 
 class RestoreSender:
@@ -66,11 +61,6 @@ class RestoreSender:
     def begin(self, backup_id: str, salt: bytes, *, dry: bool) -> None:
         """Start or resume a full restore, or raise if this cluster cannot accept one."""
         self.full_restore.begin(backup_id, salt, dry=dry)
-        # Shares are the newest kind of account. A cluster whose storage format predates them may be unable to store some of
-        # the backup's accounts, and must say so before anything is written.
-        if dry and self._steps.format_level() < SHARES_LEVEL:
-            silent = RestoreReport(JOBS, lambda _: None)  # the real run reports any other problem
-            AccountSteps(self._plan, self._steps, silent).try_all()
 
     def preview(self, *, includes_new_buckets: bool) -> Iterator[tuple[Version, EntryResult]]:
         """Yield each version with the cluster's answer to a dry step."""
@@ -110,7 +100,7 @@ class RestoreSender:
             on_restored=self._report_restored,
             on_answered=self._reader.note_missing,
         )
-        self._start_heartbeat_or_warn()
+        self._start_heartbeat()
         try:
             if plan.is_full_restore and not self._accounts.send_before_objects(self._buckets.create_all):
                 return  # some accounts have failed
@@ -119,7 +109,6 @@ class RestoreSender:
                 self._restore_bucket(part, uploader, progress)
                 self._done_weight = weight_after_bucket  # this includes the versions that were skipped
             if plan.is_full_restore:
-                self._accounts.send_after_objects()
                 self.full_restore.end(backup_id)
         finally:
             self._heartbeat.stop()
@@ -129,16 +118,11 @@ class RestoreSender:
                     " to use a bucket as it is: atoll bucket set NAME --open"
                 )
 
-    def _start_heartbeat_or_warn(self) -> None:
-        """Start the heartbeat if this run may close buckets, so that `atoll status` can explain why they are closed.
-
-        A cluster with an old storage format cannot close any. Warn if it is about to get a new bucket that stays open."""
-        entire_buckets = [part.scope.destination for part in self._plan.parts if is_entire_bucket(part.scope)]
-        if self._steps.can_close_buckets and (entire_buckets or self._plan.is_full_restore):
+    def _start_heartbeat(self) -> None:
+        """Start the heartbeat if this run may close buckets, so that `atoll status` can explain why they are closed."""
+        if self._plan.is_full_restore or any(is_entire_bucket(part.scope) for part in self._plan.parts):
             self._steps.send("running", [])  # the first heartbeat must arrive before any bucket is closed
             self._heartbeat.start()
-        elif not all(map(self._steps.bucket_exists, entire_buckets)):
-            self.report.print_line(CANNOT_CLOSE_WARNING)
 
     def _restore_bucket(self, part: Part, uploader: Uploader, progress: Transfers) -> None:
         report, settings = self.report, part.settings
@@ -148,8 +132,6 @@ class RestoreSender:
             # Take the bucket out of the bar's totals.
             progress.expect(-part.amount.versions, -part.amount.size)
             return
-        # From here on, each step fails if somebody recreates this bucket or gives it to another owner.
-        self._steps.checked_bucket = self._client.bucket(part.scope.destination)
         if isinstance(settings, VersionDescription) and is_being_restored(settings):
             report.warn(f"{part.scope.bucket} was itself being restored at that time, and may lack anything")
         uploader.restore(self._reader.object_batches(part, progress), self._jobs, self._abort_uploads)

@@ -5,7 +5,7 @@ import { signal } from "../core/signal.js";
 import { members } from "../link/members.js";
 import { area, group, oneOf, only, tick } from "../ui/fields.js";
 import { change } from "./change.js";
-import { TOO_OLD } from "./known.js";
+import { NOT_KNOWN } from "./known.js";
 import { linesOf } from "./plan.js";
 import {
   documentOf,
@@ -26,7 +26,7 @@ const BLOCK = "public-access-block";
 
 /** What the peer says is open to everybody. @param {Known} known */
 function publicWords({ bucket: { public: open }, own }) {
-  if (open === undefined) return TOO_OLD;
+  if (open === undefined) return NOT_KNOWN;
   if (!open) return "Not public. Others get in only by share links, or by a statement or ACL that lets them.";
   const named = (/** @type {string[]} */ patterns) => listed(patterns.map((one) => `“${one.replace(/\/\*$/, "/")}”`));
   const files = !own ? "files" : open.read.includes("*") ? "all files" : named(open.read);
@@ -92,7 +92,7 @@ const ACLS = /** @type {Record<string, string>} */ ({
 
 /** @param {Known} known */
 function aclWords({ bucket: { acl, ownership, public: open }, set }) {
-  if (open === undefined) return TOO_OLD;
+  if (open === undefined) return NOT_KNOWN;
   const ignored = set[BLOCK]?.ignore_public_acls || ownership === "BucketOwnerEnforced";
   return [
     acl ? `ACL ${acl}: ${ACLS[acl] ?? "see S3's manual"}.` : "The bucket's ACL is private.",

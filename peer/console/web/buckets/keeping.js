@@ -8,7 +8,7 @@ import { field } from "../ui/dialog.js";
 import { oneOf, only, pair, PLAIN } from "../ui/fields.js";
 import { choice } from "../you/choice.js";
 import { change } from "./change.js";
-import { TOO_OLD } from "./known.js";
+import { NOT_KNOWN } from "./known.js";
 import { atoll, NOTHING, numberIn, same } from "./plan.js";
 
 /** @typedef {import("./change.js").Shown} Shown */
@@ -150,7 +150,7 @@ export const COMPRESSION = {
   listed: true,
   state: ({ bucket: { compressed } }) =>
     compressed === undefined
-      ? TOO_OLD
+      ? NOT_KNOWN
       : compressed
       ? "On. New files are compressed on the disks if they shrink."
       : "Off.",

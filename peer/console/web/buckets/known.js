@@ -1,7 +1,6 @@
 /** Reads what the page shows of buckets: their entries, what they hold, and the settings of one. */
 
 import { ask, at, query, user } from "../link/api.js";
-import { cannot, isOlder } from "../link/older.js";
 import { setting } from "../link/settings.js";
 
 /** A bucket as the API describes it. `held` is missing while it cannot be counted.
@@ -12,26 +11,21 @@ import { setting } from "../link/settings.js";
 
 const ROUTED = ["policy", "public-access-block", "cors", "lifecycle", "notifications", "tagging", "sse-c"];
 const PAGE = 1000;
-export const TOO_OLD = cannot("tell");
+export const NOT_KNOWN = "Not known now.";
 
 /** A page of the buckets of the user's tenant, or of all tenants, and the tenant's totals.
  * @param {boolean} all @param {string} after @returns {Promise<{buckets: Bucket[], next: string, tenant?: import("../drive/drives/usage.js").Line}>} */
 export async function readBuckets(all, after) {
   const asked = query({ all: all ? "true" : "", after, limit: PAGE });
   const [listed, usage] = await Promise.all([
-    ask(`/v1/buckets${asked}`).catch((error) => (all && isOlder(error) ? null : Promise.reject(error))),
+    ask(`/v1/buckets${asked}`),
     ask(`/v1/usage${asked}`).catch(() => null),
   ]);
-  if (!listed && !usage) throw new Error(TOO_OLD);
   /** @type {Map<string, any>} */
   const lines = new Map(usage?.buckets.map((/** @type {any} */ one) => [one.name, one]));
-  const found = listed?.buckets ??
-    [...lines.values()].map(({ name, tenant, max_bytes, max_objects }) => (
-      { name, tenant, limits: { bytes: max_bytes ?? 0, objects: max_objects ?? 0 } }
-    ));
   return {
-    buckets: found.map((/** @type {Bucket} */ one) => ({ ...one, held: lines.get(one.name) })),
-    next: (listed ?? usage).next ?? "",
+    buckets: listed.buckets.map((/** @type {Bucket} */ one) => ({ ...one, held: lines.get(one.name) })),
+    next: listed.next ?? "",
     tenant: all ? undefined : usage?.tenants[0],
   };
 }
@@ -53,7 +47,7 @@ export async function readBucket(name) {
   const read = (/** @type {string} */ called) =>
     setting(name, called).then(
       (found) => (known.set[called] = found),
-      (error) => (known.unread[called] = isOlder(error) ? TOO_OLD : error.message),
+      (error) => (known.unread[called] = error.message),
     );
   [bucket.held] = await Promise.all([heldBy(name, own), ...(own ? ROUTED.map(read) : [])]);
   return known;

@@ -1,7 +1,7 @@
 /** Which keys of a bucket everybody may read, by the patterns that the peer has derived from its rules. Pure. */
 
 /** @typedef {{read: string[], closed: string[], lists: boolean, writes: boolean}} Public */
-/** What the list of buckets says of one. `public` is missing if the peer cannot tell, as those before 0.11.0.
+/** What the list of buckets says of one. `public` is missing if the peer cannot tell now.
  * @typedef {{public?: Public | null, granted?: Record<string, Public>, encrypted: boolean, lock: {mode: string, days: number, years: number} | null}} Facts */
 
 /** Whether a pattern of a policy matches the text. With `begun`: whether it matches some text that begins so.

@@ -31,8 +31,8 @@ const TELLING = { ServiceUnavailable: /^\/v1\/auth\//, NotImplemented: /\/policy
 /** The signed-in user; null if there is none, undefined while that is not known.
  * @type {import("../core/signal.js").Signal<User | null | undefined>} */
 export const user = signal(/** @type {User | null | undefined} */ (undefined));
-/** Whether the user may see the control room. Peers of earlier versions report only `operator`. */
-export const seesCluster = () => user.value?.looks ?? user.value?.operator ?? false;
+/** Whether the user may see the control room. */
+export const seesCluster = () => user.value?.looks ?? false;
 /** How accounts are made: "off", "open" or another value of the peers' setting. */
 export const registration = signal("off");
 /** Domains that the e-mail address of a new account may have; empty if all are allowed. */

@@ -1,7 +1,6 @@
 /** Reads the policies and groups of a tenant. */
 
-import { ask, Problem, query } from "./api.js";
-import { cannot, isOlder } from "./older.js";
+import { ask, query } from "./api.js";
 
 /** @typedef {{name: string, policy: string, built_in: boolean}} Policy */
 /** @typedef {{name: string, policies: string[], members?: string[]}} Group */
@@ -15,10 +14,5 @@ export const BUILT_IN = /** @type {Record<string, string | null>} */ ({
   backup: "Reads, stores and deletes files, but removes no version and changes no setting",
 });
 
-/** Throws the error again; that of an earlier peer with a sentence that says so. @param {unknown} error @returns {never} */
-export function explained(error) {
-  throw isOlder(error) ? new Problem(cannot("use policies"), "NoSuchPath", 404) : error;
-}
-
 /** @param {"policies" | "groups"} kind @param {string} [tenant] Without it, the user's own. @returns {Promise<any[]>} */
-export const allOf = (kind, tenant) => ask(`/v1/${kind}${query({ tenant })}`).then((told) => told[kind], explained);
+export const allOf = (kind, tenant) => ask(`/v1/${kind}${query({ tenant })}`).then((told) => told[kind]);

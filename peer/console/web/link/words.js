@@ -14,7 +14,6 @@ const PLAIN = {
   InsufficientStorage: "The server's disks are full. Tell an operator.",
   Corrupt: "The stored data cannot be read. If this lasts, tell an operator.",
   EncryptionKeyMissing: "The server lacks the master key for encrypted drives. Tell an operator.",
-  NotImplemented: "An operator must first finish the upgrade of Atoll, with “atoll ring upgrade”.",
   InternalError: "The server had an internal error. If this lasts, tell an operator.",
 };
 

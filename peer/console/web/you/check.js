@@ -4,7 +4,6 @@ import { h, show } from "../core/dom.js";
 import { signal } from "../core/signal.js";
 import { drives } from "../drive/drives/drives.js";
 import { ask } from "../link/api.js";
-import { cannot, isOlder } from "../link/older.js";
 import { sentence } from "../link/words.js";
 import { dialog, field } from "../ui/dialog.js";
 import { PLAIN } from "../ui/fields.js";
@@ -28,9 +27,7 @@ export function check({ access_key, label }) {
     const [to, [bucket, ...key]] = [asked(), place.value.trimStart().replace(/^s3:\/\//, "").split("/")];
     const json = { action: action.value.trim(), bucket: bucket?.trim(), key: key.join("/") };
     answer.value = null;
-    const told = await ask(`/v1/keys/${encodeURIComponent(access_key)}/check`, { method: "POST", json }).catch(
-      (error) => Promise.reject(isOlder(error) ? new Error(cannot("check a key")) : error),
-    );
+    const told = await ask(`/v1/keys/${encodeURIComponent(access_key)}/check`, { method: "POST", json });
     answer.value = { ...told, to };
   };
   const outcome = () => {

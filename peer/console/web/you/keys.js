@@ -8,7 +8,7 @@ import { drives } from "../drive/drives/drives.js";
 import { loadDrives } from "../drive/drives/load.js";
 import { ask, query, request } from "../link/api.js";
 import { home, members } from "../link/members.js";
-import { allOf, BUILT_IN, explained } from "../link/policies.js";
+import { allOf, BUILT_IN } from "../link/policies.js";
 import { copyable, dialog, field, SHOWN_ONCE } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
 import { check } from "./check.js";
@@ -110,9 +110,7 @@ async function newKey(changed, user, tenant) {
       unlock: may.value === "unlock" || undefined,
       policies: policy.value ? [policy.value] : undefined,
     };
-    return ask("/v1/keys", { method: "POST", json }).catch((error) =>
-      policy.value ? explained(error) : Promise.reject(error)
-    );
+    return ask("/v1/keys", { method: "POST", json });
   };
   const made = await dialog(
     user ? `New access key for ${user}` : "New access key",

@@ -5,7 +5,7 @@ import { counted, listed } from "../../core/format.js";
 import { go, to } from "../../core/route.js";
 import { signal } from "../../core/signal.js";
 import { ask, query } from "../../link/api.js";
-import { allOf, BUILT_IN, explained } from "../../link/policies.js";
+import { allOf, BUILT_IN } from "../../link/policies.js";
 import { dialog, field } from "../../ui/dialog.js";
 import { area, only, PLAIN, someOf, tick } from "../../ui/fields.js";
 import { menuButton } from "../../ui/menu.js";
@@ -57,7 +57,7 @@ function editPolicy(tenant, begun, old) {
         box.setSelectionRange(line.from, line.to);
         box.scrollTop = line.share * box.scrollHeight - box.clientHeight / 2;
       }
-      explained(error);
+      throw error;
     });
     const said = `The policy ${name.value.trim()} is saved`;
     return warning ? { warning: `${said}, but ${warning}` } : said;
@@ -88,7 +88,7 @@ async function editGroup(tenant, old) {
   const save = async () => {
     if (!old) await checkFree("groups", tenant, name.value.trim());
     const json = { policies: chosen.value };
-    await ask(pathOf("groups", tenant, name.value.trim()), { method: "PUT", json }).catch(explained);
+    await ask(pathOf("groups", tenant, name.value.trim()), { method: "PUT", json });
     return `The group ${name.value.trim()} is saved`;
   };
   return dialog(
@@ -187,7 +187,7 @@ export async function setPolicies(user) {
         ),
       ),
     ],
-    () => ask(`/v1/users/${encodeURIComponent(one.name)}`, { method: "PATCH", json: json() }).catch(explained),
+    () => ask(`/v1/users/${encodeURIComponent(one.name)}`, { method: "PATCH", json: json() }),
     { does: "Save" },
   );
 }

@@ -7,9 +7,7 @@ import { counted, exactly, when } from "../../core/format.js";
 import { quoted } from "../../core/shell.js";
 import { signal } from "../../core/signal.js";
 import { ask, mails, user as me } from "../../link/api.js";
-import { cannot, isOlder, orOlder } from "../../link/older.js";
 import { BUILT_IN } from "../../link/policies.js";
-import { EARLIER_TENANT } from "../../link/uncoded.js";
 import { copyable, dialog, field } from "../../ui/dialog.js";
 import { oneOf, only, pair, PLAIN, tick } from "../../ui/fields.js";
 import { menuButton } from "../../ui/menu.js";
@@ -32,14 +30,15 @@ const ROLES = /** @type {const} */ ([
 async function invite({ name, email }) {
   const path = `/v1/users/${encodeURIComponent(name)}/link`;
   const made = await ask(path, { method: "POST", json: { invite: true } }).catch((error) => {
-    const why = isOlder(error) ? cannot("invite") : error.message;
-    throw new Error(`${why} ${name} has an account, but no invitation; the user's menu makes one, or sets a password.`);
+    throw new Error(
+      `${error.message} ${name} has an account, but no invitation; the user's menu makes one, or sets a password.`,
+    );
   });
   const [sending, outcome] = [signal(false), signal("")];
   const mail = async (/** @type {Event} */ { target }) => {
     [sending.value, outcome.value] = [true, "Sending…"];
     try {
-      await ask(path, { method: "POST", json: { invite: true, mail: true } }).catch(orOlder("mail an invitation"));
+      await ask(path, { method: "POST", json: { invite: true, mail: true } });
       outcome.value = `The invitation was mailed to ${email}.`;
     } catch (error) {
       [sending.value, outcome.value] = [false, /** @type {Error} */ (error).message];
@@ -120,8 +119,7 @@ function newUser() {
 }
 
 /** Offers a new user the earlier tenant of that name, if there is one. @param {One} made */
-function offerTenant({ name, warning, earlier_tenant }) {
-  const tenant = earlier_tenant ?? EARLIER_TENANT.exec(warning ?? "")?.[1];
+function offerTenant({ name, earlier_tenant: tenant }) {
   const same = signal(false);
   return tenant && dialog(
     `Did ${name} have an account before?`,

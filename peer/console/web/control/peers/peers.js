@@ -10,7 +10,6 @@ import { plain } from "../../core/plain.js";
 import { go, place, to } from "../../core/route.js";
 import { derived, ended, signal, untracked } from "../../core/signal.js";
 import { states } from "../../link/events.js";
-import { cannot } from "../../link/older.js";
 import { copyable } from "../../ui/dialog.js";
 import { fail } from "../../ui/toast.js";
 import { drain, mayAct, remove, undrain } from "../ring/act.js";
@@ -280,7 +279,7 @@ function keys(on) {
 
 /** How to add a peer. In a cluster of `atoll dev` a button does it. */
 function more() {
-  const remedy = derived(() => states.value.cluster?.add_machine ?? cannot("say how to add a machine"));
+  const remedy = derived(() => states.value.cluster?.add_machine ?? "");
   const way = () => {
     if (dev.value) return [h("p", {}, "It is started on this machine, and stopped with the others."), addButton()];
     const [before, command, after = ""] = remedy.value.split("`");

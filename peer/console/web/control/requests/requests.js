@@ -28,9 +28,8 @@ async function load() {
     samples.value = told.samples;
     const names = told.failed.map((/** @type {{node: string}} */ one) => one.node);
     missing.value = names.length ? `No latencies from ${names.join(", ")}.` : "";
-  } catch (error) {
-    const old = /** @type {{status?: number}} */ (error).status === 404;
-    missing.value = old ? "This peer has an older version, which does not keep the last hour." : "";
+  } catch {
+    missing.value = "";
   } finally {
     asking = false;
   }

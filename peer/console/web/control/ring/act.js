@@ -262,7 +262,6 @@ function planned(one, plan) {
 
 /** @param {any} error */
 function refusal(error) {
-  if (error?.code === "NoSuchPath") return "The peer that answers runs an older version, which cannot do this.";
   return error instanceof Error ? error.message : String(error);
 }
 

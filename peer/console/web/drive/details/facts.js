@@ -6,7 +6,6 @@ import { icon } from "../../core/icons.js";
 import { signal } from "../../core/signal.js";
 import { peersNow } from "../../link/api.js";
 import { home, members } from "../../link/members.js";
-import { cannot } from "../../link/older.js";
 import { say } from "../../ui/say.js";
 import { toast } from "../../ui/toast.js";
 import { described } from "../listing/described.js";
@@ -146,7 +145,7 @@ function lock({ retention, legal_hold }) {
 /** Asks for the facts of a file. `top` and `rest` are places that show them when they arrive.
  * @param {string} bucket @param {string} key @param {string} type */
 export function factsOf(bucket, key, type) {
-  const told = signal(/** @type {Described | Error | null | undefined} */ (undefined));
+  const told = signal(/** @type {Described | Error | undefined} */ (undefined));
   const load = () => {
     told.value = undefined;
     described(bucket, key).then((found) => (told.value = found), (error) => (told.value = error));
@@ -157,9 +156,6 @@ export function factsOf(bucket, key, type) {
     const found = told.value;
     const where = address(bucket, key);
     if (found === undefined) return "";
-    if (found === null) {
-      return [h("p", { class: "soft" }, cannot("tell tags, checksums and locks")), forDevelopers(where)];
-    }
     if (found instanceof Error) {
       const again = h("button", { type: "button", class: "bare link", onclick: load }, "Try again");
       return [

@@ -2,7 +2,6 @@
 
 import { signal } from "../../core/signal.js";
 import { ask } from "../../link/api.js";
-import { cannot, isOlder } from "../../link/older.js";
 import { driveNamed } from "./drives.js";
 
 /** `user`: who shares it. `title`: of the drive, if all of it is shared. `to`: missing if it is for a group.
@@ -27,7 +26,7 @@ export async function loadReceived() {
     if (JSON.stringify(shares) !== JSON.stringify(received.value)) received.value = shares;
     unread.value = "";
   } catch (error) {
-    unread.value = isOlder(error) ? cannot("show what is shared with you") : /** @type {Error} */ (error).message;
+    unread.value = /** @type {Error} */ (error).message;
   }
 }
 

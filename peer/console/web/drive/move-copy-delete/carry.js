@@ -4,7 +4,6 @@
 import { counted } from "../../core/format.js";
 import { random } from "../../core/random.js";
 import { ask, at, Problem, query, request } from "../../link/api.js";
-import { isOlder } from "../../link/older.js";
 import { sentence } from "../../link/words.js";
 import { everything, sharedFolders } from "../listing/listing.js";
 import { spellings } from "../../upload/names.js";
@@ -170,12 +169,9 @@ export async function copyAll(bucket, to_bucket, steps, tell, ended) {
 }
 
 /** Deletes objects, or versions of them, in one request. Returns what became of each. Throws the first error; others may
- * be deleted then. @param {string} bucket @param {{key: string, version?: string}[]} objects @param {string} [batch] A label for the markers, if the peer knows labels. @returns {Promise<any[]>} */
+ * be deleted then. @param {string} bucket @param {{key: string, version?: string}[]} objects @param {string} [batch] A label for the markers. @returns {Promise<any[]>} */
 async function deleteTogether(bucket, objects, batch) {
-  const send = (/** @type {object} */ json) => ask(at(bucket, "delete"), { method: "POST", json });
-  const { results } = await send({ objects, batch }).catch((error) =>
-    batch && isOlder(error) ? send({ objects }) : Promise.reject(error)
-  );
+  const { results } = await ask(at(bucket, "delete"), { method: "POST", json: { objects, batch } });
   const wrong = results.find((/** @type {any} */ one) => one.error);
   if (wrong) throw new Error(sentence(wrong.error.message, wrong.error.code));
   return results;

@@ -2,7 +2,6 @@
 
 import { random } from "../../core/random.js";
 import { ask, Problem, query, user } from "../../link/api.js";
-import { isOlder } from "../../link/older.js";
 import { progress } from "../../ui/progress.js";
 import { jobs } from "../drives/moving.js";
 
@@ -25,7 +24,7 @@ function learn(id, job) {
   jobs.value = job && !succeeded(job) ? [...others, job] : others;
 }
 
-/** Null if the page must move the files itself: the cluster is too old, the steps are too many or lie in each other, or
+/** Null if the page must move the files itself: the steps are too many or lie in each other, or
  * a policy may allow only some files. @param {string} path @param {Move} move @param {object} more @param {AbortSignal} [signal] */
 async function post(path, { bucket, to_bucket, steps }, more, signal) {
   const json = { bucket, to_bucket, steps: steps.map(({ key, to, replace }) => ({ key, to_key: to, replace })) };
@@ -33,7 +32,7 @@ async function post(path, { bucket, to_bucket, steps }, more, signal) {
     return await ask(path, { method: "POST", json: { ...json, ...more }, signal });
   } catch (error) {
     if (error instanceof Problem && error.code === "KeyTooLongError") throw error;
-    if (isOlder(error) || (error instanceof Problem && [400, 403, 413, 501].includes(error.status))) return null;
+    if (error instanceof Problem && [400, 403, 413].includes(error.status)) return null;
     throw error;
   }
 }

@@ -6,7 +6,6 @@ import { h } from "../../core/dom.js";
 import { count, counted, exactly, size } from "../../core/format.js";
 import { random } from "../../core/random.js";
 import { ask, at, peersNow, Problem, SKEW_MS, user } from "../../link/api.js";
-import { cannot, isOlder } from "../../link/older.js";
 import { sentence } from "../../link/words.js";
 import { dialog } from "../../ui/dialog.js";
 import { progress } from "../../ui/progress.js";
@@ -86,10 +85,9 @@ export async function confirmed(move) {
   return await beforeMove(move.bucket, move.to_bucket, move.steps);
 }
 
-/** Whether the same request may work later: peers are missing or busy, the session has ended, or the page has gone on at
- * a peer of an earlier version. @param {unknown} error */
-const passes = (error) =>
-  error instanceof Problem && (!error.status || error.status === 401 || error.more.retry || isOlder(error));
+/** Whether the same request may work later: peers are missing or busy, or the session has ended.
+ * @param {unknown} error */
+const passes = (error) => error instanceof Problem && (!error.status || error.status === 401 || error.more.retry);
 
 /** @param {string} name @param {unknown} value @returns {boolean} False if the browser has no room. */
 function keep(name, value) {
@@ -180,11 +178,7 @@ async function attempt(id, move, title, until) {
     }
     return complete ? counted(stayed.moved, "file") : "";
   } catch (error) {
-    const why = isOlder(error)
-      ? cannot("rename")
-      : error instanceof Error && error.name !== "AbortError"
-      ? error.message
-      : "";
+    const why = error instanceof Error && error.name !== "AbortError" ? error.message : "";
     if (passes(error) && localStorage.getItem(PLAN + id)) {
       if (!waiting.has(id)) fail(new Error(`The move of ${what} continues as soon as it can. ${why}`));
       waiting.add(id);

@@ -71,9 +71,9 @@ async function unpacked(path, most, packed) {
 async function beginning(bucket, entry, most) {
   const path = object(bucket, entry.key);
   const told = await described(bucket, entry.key);
-  const packed = told?.headers["Content-Encoding"];
+  const packed = told.headers["Content-Encoding"];
   const part = () => request(path, { headers: { range: `bytes=0-${most}` } }).then((answer) => answer.blob());
-  const found = await (told && !packed ? part() : unpacked(path, most, packed));
+  const found = await (packed ? unpacked(path, most, packed) : part());
   const bytes = new Uint8Array(await found.slice(0, most).arrayBuffer());
   const cut = found.size > most;
   const unicode = unicodeOf(bytes, cut);

@@ -5,7 +5,6 @@ import { h } from "../../core/dom.js";
 import { icon } from "../../core/icons.js";
 import { to } from "../../core/route.js";
 import { ask } from "../../link/api.js";
-import { cannot, isOlder } from "../../link/older.js";
 import { signed } from "../download/download.js";
 import { previewOf } from "./pictures.js";
 import { anchorOf, targetOf } from "./targets.js";
@@ -20,7 +19,7 @@ const PICTURES_MOST = 100;
 export function treeOf(bucket, entry) {
   return ask(previewOf(bucket, entry.key, "large")).catch((error) => {
     if (error.status === 415) throw new Error("It is too large or too complex to be formatted.");
-    throw isOlder(error) ? new Error(cannot("format Markdown")) : error;
+    throw error;
   });
 }
 

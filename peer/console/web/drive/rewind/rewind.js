@@ -7,7 +7,6 @@ import { icon } from "../../core/icons.js";
 import { quoted } from "../../core/shell.js";
 import { scope, signal } from "../../core/signal.js";
 import { ask, at, peersNow } from "../../link/api.js";
-import { orOlder } from "../../link/older.js";
 import { sentence } from "../../link/words.js";
 import { dialog, field } from "../../ui/dialog.js";
 import { progress } from "../../ui/progress.js";
@@ -62,7 +61,7 @@ async function* pages({ bucket, prefix }, times, ended) {
     // A page that acts is awaited also after a stop: the peer goes on with it.
     const signal = times.as_of ? undefined : ended;
     /** @type {import("./rewinding.js").Page} */
-    const page = await ask(at(bucket, "rewind"), { method: "POST", json, signal }).catch(orOlder("go back in time"));
+    const page = await ask(at(bucket, "rewind"), { method: "POST", json, signal });
     yield page;
     after = page.next;
   } while (after);

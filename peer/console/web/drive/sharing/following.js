@@ -5,8 +5,7 @@ import { publicPart } from "../../buckets/public.js";
 import { h } from "../../core/dom.js";
 import { count, counted } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
-import { ask, at, Problem } from "../../link/api.js";
-import { cannot, isOlder } from "../../link/older.js";
+import { ask, at } from "../../link/api.js";
 import { dialog } from "../../ui/dialog.js";
 import { toast } from "../../ui/toast.js";
 import { driveNamed, driveOf } from "../drives/drives.js";
@@ -16,7 +15,7 @@ import { lookAgain, viewers, visibleTo } from "./viewers.js";
 
 /** Without `to`, it is deleted. `public`: by its own ACL.
  * @typedef {{key: string, to?: string, public?: boolean}} Step */
-/** @typedef {{id: string, user: string | null, to?: import("./reach.js").Recipient, key: string, obstacle: keyof typeof OBSTACLES | null, old?: boolean}} Concerned */
+/** @typedef {{id: string, user: string | null, to?: import("./reach.js").Recipient, key: string, obstacle: keyof typeof OBSTACLES | null}} Concerned */
 /** @typedef {[import("../../core/icons.js").IconName, string]} Line */
 
 const STEPS_MOST = 200;
@@ -38,30 +37,16 @@ const kindOf = (links) => (links.some((one) => one.to) ? "share" : "link");
 /** Whether a step takes all that has this key or prefix. @param {Step} step @param {string} key */
 const takes = (step, key) => step.key === key || (step.key.endsWith("/") && key.startsWith(step.key));
 
-/** Tells the peers of a stage, and returns the links concerned. An older peer can neither rename nor end links with
- * their files: for a deletion, these are the user's own, marked `old`.
+/** Tells the peers of a stage, and returns the links concerned.
  * @param {string} bucket @param {string | null} to_bucket @param {Step[]} steps @param {"plan" | "begin" | "end"} stage @returns {Promise<Concerned[]>} */
 async function announce(bucket, to_bucket, steps, stage) {
   const found = [];
-  try {
-    for (let start = 0; start < steps.length; start += STEPS_MOST) {
-      const some = steps.slice(start, start + STEPS_MOST).map(({ key, to }) => ({
-        key,
-        to_key: to_bucket ? to : null,
-      }));
-      const json = { bucket, to_bucket, stage, steps: some };
-      found.push(...(await ask("/v1/shares/moves", { method: "POST", json })).shares);
-    }
-    return found;
-  } catch (error) {
-    if (!isOlder(error)) throw error;
-    if (to_bucket) {
-      throw new Problem(`${cannot("rename or move")} Try again when it has been upgraded.`, "", 405);
-    }
-    return (await reload(bucket))
-      .filter((link) => link.url && steps.some((step) => takes(step, targetOf(link))))
-      .map((link) => ({ id: link.id, user: null, key: targetOf(link), obstacle: "deleted", old: true }));
+  for (let start = 0; start < steps.length; start += STEPS_MOST) {
+    const some = steps.slice(start, start + STEPS_MOST).map(({ key, to }) => ({ key, to_key: to_bucket ? to : null }));
+    const json = { bucket, to_bucket, stage, steps: some };
+    found.push(...(await ask("/v1/shares/moves", { method: "POST", json })).shares);
   }
+  return found;
 }
 
 /** @param {string} bucket @param {Concerned[]} links @returns {Line[]} */
@@ -161,7 +146,7 @@ export async function beforeStoring(bucket, keys, verb, known) {
 export async function beforeDelete(bucket, items) {
   const links = await announce(bucket, null, items, "plan");
   if (!links.length) return true;
-  const returns = driveNamed(bucket)?.versions && !links.some((one) => one.old);
+  const returns = driveNamed(bucket)?.versions;
   const more = returns ? `A ${kindOf(links)} works again if you restore its files within 30 days.` : "";
   const lines = endings(bucket, links);
   return await agreed("Delete what is shared?", lines, more, { does: "Delete", danger: true });
@@ -172,7 +157,6 @@ export async function beforeDelete(bucket, items) {
  * @template T @param {string} bucket @param {string | null} to_bucket @param {Step[]} steps @param {(links: Concerned[]) => Promise<T>} work */
 export async function follow(bucket, to_bucket, steps, work) {
   const links = await announce(bucket, to_bucket, steps, "begin");
-  for (const { id } of links.filter((one) => one.old)) await ask(`/v1/shares/${id}`, { method: "DELETE" });
   try {
     return await work(links);
   } finally {

@@ -2,8 +2,6 @@
 
 import { size } from "../../core/format.js";
 import { signal } from "../../core/signal.js";
-import { Problem } from "../../link/api.js";
-import { isOlder } from "../../link/older.js";
 import { field } from "../../ui/dialog.js";
 
 const GIB = 2 ** 30;
@@ -20,9 +18,3 @@ export function room() {
 
 /** "1.2 MiB of 2.0 GiB received". @param {import("./reach.js").Link} link */
 export const arrived = ({ receive = 0, received = 0 }) => `${size(received)} of ${size(receive)} received`;
-
-/** Throws why such a link could not be made, in the drive's words. @param {unknown} error @returns {never} */
-export function refused(error) {
-  if (!isOlder(error) && !(error instanceof Problem && error.status === 501)) throw error;
-  throw new Error("Links can receive files once an operator has finished upgrading Atoll.");
-}

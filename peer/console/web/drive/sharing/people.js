@@ -6,7 +6,6 @@ import { icon } from "../../core/icons.js";
 import { to } from "../../core/route.js";
 import { signal } from "../../core/signal.js";
 import { ask, query } from "../../link/api.js";
-import { orOlder } from "../../link/older.js";
 import { dialog } from "../../ui/dialog.js";
 import { PLAIN } from "../../ui/fields.js";
 import { say } from "../../ui/say.js";
@@ -21,7 +20,6 @@ import { suggestions } from "./suggestions.js";
 
 /** Peers allow so many shares with one recipient in a drive. */
 const MAX_SHARES = 100;
-const explained = orOlder("share with people");
 
 /** @param {Link} share */
 export const whoOf = (share) => recipient(share.to ?? {}).replace(/^the group/, "Group");
@@ -43,7 +41,7 @@ async function takeBack(share) {
   await revoke(share);
   // An earlier peer answers as if the share had ended, but refuses this request.
   /** @type {{shares: Link[]}} */
-  const { shares } = await ask(`/v1/shares${query({ people: "true", bucket: share.bucket })}`).catch(explained);
+  const { shares } = await ask(`/v1/shares${query({ people: "true", bucket: share.bucket })}`);
   if (shares.some((one) => one.id === share.id)) {
     throw new Error(`This is still shared with ${whoOf(share)}. Try again.`);
   }
@@ -56,7 +54,6 @@ export function shareControls(share, failed) {
   const who = whoOf(share);
   const change = (/** @type {boolean} */ edit) =>
     ask(`/v1/shares/${share.id}`, { method: "PATCH", json: { edit } })
-      .catch(explained)
       .then((now) => noted(share, now), (error) => {
         /** @type {HTMLSelectElement} */ (right).value = share.edit ? "edit" : "view";
         failed(error);
@@ -144,7 +141,7 @@ export async function shareWithPeople(bucket, entry, links, all = [entry]) {
     try {
       for (const [done, { key, folder }] of all.entries()) {
         const json = { ...terms, [folder ? "prefix" : "key"]: key };
-        made = await ask("/v1/shares", { method: "POST", json }).catch(explained).catch((error) => {
+        made = await ask("/v1/shares", { method: "POST", json }).catch((error) => {
           if (done) error.message = `Only ${done} of ${all.length} are shared. ${error.message}`;
           throw error;
         });

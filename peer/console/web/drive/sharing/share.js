@@ -8,12 +8,11 @@ import { to } from "../../core/route.js";
 import { signal, untracked } from "../../core/signal.js";
 import { joined } from "../../core/visible.js";
 import { ask } from "../../link/api.js";
-import { cannot, isOlder } from "../../link/older.js";
 import { copyable, dialog, field } from "../../ui/dialog.js";
 import { PLAIN } from "../../ui/fields.js";
 import { fail, toast } from "../../ui/toast.js";
 import { driveNamed } from "../drives/drives.js";
-import { arrived, refused, room } from "./intake.js";
+import { arrived, room } from "./intake.js";
 import { kindOf } from "../listing/kinds.js";
 import { looking } from "./news.js";
 import { shareControls, shareWithPeople, whoOf } from "./people.js";
@@ -204,7 +203,7 @@ async function shareByLink(bucket, entry, receives, all, album) {
       downloads: Number(most.value) || undefined,
       receive: receives ? intake.bytes() : undefined,
     };
-    return ask("/v1/shares", { method: "POST", json }).catch(receives ? refused : undefined);
+    return ask("/v1/shares", { method: "POST", json });
   };
   const what = copies ? `these ${named}` : entry.folder ? "what is in the folder" : "the file";
   const can = receives
@@ -241,9 +240,7 @@ async function change(link) {
       password: way.value === "remove" ? null : (way.value === "new" && password.value) || undefined,
     };
     if (json.expires === undefined && json.password === undefined) return null;
-    return await ask(`/v1/shares/${link.id}`, { method: "PATCH", json }).catch((error) => {
-      throw isOlder(error) ? new Error(`${cannot("change links")} Make a new link instead.`) : error;
-    });
+    return await ask(`/v1/shares/${link.id}`, { method: "PATCH", json });
   };
   const changed = await dialog(
     "Change link",

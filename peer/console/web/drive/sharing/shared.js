@@ -2,7 +2,6 @@
 
 import { signal, untracked } from "../../core/signal.js";
 import { ask, peersNow, query, user } from "../../link/api.js";
-import { isOlder } from "../../link/older.js";
 import { changed, follow } from "../listing/changes.js";
 import { driveNamed } from "../drives/drives.js";
 import { sharedFolders } from "../listing/listing.js";
@@ -28,15 +27,8 @@ function of(bucket) {
   return its;
 }
 
-/** Earlier peers know only links; those before 0.11.0 tell only the user's own.
- * @param {string} [bucket] @returns {Promise<{shares: Link[]}>} */
-function list(bucket) {
-  const otherwise = (/** @type {string} */ path) => (/** @type {unknown} */ error) =>
-    isOlder(error) ? ask(path) : Promise.reject(error);
-  return ask("/v1/shares" + query({ bucket, people: "true" }))
-    .catch(otherwise("/v1/shares" + query({ bucket })))
-    .catch(otherwise("/v1/shares"));
-}
+/** @param {string} [bucket] @returns {Promise<{shares: Link[]}>} */
+const list = (bucket) => ask("/v1/shares" + query({ bucket, people: "true" }));
 
 /** The user's links and shares, including those that ended lately; null if not read yet. */
 export const own = signal(/** @type {Link[] | null} */ (null));

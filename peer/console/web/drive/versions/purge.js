@@ -6,7 +6,6 @@
 import { h } from "../../core/dom.js";
 import { count, counted, size } from "../../core/format.js";
 import { ask, at } from "../../link/api.js";
-import { orOlder } from "../../link/older.js";
 import { versionPages } from "../listing/version-pages.js";
 import { sentence } from "../../link/words.js";
 import { dialog } from "../../ui/dialog.js";
@@ -143,12 +142,12 @@ export class Removal {
   }
 }
 
-/** Older peers cannot spare current files. Markers whose ids no file can take do not need that.
+/** Spares current files. Markers whose ids no file can take do not need that.
  * @param {string} bucket @param {Unwanted[]} some @returns {Promise<any[]>} */
 export async function removeVersions(bucket, some) {
   const safe = some.every((one) => one.marker && one.version !== "null");
   const json = { objects: some.map(({ key, version }) => ({ key, version })), spare_current: safe ? undefined : true };
-  return (await ask(at(bucket, "delete"), { method: "POST", json }).catch(orOlder("do this safely"))).results;
+  return (await ask(at(bucket, "delete"), { method: "POST", json })).results;
 }
 
 /** Runs a removal with a progress bar, and names what the cluster refused.
