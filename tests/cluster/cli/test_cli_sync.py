@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 
 import pytest
@@ -501,12 +502,47 @@ def test_blocked_entries_are_not_tried_again_after_sync_gave_up(
     assert tried.count("a") == 1
 
 
-def test_an_absolute_path_as_a_pattern_gets_a_warning(atoll: Atoll) -> None:
-    """Goal: a pattern that is an absolute path within the folder is reported, with the pattern that was meant."""
+@pytest.mark.parametrize("pattern", ["{home}/src/b", "~/src/b", "src/b", "./src/b"])
+def test_a_local_path_as_a_pattern_is_refused_with_the_right_pattern(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, pattern: str
+) -> None:
+    monkeypatch.setenv("HOME", str(atoll.home))
     for sides in (("src", "box/p"), ("box/p", "./src")):
-        ran = atoll("sync", *sides, "--exclude", str(atoll.home / "src" / "b"))
-        assert ran.code == 0 and "write --exclude /b" in ran.err
-    assert "warning" not in atoll("sync", "src", "box/p", "--exclude", "/b").err
+        ran = atoll("sync", "--delete", "--yes", *sides, "--exclude", pattern.format(home=atoll.home))
+        assert ran.code == 2 and "write --exclude /b" in ran.err
+    assert not stored(cluster) and len(tree(atoll.home / "src")) == 5
+    assert atoll("sync", "src", "box/p", "--exclude", "/b").code == 0 and "b/c" not in stored(cluster)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "near", "deep"),
+    [
+        ("/*.log", "x.log", "b/x.log"),
+        ("b/*.o", "b/x.o", "b/e/x.o"),
+        ("x*z", "b/xyz", "x/z"),
+        ("x?z", "xyz", "x/z"),
+    ],
+)
+def test_a_star_that_would_have_to_cross_folders_is_refused_with_both_ways_out(
+    atoll: Atoll, cluster: FakeCluster, pattern: str, near: str, deep: str
+) -> None:
+    write(atoll.home / "src", {near: "1"})
+    assert atoll("sync", "src", "box/p", "--exclude", pattern).code == 0 and near not in stored(cluster)
+    write(atoll.home / "src", {deep: "2"})
+    for sides in (("box/p", "./src"), ("src", "box/p")):
+        ran = atoll("sync", "--delete", *sides, "--exclude", pattern)
+        assert ran.code == 2 and deep in tree(atoll.home / "src") and deep not in stored(cluster)
+    wide, narrow = re.findall(r"write --exclude '?([^\s';]+)", ran.err)
+    assert atoll("sync", "src", "box/p", "--exclude", pattern, "--exclude", wide).code == 0
+    assert not {near, deep} & set(stored(cluster))
+    assert atoll("sync", "src", "box/p", "--exclude", narrow).code == 0
+    assert deep in stored(cluster) and near not in stored(cluster)
+
+
+@pytest.mark.parametrize("name", ["#recycle", "!x"])
+def test_a_pattern_has_no_comments_and_no_negation(atoll: Atoll, cluster: FakeCluster, name: str) -> None:
+    write(atoll.home / "src", {f"{name}/y": "1"})
+    assert atoll("sync", "src", "box/p", "--exclude", name).code == 0 and len(stored(cluster)) == 5
 
 
 def test_the_question_before_deleting_everything_names_the_target(atoll: Atoll) -> None:

@@ -8,9 +8,7 @@ import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
-from fnmatch import fnmatchcase
-from functools import lru_cache
-from itertools import chain, islice, product
+from itertools import chain, islice
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +18,7 @@ from click.core import ParameterSource
 from peer.client.model import ObjectInfo
 from peer.errors import AtollError
 from tools.cli.data.places import Below, resolve
+from tools.cli.data.sync_patterns import is_excluded, refuse_ambiguous, refuse_local_paths
 from tools.cli.data.sync_ways import Across, Direction, Down, Up
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import files_or_objects
@@ -31,7 +30,7 @@ from tools.clikit.localtree import LINKS, Unmappable
 from tools.clikit.output import Records, clean, count_text, size_text
 from tools.clikit.parallel import Tally, pages, run_parallel, terminable
 from tools.clikit.progress import Transfers
-from tools.clikit.session import confirm, connect, note
+from tools.clikit.session import confirm, connect
 
 MAX_KEPT = 20_000
 """Differences kept in memory between the comparison and the transfer. With more, the trees are compared again."""
@@ -45,33 +44,7 @@ class SyncOptions:
     exclude: tuple[str, ...]
 
     def is_excluded(self, path: str) -> bool:
-        """Whether an --exclude pattern matches the path or a folder above it. The path of a folder ends in `/`."""
-        return any(_matches(path, variant) for pattern in self.exclude for variant in _variants(pattern))
-
-
-@lru_cache(maxsize=1024)
-def _variants(pattern: str) -> tuple[str, ...]:
-    """The pattern with each `**/` kept or left out, because `**/` also stands for no folder at all."""
-    first, *rest = re.split(r"(?<![^/])(?:\*\*/)+", pattern)
-    return tuple(first + "".join(parts) for parts in product(*((part, f"**/{part}") for part in rest)))
-
-
-def _warn_of_absolute(patterns: Sequence[str], folder: Path) -> None:
-    tops = (f"{folder.absolute().as_posix()}/", f"{folder.resolve().as_posix()}/")
-    for pattern in patterns:
-        if top := next(filter(pattern.startswith, tops), None):
-            meant = shlex.quote("/" + pattern.removeprefix(top))
-            note(
-                f"warning: in --exclude {pattern}, the first / is the top of {folder}; write --exclude {meant}"
-            )
-
-
-def _matches(path: str, pattern: str) -> bool:
-    """A pattern that ends in `/` matches only folders. One that begins with `/` or `./` matches only from the top."""
-    parts = path.split("/")[:-1] if pattern.endswith("/") else path.rstrip("/").split("/")
-    paths = ["/".join(parts[:count]) for count in range(1, len(parts) + 1)]
-    from_top = [top + subpath for top in ("/", "./") if pattern.startswith(top) for subpath in paths]
-    return any(fnmatchcase(name, pattern.rstrip("/")) for name in {*parts, *paths, *from_top})
+        return is_excluded(self.exclude, path)
 
 
 def _refuse_joined_patterns(
@@ -105,7 +78,8 @@ def _refuse_joined_patterns(
     multiple=True,
     callback=_refuse_joined_patterns,
     help="Leave out files and folders of this name or relative path on both sides, as in '*.tmp'. 'cache/' matches only "
-    "folders, '/cache' only at the top of the tree. '**/' stands for any folders, or none. Can be given several times.",
+    "folders, '/cache' only at the top of the tree. '*' stays within a name, and '**/' stands for any folders, or none. "
+    "Can be given several times.",
 )
 @click.option(
     "--links",
@@ -149,7 +123,7 @@ def sync(
         origin, destination = resolve(client, source, target)
         for side in (origin, destination):
             if isinstance(side, Path):
-                _warn_of_absolute(options.exclude, side)
+                refuse_local_paths(options.exclude, side)
         if isinstance(origin, Path):
             assert not isinstance(destination, Path)
             direction: Direction[Any, Any] = Up(client, origin, destination, links)
@@ -258,6 +232,9 @@ class _Sync:
 
     def _compare(self, announce: Callable[[_Step], None]) -> None:
         for step in self._differences(self._refuse, self._transfers.unchanged):
+            # To fetch a new file exposes nothing and loses nothing.
+            if step.old or not isinstance(self._direction, Down):
+                refuse_ambiguous(self._options.exclude, step.name)
             announce(step)
             self._kept_all = self._kept_all and len(self._kept_steps) < MAX_KEPT
             if self._kept_all:

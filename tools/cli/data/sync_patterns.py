@@ -1,0 +1,84 @@
+"""The patterns of `atoll sync --exclude`. As in rsync, `*` stays within a name, and only `**` crosses folders.
+
+Other programs, such as `aws s3 sync`, let `*` cross folders. A user who expects that would upload or delete files that
+they meant to leave out, so a run is refused where the two readings differ.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Callable, Sequence
+from fnmatch import fnmatchcase
+from functools import lru_cache
+from glob import escape, iglob
+from itertools import product
+from pathlib import Path
+
+import click
+
+_AS_WRITTEN = "/./"
+"""A pattern that begins with this starts at the top, and is never refused."""
+
+
+def is_excluded(patterns: Sequence[str], path: str) -> bool:
+    """Whether a pattern matches the path or a folder above it. The path of a folder ends in `/`."""
+    return any(_matches(path, pattern, _fits) for pattern in patterns)
+
+
+def refuse_ambiguous(patterns: Sequence[str], path: str) -> None:
+    """Raise UsageError if this path, which is not excluded, would be if `*` crossed folders."""
+    for pattern in patterns:
+        if not pattern.startswith(_AS_WRITTEN) and _matches(path, pattern, fnmatchcase):
+            wide = re.sub(r"\*+", "**", pattern)
+            if not is_excluded([wide], path):  # a `?` or `[...]` has matched the slash
+                wide = f"/{escape(path)}"
+            narrow = re.sub(r"^\.?/", "", pattern) if "/" in pattern.rstrip("/") else f"**/{pattern}"
+            raise click.UsageError(
+                f"--exclude {pattern} does not match {path!r}, because `*` stays within a name. To leave that out, too, "
+                f"write --exclude {shlex.quote(wide)}; to sync it, write --exclude {shlex.quote(_AS_WRITTEN + narrow)}"
+            )
+
+
+def refuse_local_paths(patterns: Sequence[str], folder: Path) -> None:
+    """Raise UsageError for a pattern that names something in `folder` as the shell would, and not from its top."""
+    tops = (f"{folder.absolute().as_posix()}/", f"{folder.resolve().as_posix()}/")
+    for pattern in patterns:
+        path = os.path.expanduser(pattern)
+        if "/" in path.rstrip("/") and any(iglob(path)) and not any(iglob(path, root_dir=folder)):
+            path = os.path.abspath(path)
+        path = path.replace(os.sep, "/")
+        if top := next(filter(path.startswith, tops), None):
+            meant = shlex.quote("/" + path.removeprefix(top))
+            raise click.UsageError(
+                f"--exclude {pattern} would be looked for inside {folder}; write --exclude {meant}"
+            )
+
+
+@lru_cache(maxsize=1024)
+def _variants(pattern: str) -> tuple[str, ...]:
+    """The pattern with each `**/` kept or left out, because `**/` also stands for no folder at all."""
+    first, *rest = re.split(r"(?<![^/])(?:\*\*/)+", pattern)
+    return tuple(first + "".join(parts) for parts in product(*((part, f"**/{part}") for part in rest)))
+
+
+def _matches(path: str, pattern: str, fits: Callable[[str, str], bool]) -> bool:
+    """A pattern that ends in `/` matches only folders. One that begins with `/` or `./` matches only from the top."""
+    parts = path.split("/")[:-1] if pattern.endswith("/") else path.rstrip("/").split("/")
+    paths = ["/".join(parts[:count]) for count in range(1, len(parts) + 1)]
+    from_top = [
+        top + subpath for top in ("/", "./", _AS_WRITTEN) if pattern.startswith(top) for subpath in paths
+    ]
+    names = from_top or {*parts, *paths}
+    return any(fits(name, variant.rstrip("/")) for variant in _variants(pattern) for name in names)
+
+
+def _fits(path: str, pattern: str) -> bool:
+    """Like `fnmatchcase`, but each name of the pattern stands for one name of the path, or with `**` for several."""
+    word, slash, rest = pattern.partition("/")
+    if not slash:
+        return fnmatchcase(path, word) and ("**" in word or "/" not in path)
+    return fnmatchcase(path, pattern) and any(
+        _fits(path[:at], word) and _fits(path[at + 1 :], rest) for at, sign in enumerate(path) if sign == "/"
+    )
