@@ -56,6 +56,11 @@ class LocalFile:
     relative: str
     size: int
     modified_ns: int
+    permissions: int | None = None
+
+
+def permissions_in(status: os.stat_result) -> int | None:
+    return None if sys.platform == "win32" else status.st_mode & 0o777
 
 
 LINKS = ("follow", "skip", "fail")
@@ -100,7 +105,7 @@ def _walk(folder: Path, before: str, real: tuple[str, ...], links: str) -> Itera
             continue
         if stat.S_ISREG(status.st_mode):
             if not _PART.fullmatch(entry.name):
-                yield LocalFile(path, relative, status.st_size, status.st_mtime_ns)
+                yield LocalFile(path, relative, status.st_size, status.st_mtime_ns, permissions_in(status))
         elif not stat.S_ISDIR(status.st_mode):
             yield Unmappable(f"{path}: neither file nor folder, not stored", relative)
         elif not linked:
@@ -260,12 +265,12 @@ class LocalTree:
                     raise Invalid(f"{self._path} cannot be a folder: a file has that name") from None
             return self._root
 
-    def create(self, parts: list[str]) -> PartFile:
+    def create(self, parts: list[str], permissions: int | None = None) -> PartFile:
         """Start writing the file with the path `parts`, under a temporary name, and create the folders above it. Raises
         Unmappable if something else is in the way."""
         folder = self._open_folder(parts[:-1])
         try:
-            return PartFile(folder, parts[-1], self.spellings if self._exact else None)
+            return PartFile(folder, parts[-1], self.spellings if self._exact else None, permissions)
         except OSError as problem:
             folder.close()
             where = str(self._path.joinpath(*parts))  # not the temporary name
@@ -348,10 +353,17 @@ class LocalTree:
 class PartFile:
     """A file with a temporary name until `commit` renames it or `discard` removes it.
 
-    If it will replace a file, it gets that file's mode and, if permitted, its owner.
+    It has `permissions` within the umask from the start. If it will replace a file, it gets that file's owner if that
+    is permitted, and its mode, without the rights of the group and others that `permissions` lack.
     """
 
-    def __init__(self, folder: Folder | int, name: str, spellings: Spellings | None = None) -> None:
+    def __init__(
+        self,
+        folder: Folder | int,
+        name: str,
+        spellings: Spellings | None = None,
+        permissions: int | None = None,
+    ) -> None:
         """Create the temporary file in `folder`, which may be a descriptor. Takes ownership of it, but only if no error
         is raised. Raises Unmappable if `name` is a folder, a device, a pipe, a socket, or by `spellings` an alias."""
         folder = Folder("", folder) if isinstance(folder, int) else folder
@@ -366,12 +378,15 @@ class PartFile:
         if before is None and RESERVED.search(name) and (why := refusal(folder, name)):
             raise Unmappable(why)  # saves the download, too
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL  # which follows no link
-        handle = os.open(self._part, flags, 0o666 if before is None else 0o600, dir_fd=folder.fd)
+        # On Windows, permissions would only make the file read-only, and then it could not be replaced.
+        fresh = 0o666 if permissions is None or sys.platform == "win32" else permissions
+        handle = os.open(self._part, flags, fresh if before is None else 0o600, dir_fd=folder.fd)
         if sys.platform != "win32" and before is not None:
+            allowed = 0o777 if permissions is None else permissions | 0o700
             with suppress(OSError):
                 os.fchown(handle, before.st_uid, before.st_gid)
             with suppress(OSError):  # some file systems have no modes
-                os.fchmod(handle, before.st_mode & 0o777)
+                os.fchmod(handle, before.st_mode & allowed)
         self._folder = folder
         self._open = True
         self.file: BinaryIO = os.fdopen(handle, "wb", buffering=0)

@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Generic, TypeVar
@@ -17,6 +18,7 @@ from tools.clikit.exits import OTHER, PARTLY, code_of, remedy, sentence
 
 J = TypeVar("J")
 R = TypeVar("R")
+_stopped: ContextVar[threading.Event] = ContextVar("stopped")
 
 PAGE = 250
 """Objects in one request that handles many: few enough that progress is visible and several requests can run at once."""
@@ -46,7 +48,8 @@ def run_parallel(
     raised when all threads have ended. Closing the generator before its end calls `stop`, too.
     """
     pending: dict[Future[R], J] = {}
-    pool = ThreadPoolExecutor(workers, thread_name_prefix="transfer")
+    stopped = threading.Event()
+    pool = ThreadPoolExecutor(workers, "transfer", initializer=_stopped.set, initargs=(stopped,))
     try:
         source = iter(jobs)
         while True:
@@ -65,10 +68,17 @@ def run_parallel(
     except BaseException:
         for future in pending:
             future.cancel()
+        stopped.set()
         stop()
         raise
     finally:
         pool.shutdown(wait=True, cancel_futures=True)
+
+
+def check_stopped() -> None:
+    """For long local work in a job of `run_parallel`, which `stop` does not abort: raise if the run has ended."""
+    if (stopped := _stopped.get(None)) and stopped.is_set():
+        raise AtollError("the command was stopped")
 
 
 def pages(items: Iterable[J]) -> Iterator[Sequence[J]]:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import random
 import signal
 import sys
 import threading
+from base64 import b64encode
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -91,7 +93,8 @@ def test_put_stat_cat_get_and_rm_work_on_single_objects(atoll: Atoll, tmp_path: 
     stored = atoll("put", str(file), "box", "-o", "jsonl", "--meta", "who=me")
     assert stored.code == 0 and stored.json["key"] == "page.html" and "stored 1 object" in stored.err
     told = atoll("stat", "box/page.html", "-o", "json").json
-    kept = {"who": "me", "mtime": mtime_text(file.stat().st_mtime_ns)}
+    kept = {"who": "me", "mtime": mtime_text(file.stat().st_mtime_ns), "mode": f"0{file.stat().st_mode:o}"}
+    kept["md5chksum"] = b64encode(hashlib.md5(file.read_bytes()).digest()).decode()
     assert (told["size"], told["content_type"], told["metadata"]) == (150_000, "text/html", kept)
     packed = ("--header", "content-encoding: gzip", "--header", "Cache-Control:max-age=60")
     assert atoll("put", str(file), "box/packed", *packed).code == 0
@@ -574,7 +577,11 @@ def test_put_stores_the_modification_time_and_get_restores_it(
     atoll("mb", "box")
     assert atoll("put", "-r", str(source), "box").code == 0
     kept = {key: stored.meta[META + "mtime"] for key, stored in cluster.buckets["box"].items()}
-    assert kept == {"old": "1000000000.123456789", "before": "-1.5", "d/whole": "1700000000"}
+    assert kept == {
+        "old": "1000000000.123456789",
+        "before": "-1.500000000",
+        "d/whole": "1700000000.000000000",
+    }
     assert atoll("get", "-r", "box", str(back)).code == 0
     assert {name: (back / name).stat().st_mtime_ns for name in times} == times
     assert atoll("get", "box/old", str(tmp_path / "one")).code == 0
@@ -590,7 +597,7 @@ def test_put_stores_the_modification_time_and_get_restores_it(
         assert atoll("get", "box/old", str(tmp_path / "one")).code == 0
         assert (tmp_path / "one").stat().st_mtime_ns == wanted * 10**9
     atoll("put", str(source / "old"), "box/given", "--meta", "mtime=5")
-    assert cluster.buckets["box"]["given"].meta == {META + "mtime": "5"}
+    assert cluster.buckets["box"]["given"].meta[META + "mtime"] == "5"
     atoll("put", str(source / "old"), "box/full", "--meta", "a=" + "x" * 2047)
     assert list(cluster.buckets["box"]["full"].meta) == [META + "a"]
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -14,14 +15,20 @@ from peer.base.filetimes import METADATA_BYTES, MTIME, with_time
 from peer.client.model import META_PREFIX
 from peer.errors import Unavailable
 from tests.support.api.fake_api import FakeCluster, with_box
+from tests.support.cli.foreign.disks import usual_umask
 from tests.support.cli.runner import Atoll
 from tools.cli.data import sync
+from tools.cli.data.put import md5_of
 from tools.cli.data.sync_ways import Down
 from tools.clikit.differences import Entry, Protected, pairs
 from tools.clikit.filetimes import same_time
 from tools.clikit.localtree import LocalFile, LocalTree, Unmappable, walk
+from tools.clikit.parallel import run_parallel
+
+EVEN_S = 1_700_000_000
 
 cluster = pytest.fixture(with_box)
+umask = pytest.fixture(usual_umask)
 
 
 @pytest.fixture
@@ -42,6 +49,10 @@ def write(root: Path, files: dict[str, str]) -> None:
 
 def tree(root: Path) -> dict[str, str]:
     return {str(path.relative_to(root)): path.read_text() for path in root.rglob("*") if path.is_file()}
+
+
+def mode_of(path: str) -> int:
+    return os.stat(path).st_mode & 0o7777
 
 
 def stored(cluster: FakeCluster, prefix: str = "p/") -> dict[str, str]:
@@ -90,7 +101,7 @@ def test_a_file_whose_time_alone_differs_is_compared_and_not_transferred(
     for root in (source, back):
         os.utime(root / "a", ns=(7, 7))
     assert "5 unchanged" in atoll("sync", "src", "box/p").err and moved(cluster, "PUT") == 0
-    assert cluster.buckets["box"]["p/a"].meta == {META_PREFIX + "mtime": "0.000000007"}
+    assert cluster.buckets["box"]["p/a"].meta[META_PREFIX + "mtime"] == "0.000000007"
     os.utime(back / "a", ns=(8, 8))
     assert "5 unchanged" in atoll("sync", "box/p", "back").err and moved(cluster, "GET") == 0
     assert (back / "a").stat().st_mtime_ns == 7  # the next run need not compare the contents again
@@ -450,6 +461,64 @@ def test_file_times_are_compared_at_the_coarser_of_their_precisions() -> None:
             exact // unit * unit, exact + 3 * 10**9
         )
     assert same_time(1_700_000_000 * 10**9, exact) and not same_time(exact, exact + 1)
+
+
+@pytest.mark.usefixtures("umask")
+@pytest.mark.parametrize("command", [["sync"], ["cp", "-r"]])
+def test_files_keep_their_permissions_within_the_umask_and_never_gain_setuid(
+    atoll: Atoll, cluster: FakeCluster, command: list[str]
+) -> None:
+    for name, mode in {"a": 0o600, "b/c": 0o4755, "b/d": 0o666, "b-": 0o444}.items():
+        Path("src", name).chmod(mode)
+    assert atoll(*command, "./src", "s3://box/p").code == 0
+    assert cluster.buckets["box"]["p/a"].meta[META_PREFIX + "mode"] == "0100600"
+    atoll("put", "-", "box/p/foreign", "--meta", "mode=106777", stdin=b"x")
+    assert atoll(*command, "s3://box/p", "./back").code == 0
+    modes = [mode_of(f"back/{name}") for name in ("a", "b/c", "b/d", "b-", "foreign")]
+    assert modes == [0o600, 0o755, 0o644, 0o444, 0o755]
+
+
+@pytest.mark.parametrize(
+    ("kept", "before", "after"), [(0o600, 0o644, 0o600), (0o644, 0o600, 0o600), (0o644, 0o740, 0o740)]
+)
+def test_get_over_a_file_gives_nobody_a_right_that_either_mode_denies(
+    atoll: Atoll, kept: int, before: int, after: int
+) -> None:
+    Path("src/a").chmod(kept)
+    Path("src/b-").chmod(before)
+    assert atoll("put", "src/a", "box/a").code == atoll("get", "box/a", "src/b-").code == 0
+    assert mode_of("src/b-") == after
+
+
+def test_files_get_the_md5_sum_that_rclone_reads_and_streams_do_not(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
+    for line in ("sync src box/p", "put src/a box/put", "cp ./src/a s3://box/cp", "put - box/stream"):
+        assert atoll(*line.split(), stdin=b"1").code == 0
+    sums = [
+        cluster.buckets["box"][key].meta.get(META_PREFIX + "md5chksum")
+        for key in ("p/a", "put", "cp", "stream")
+    ]
+    assert sums == [*["xMpCOKC5I4INzFCab3WEmw=="] * 3, None]
+
+
+def test_a_missing_mode_or_sum_causes_no_transfer(atoll: Atoll, cluster: FakeCluster) -> None:
+    Path("src/a").chmod(0o600)
+    atoll("sync", "src", "box/p")
+    meta = cluster.buckets["box"]["p/a"].meta
+    del meta[META_PREFIX + "mode"], meta[META_PREFIX + "md5chksum"]
+    for sides in (("src", "box/p"), ("box/p", "./src")):
+        assert "5 unchanged" in atoll("sync", *sides).err
+    assert list(cluster.buckets["box"]["p/a"].meta) == [META_PREFIX + "mtime"] and mode_of("src/a") == 0o600
+
+
+def test_an_interruption_does_not_wait_for_the_sum_of_a_large_file() -> None:
+    def jobs() -> Iterator[Path]:
+        yield Path("/dev/zero")
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        list(run_parallel(jobs(), md5_of, workers=2, stop=lambda: None))
 
 
 @pytest.mark.parametrize("letter", ["a", "é", "😀"])

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import click
 
-from peer.base.filetimes import modified_ns
+from peer.base.filetimes import modified_ns, permissions_of
 from peer.base.system import is_dir
 from peer.client.content.filenames import is_reserved
 from peer.client.content.files import open_stream, through_links
@@ -67,8 +67,9 @@ def get(
 
     The data is verified in a temporary file, which is then renamed to PATH. Objects that were uploaded in parts through
     S3 may not be verifiable, and are fetched anyway. The file gets the modification time that `put` stored, or else the
-    time when the object was stored. A file that is replaced keeps its mode. Without -r, links are followed, and devices
-    and pipes are written to. Like stdout, they get the data before it is verified.
+    time when the object was stored. A new file gets the stored permissions, within the umask. A file that is replaced
+    keeps its own, except for rights of others that the stored ones lack. Without -r, links are followed, and devices and
+    pipes are written to. Like stdout, they get the data before it is verified.
 
     With -r nothing is ever written outside PATH: keys that cannot be files below it are listed, and the exit code is 7.
     """
@@ -234,7 +235,7 @@ def fetch(client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: T
     location = job.now or (bucket, job.key)
     response = client.get(*location, size_hint=job.size, prefer_owner=prefer_owner, version=job.version)
     with response as download:
-        temporary = tree.create(job.parts)
+        temporary = tree.create(job.parts, permissions_of(download.info.metadata))
         try:
             with _progress(download, job.key, transfers, expected=not single):
                 download.write_to(temporary.file)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import hashlib
 import sys
+from base64 import b64encode
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -11,7 +13,7 @@ from typing import Any, BinaryIO
 
 import click
 
-from peer.base.filetimes import with_time
+from peer.base.filetimes import MODE, MTIME, mode_text, mtime_text, with_entry
 from peer.base.system import is_dir, is_file
 from peer.client.content.bodies import SHRANK
 from peer.client.content.mediatypes import type_of
@@ -23,9 +25,9 @@ from tools.cli.data.describing import headers_in, pairs_in
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import files_then_objects
 from tools.clikit.common_options import connects, lists
-from tools.clikit.localtree import LINKS, LocalFile, Unmappable, walk
+from tools.clikit.localtree import LINKS, LocalFile, Unmappable, permissions_in, walk
 from tools.clikit.output import Records
-from tools.clikit.parallel import Tally, run_parallel, terminable
+from tools.clikit.parallel import Tally, check_stopped, run_parallel, terminable
 from tools.clikit.progress import Transfers
 from tools.clikit.rules import needs
 from tools.clikit.session import connect, note, split_target
@@ -34,6 +36,8 @@ PARTS_SINGLE_FILE, PARTS_SEVERAL_FILES = 4, 2
 """How many parts of a large file are sent at once: if it is the only file, and if there are several."""
 TRIES = 3
 """Attempts for a file that shrinks while it is read, as logs do."""
+MD5 = "md5chksum"
+"""The metadata entry in which rclone looks for the MD5 sum, in base64, if the ETag is none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,8 +119,9 @@ def put(
     """Upload files; `-` is stdin. A single file is stored as KEY. With -r, or if KEY ends in `/` or is left out, files
     keep their names below KEY/. Existing objects are replaced.
 
-    Each upload is verified. A file's modification time is kept in the metadata entry `mtime`, unless --meta sets that
-    entry or leaves no room for it. Exit code 7 if only some files could be uploaded.
+    Each upload is verified. A file's modification time, permissions and MD5 sum are kept in the metadata entries `mtime`,
+    `mode` and `md5chksum`, unless --meta sets such an entry or leaves no room for it. Exit code 7 if only some files could
+    be uploaded.
     """
     if len(names) < 2:
         raise click.UsageError("give at least one PATH and then BUCKET[/KEY]")
@@ -269,14 +274,13 @@ def _size_and_mtime(upload: Upload) -> tuple[int | None, int | None]:
 
 
 def _store(client: Client, bucket: str, upload: Upload, options: PutOptions, transfers: Transfers) -> Stored:
-    given = options.metadata
     with transfers.begin(upload.key, upload.size) as item, _source(upload) as data:
         return client.put(
             bucket,
             upload.key,
             data,
             content_type=options.content_type or type_of(upload.key),
-            metadata=given if upload.modified_ns is None else with_time(given, upload.modified_ns),
+            metadata=_metadata(upload, options.metadata),
             if_match=options.if_match,
             if_none_match=options.if_none_match,
             progress=item.moved,
@@ -285,6 +289,25 @@ def _store(client: Client, bucket: str, upload: Upload, options: PutOptions, tra
             resume=options.resume,
             **options.headers,
         )
+
+
+def _metadata(upload: Upload, given: dict[str, str]) -> dict[str, str]:
+    if upload.path is None or upload.modified_ns is None:
+        return given
+    metadata = with_entry(given, MTIME, mtime_text(upload.modified_ns))
+    if (permissions := permissions_in(upload.path.stat())) is not None:
+        metadata = with_entry(metadata, MODE, mode_text(permissions))
+    return with_entry(metadata, MD5, md5_of(upload.path))
+
+
+def md5_of(path: Path) -> str:
+    """The entry MD5 for a file. It takes a pass of its own, because metadata is sent before the content."""
+    md5 = hashlib.md5(usedforsecurity=False)
+    with path.open("rb") as file:
+        while block := file.read(2**20):
+            check_stopped()
+            md5.update(block)
+    return b64encode(md5.digest()).decode()
 
 
 @contextmanager

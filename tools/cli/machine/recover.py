@@ -9,7 +9,7 @@ from typing import Any, TextIO
 
 import click
 
-from peer.base.filetimes import modified_ns
+from peer.base.filetimes import modified_ns, permissions_of
 from peer.base.system import exists
 from peer.errors import AtollError, Conflict, Corrupt
 from peer.recovery.export import Export, Found
@@ -158,7 +158,7 @@ class _Written:
     def _write(self, found: Found, parts: list[str], export: Export) -> str | None:
         """Write an object, count it, and return its path below OUT. If its data is missing or damaged, report it as
         lost and return None. Raises Unmappable if something is in the way."""
-        part = self._tree.create(parts)
+        part = self._tree.create(parts, permissions_of(found.head.metadata or {}))
         size = 0
         try:
             for piece in export.data(found):

@@ -13,7 +13,7 @@ from typing import BinaryIO
 
 from peer.backup.target.names import Record
 from peer.backup.target.records import VersionDescription
-from peer.base.filetimes import modified_ns
+from peer.base.filetimes import modified_ns, permissions_of
 from peer.client.content.files import write_all
 from peer.errors import Invalid, NotFound
 from tools.clikit.exits import PARTLY
@@ -161,12 +161,13 @@ class GetCommand(OfflineCommand):
         parts: list[str],
         progress: Transfers,
     ) -> None:
-        temporary = tree.create(parts)
+        metadata = description.state.get("metadata", {})
+        temporary = tree.create(parts, permissions_of(metadata))
         try:
             with progress.begin(description.key.decode(), description.size) as item:
                 self._copy_content(record, description, temporary.file, item)
                 stored_s = description.state.get("modified_us", record.time_us) // 10**6
-                temporary.commit(modified_ns(description.state.get("metadata", {}), stored_s * 10**9))
+                temporary.commit(modified_ns(metadata, stored_s * 10**9))
         finally:
             temporary.discard()
 

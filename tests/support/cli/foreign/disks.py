@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -56,3 +56,10 @@ def refusing(patch: pytest.MonkeyPatch, root: Path, refuses: Callable[[str], obj
     )
     if code == errno.ENAMETOOLONG:
         patch.setattr(os, "lstat", wrapped(lstat))
+
+
+def usual_umask() -> Iterator[None]:
+    """For `umask = pytest.fixture(usual_umask)`."""
+    before = os.umask(0o022)
+    yield
+    os.umask(before)
