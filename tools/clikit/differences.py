@@ -28,6 +28,10 @@ class Entry:
     """When the file was modified, in ns since 1970. For an object, the file's time in its metadata, or else when it was
     stored."""
     origin: LocalFile | ObjectInfo
+    permissions: int | None = None
+    precision_ns: int | None = 1
+    """The precision of the time in an object's metadata; None if it has none. A file's precision depends on its disk, which
+    is probed only if it matters."""
 
     @property
     def place(self) -> bytes:
@@ -36,7 +40,7 @@ class Entry:
 
 
 class Protected:
-    """Names that must not be deleted at the target, as the source has something there that could not be read."""
+    """Names that must stay as they are at the target, as one side has something there that is skipped or unreadable."""
 
     def __init__(self) -> None:
         self._names: deque[bytes] = deque()

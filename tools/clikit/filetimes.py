@@ -1,24 +1,42 @@
-"""Compares and sets the modification times of files. `peer.base.filetimes` keeps them in the metadata of objects."""
+"""What a disk keeps of the times and modes of files. `peer.base.filetimes` keeps them in the metadata of objects."""
 
 from __future__ import annotations
 
 import os
-from contextlib import suppress
+import sys
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import NamedTuple
 
-_UNITS = (2 * 10**9, 10**9, 10**6, 10**3, 100, 1)
-"""The possible precisions of times in file systems, in ns: FAT, ext3, and so on."""
+from tools.clikit.folders import POSIX_KINDS, file_system, temporary_name
+
+COARSEST_NS = 2 * 10**9
+"""The precision of times on FAT."""
+_PROBE_NS = 1_700_000_002 * 10**9 - 1
+"""The last ns before an even second, from which a disk cuts off all but 1 ns of its precision."""
 
 
-def same_time(one: int, other: int) -> bool:
-    """Whether two times (ns since 1970) are equal at the coarser of their precisions, as a file system or a tool may
-    have truncated one. The precision is guessed from the value, and is 2 s at the coarsest."""
-    unit = max(_unit(one), _unit(other))
-    return one // unit == other // unit
+class Disk(NamedTuple):
+    precision_ns: int
+    has_modes: bool
 
 
-def _unit(time_ns: int) -> int:
-    """The coarsest precision that a time may have been stored with, in ns."""
-    return next(unit for unit in _UNITS if time_ns % unit == 0)
+def probe(folder: Path) -> Disk:
+    """Try the disk with a temporary file. If it cannot be written, times count as exact, and its type decides on modes."""
+    with suppress(OSError), ExitStack() as cleanup:
+        (path := folder / temporary_name()).touch(0o600, exist_ok=False)
+        cleanup.callback(path.unlink)
+        set_modified(str(path), _PROBE_NS)
+        with suppress(OSError):
+            path.chmod(0o641)  # no mount option gives all files this mode
+        status = path.stat()
+        precision_ns = _PROBE_NS + 1 - status.st_mtime_ns
+        return Disk(precision_ns if 0 < precision_ns <= COARSEST_NS else 1, status.st_mode & 0o777 == 0o641)
+    return Disk(1, sys.platform == "darwin" or file_system(str(folder)) in POSIX_KINDS)
+
+
+def same_time(one: int, other: int, precision_ns: int) -> bool:
+    return one // precision_ns == other // precision_ns
 
 
 def set_modified(handle: int | str, modified: int) -> None:

@@ -14,7 +14,6 @@ import secrets
 import stat
 import sys
 import threading
-from collections.abc import Callable
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import lru_cache
@@ -31,7 +30,7 @@ _BAD_NAME = (errno.ENOENT, errno.EINVAL, errno.EILSEQ, errno.ENAMETOOLONG)
 """How drivers refuse a name. exfat-fuse answers ENOENT."""
 _SHORT_NAME = 100
 """Every disk takes a name of this length. eCryptfs stops at 143 bytes."""
-_POSIX_KINDS = {"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "overlay", "nfs", "nfs4"}
+POSIX_KINDS = {"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "overlay", "nfs", "nfs4"}
 
 
 def is_link(status: os.stat_result) -> bool:
@@ -61,6 +60,9 @@ class Folder:
 
     def names(self) -> list[str]:
         return os.listdir(self.path if self.fd is None else self.fd)
+
+    def rename(self, old: str, new: str) -> None:
+        os.replace(self.at(old), self.at(new), src_dir_fd=self.fd, dst_dir_fd=self.fd)
 
     def enter(self, name: str) -> Folder:
         """Open a folder in this one. Raises OSError: ENOTDIR or ELOOP for a file or a link."""
@@ -106,7 +108,7 @@ def refusal(folder: Folder, name: str, *others: str) -> str | None:
         return None if _takes(folder, {name, *others}) else f"this disk does not allow the name {what}"
     except OSError as problem:
         altered = sys.platform == "darwin" and not is_normalized("NFD", name)
-        if (others or altered or RESERVED.search(name)) and file_system(folder.path) not in _POSIX_KINDS:
+        if (others or altered or RESERVED.search(name)) and file_system(folder.path) not in POSIX_KINDS:
             return f"cannot test whether this disk allows the name {what} ({problem.strerror})"
         return None
 
@@ -142,7 +144,7 @@ class Spellings:
     def __init__(self) -> None:
         self._locks = [threading.Lock() for _ in range(LOCKS)]
         self._kept_kinds: set[tuple[int, str, bool, bool]] = set()
-        self.known: Callable[[str], _Known] = lru_cache(MAX_LISTINGS)(lambda path: _Known())
+        self.known = lru_cache(MAX_LISTINGS)(lambda path: _Known())
 
     def forget(self, folder: Folder, name: str) -> None:
         """Call it after the name was removed."""

@@ -13,11 +13,12 @@ from __future__ import annotations
 import errno
 import os
 import re
+import secrets
 import stat
 import sys
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Self
@@ -25,7 +26,7 @@ from typing import BinaryIO, Self
 from peer.client.content.filenames import RESERVED, is_reserved
 from peer.errors import Invalid
 from tools.clikit.filetimes import set_modified
-from tools.clikit.folders import Folder, Spellings, is_link, refusal, temporary_name
+from tools.clikit.folders import Folder, Spellings, folded, is_link, refusal, temporary_name
 
 NAME_MAX = 255
 _RESERVED = "Windows allows no file called {!r}"
@@ -45,6 +46,10 @@ class Unmappable(Invalid):
         super().__init__(message)
         self.relative = relative
         self.is_folder = is_folder
+
+
+class Skipped(Unmappable):
+    """A symbolic link that the user has asked to leave out. It is no failure."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +74,7 @@ LINKS = ("follow", "skip", "fail")
 
 def walk(root: Path, links: str = "follow") -> Iterator[LocalFile | Unmappable]:
     """The regular files below a folder, ordered by the bytes of their keys. What cannot be stored is yielded as an
-    Unmappable, not raised.
+    Unmappable, not raised, and a link that is left out as Skipped.
 
     `links` is one of LINKS. A followed link is reported if its target is missing or contains the link. Temporary files
     of unfinished downloads are left out.
@@ -82,7 +87,7 @@ def _walk(folder: Path, before: str, real: tuple[str, ...], links: str) -> Itera
     holds the real path of this folder, and of each folder in which a link was followed to get here."""
     try:
         with os.scandir(folder) as found:
-            entries = sorted(found, key=_place)
+            entries = sorted(found, key=lambda entry: _place(entry, follow=links == "follow"))
     except OSError as problem:
         yield Unmappable(f"{folder}: {problem.strerror}", before.removesuffix("/"), is_folder=True)
         return
@@ -96,8 +101,8 @@ def _walk(folder: Path, before: str, real: tuple[str, ...], links: str) -> Itera
                 is_link(entry.stat(follow_symlinks=False)) if sys.platform == "win32" else entry.is_symlink()
             )
             if linked and links != "follow":
-                if links == "fail":
-                    yield Unmappable(f"{path}: a symbolic link, not stored", relative)
+                kind = Skipped if links == "skip" else Unmappable
+                yield kind(f"{path}: a symbolic link, not stored", relative)
                 continue
             status = entry.stat()
         except OSError as problem:
@@ -121,10 +126,10 @@ def _walk(folder: Path, before: str, real: tuple[str, ...], links: str) -> Itera
             yield from _walk(path, f"{before}{entry.name}/", (*real, target), links)
 
 
-def _place(entry: os.DirEntry[str]) -> bytes:
+def _place(entry: os.DirEntry[str], *, follow: bool) -> bytes:
     """The sort key of an entry. The keys below a folder continue with `/`, so that is added to a folder's name."""
     try:
-        folder = entry.is_dir()
+        folder = entry.is_dir(follow_symlinks=follow)
     except OSError:
         folder = False
     return os.fsencode(entry.name) + b"/" * folder
@@ -311,6 +316,31 @@ class LocalTree:
                 os.utime(parts[-1], ns=(modified, modified), dir_fd=folder.fd, follow_symlinks=False)
             elif not is_link(os.lstat(path := folder.at(parts[-1]))):
                 set_modified(path, modified)
+
+    def set_permissions(self, parts: list[str], permissions: int) -> None:
+        """Raises OSError or Unmappable if `parts` is a link or leads through one. Not for Windows."""
+        with self._above(parts) as folder:
+            handle = os.open(parts[-1], os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=folder.fd)
+            try:
+                os.fchmod(handle, permissions)
+            finally:
+                os.close(handle)
+
+    def respell(self, above: str, wanted: Mapping[str, str], may_rename: Callable[[str], bool]) -> None:
+        """Rename the entries of a folder that the disk takes for a wanted name. `above` is the folder's path: "" or ending
+        in `/`. `wanted` has the names by their `folded` form. `may_rename` gets the path of an entry."""
+        self.spellings.known.cache_clear()
+        with closing(self._open_folder(above.split("/")[:-1], make=False)) as folder:
+            listed, renamed = set(folder.names()), {}
+            for old in listed:
+                new = wanted.get(folded(old), old)
+                if new not in listed and folder.status(new) and may_rename(above + old):
+                    folder.rename(old, new)
+                    renamed[old] = new
+            # Linux ignores such a rename on FAT. The third name is no temporary one, which `walk` would hide after a crash.
+            for old in renamed.keys() & folder.names():
+                folder.rename(old, third := f"atoll-renaming-{secrets.token_hex(8)}")
+                folder.rename(third, renamed[old])
 
     @contextmanager
     def _above(self, parts: list[str]) -> Iterator[Folder]:

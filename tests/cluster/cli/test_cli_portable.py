@@ -10,20 +10,23 @@ import sys
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import Any
 from unicodedata import normalize
+from unittest.mock import Mock
 
 import pytest
 
 from tests import ROOT
 from tests.support.api.fake_api import FakeCluster, with_box
-from tests.support.cli.foreign.disks import folding, refusing
+from tests.support.cli.foreign.disks import folding, refusing, without_modes
 from tests.support.cli.foreign.tour import files
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
 from tools.cli.data import sync, sync_ways
+from tools.cli.data.get import fetch
 from tools.clikit import folders
 from tools.clikit.folders import Folder
-from tools.clikit.localtree import LocalTree, Unmappable
+from tools.clikit.localtree import LocalTree, PartFile, Unmappable
 
 WINDOWS_PYTHON = ROOT / ".venv-windows" / "python" / "python.exe"
 decomposed = partial(normalize, "NFD")
@@ -121,6 +124,39 @@ def test_sync_follows_a_change_of_case_and_keeps_what_it_has_fetched(
     for source in ("box/old", "box/new"):
         assert atoll("sync", "--delete", source, "./out").code == 0
     assert files("out") == {"A": b"new/A", "D/x": b"new/D/x"}
+
+
+@pytest.mark.parametrize(("old", "new"), [("note", "Note"), ("d/x", "D/x"), ("d/x", "D/X")])
+def test_a_file_whose_name_changes_in_case_stays_on_the_disk_even_if_its_download_fails(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch, old: str, new: str
+) -> None:
+    def fetch_unless_present(*arguments: Any) -> None:
+        assert files("out"), "the only copy was deleted"
+        fetch(*arguments)
+
+    folding(monkeypatch, atoll.home / "out", str.lower)
+    put(atoll, f"old/{old}", f"newer/{new}")
+    assert atoll("sync", "box/old", "./out").code == 0
+    monkeypatch.setattr(sync_ways, "fetch", fetch_unless_present)
+    with monkeypatch.context() as patch:
+        patch.setattr(PartFile, "commit", Mock(side_effect=OSError(errno.ENOSPC, "full")))
+        assert atoll("sync", "--delete", "box/newer", "./out").code != 0
+    assert list(files("out").values()) == [f"old/{old}".encode()]
+    assert atoll("sync", "--delete", "box/newer", "./out").code == 0
+    assert files("out") == {new: f"newer/{new}".encode()}
+
+
+def test_a_disk_without_modes_does_not_change_the_stored_ones(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    without_modes(monkeypatch, atoll.home / "out")
+    atoll("put", "-", "box/key", "--meta", "mode=0100600", stdin=b"x")
+    assert atoll("sync", "box", "./out").code == 0
+    for content in (b"x", b"longer"):
+        Path("out/key").write_bytes(content)
+        assert atoll("sync", "./out", "box").code == 0
+        key = cluster.buckets["box"]["key"]
+        assert (key.data, key.meta["x-atoll-meta-mode"]) == (content, "0100600")
 
 
 @pytest.mark.parametrize(("store", "name"), [(decomposed, "\u00e9"), (lambda name: name.rstrip("."), "a.")])

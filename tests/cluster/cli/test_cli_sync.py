@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -13,15 +14,15 @@ from hypothesis import strategies as st
 
 from peer.base.filetimes import METADATA_BYTES, MTIME, with_time
 from peer.client.model import META_PREFIX
+from peer.client.sync import Client
 from peer.errors import Unavailable
 from tests.support.api.fake_api import FakeCluster, with_box
 from tests.support.cli.foreign.disks import usual_umask
 from tests.support.cli.runner import Atoll
-from tools.cli.data import sync
+from tools.cli.data import put, sync
 from tools.cli.data.put import md5_of
 from tools.cli.data.sync_ways import Down
 from tools.clikit.differences import Entry, Protected, pairs
-from tools.clikit.filetimes import same_time
 from tools.clikit.localtree import LocalFile, LocalTree, Unmappable, walk
 from tools.clikit.parallel import run_parallel
 
@@ -158,12 +159,15 @@ def test_deleting_needs_the_option_stays_below_the_target_and_waits_for_transfer
     (source / "b").rmdir()
     (source / "b").symlink_to("gone")  # a broken link: what it led to is unknown
     partly = atoll("sync", "--delete", "src", "box/p")
-    assert partly.code == 7 and "deleted 1" in partly.err
+    assert partly.code == 7 and "nothing was deleted" in partly.err and len(stored(cluster)) == 5
+    assert "would change nothing" in atoll("sync", "--delete", "-n", "src", "box/p").err
+    assert "`--links skip`" in partly.err
+    assert atoll("sync", "--delete", "--links", "skip", "src", "box/p").code == 0
     assert sorted(stored(cluster)) == ["b-", "b/c", "b/d", "ü x"] and "pq" in cluster.buckets["box"]
     write(source, {"new": "n"})
     (source / "ü x").unlink()
     cluster.refused.add("p/new")
-    failed = atoll("sync", "--delete", "src", "box/p")
+    failed = atoll("sync", "--delete", "--links", "skip", "src", "box/p")
     assert "nothing was deleted" in failed.err and "ü x" in stored(cluster)
 
 
@@ -260,8 +264,10 @@ def test_nothing_is_touched_outside_the_folder(atoll: Atoll, cluster: FakeCluste
         atoll("put", "-", f"box/p/{key}", stdin=key.encode())
     synced = atoll("sync", "--delete", "box/p", "back")
     assert synced.code == 7 and "failed" in synced.err
-    for key in ("link/in", "link/new", "../up", "/lead", "x//y", "link/more: not deleted"):
+    for key in ("link/in", "link/new", "../up", "/lead", "x//y"):
         assert key in synced.err
+    atoll("put", "-", "box/q/good", stdin=b"good")
+    assert "link/more: not deleted" in atoll("sync", "--delete", "--exclude", "file", "box/q", "back").err
     assert tree(outside) == {"in": "precious", "more": "precious"}
     assert (back / "file").read_text() == "file" and (back / "good").read_text() == "good"
     assert sorted(path.name for path in atoll.home.iterdir() if path.is_dir()) == ["back", "outside", "src"]
@@ -453,14 +459,40 @@ def test_a_protected_name_covers_only_itself_and_what_is_below_it() -> None:
     assert protected.covers(b"d")
 
 
-def test_file_times_are_compared_at_the_coarser_of_their_precisions() -> None:
-    """Goal: a time equals its copy with fewer digits, and differs from a later one."""
-    exact = 1_700_000_001_123_456_789
-    for unit in (1, 100, 10**3, 10**6, 10**9):
-        assert same_time(exact, exact // unit * unit) and not same_time(
-            exact // unit * unit, exact + 3 * 10**9
-        )
-    assert same_time(1_700_000_000 * 10**9, exact) and not same_time(exact, exact + 1)
+@pytest.mark.parametrize("sides", [("src", "box/p"), ("box/p", "./back"), ("box/p", "box/q")])
+def test_a_file_that_is_rewritten_a_second_after_an_even_one_is_transferred(
+    atoll: Atoll, cluster: FakeCluster, sides: tuple[str, str]
+) -> None:
+    for second, text in enumerate("xy", EVEN_S):
+        write(atoll.home / "src", {"a": text})
+        os.utime("src/a", (second, second))
+        assert atoll("sync", "src", "box/p").code == atoll("sync", *sides).code == 0
+    copy = tree(atoll.home / "back") or stored(cluster, "q/") or stored(cluster)
+    assert copy["a"] == "y"
+
+
+def test_an_object_without_a_file_time_is_fetched_again_if_it_is_replaced_within_its_second(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
+    for part_s, text in ((0.25, "x"), (0.5, "y")):
+        atoll("put", "-", "box/p/a", stdin=text.encode())
+        cluster.buckets["box"]["p/a"].modified = datetime.fromtimestamp(EVEN_S + part_s, UTC)
+        assert atoll("sync", "box/p", "./back").code == 0 and tree(atoll.home / "back") == {"a": text}
+    assert atoll("get", "-r", "box/p", "got").code == 0
+    for folder in ("./back", "./got"):
+        assert "1 unchanged" in atoll("sync", folder, "box/p").err and not cluster.buckets["box"]["p/a"].meta
+
+
+@pytest.mark.parametrize(
+    ("digits", "later_ns", "is_same"),
+    [("", 10**9 - 1, True), ("", 10**9, False), (".000", 999_999, True), (".000", 10**6, False)],
+)
+def test_a_stored_time_has_the_precision_of_its_digits(
+    atoll: Atoll, cluster: FakeCluster, digits: str, later_ns: int, is_same: bool
+) -> None:
+    atoll("put", "-", "box/p/a", "--meta", f"mtime={EVEN_S}{digits}", stdin=b"x")
+    os.utime("src/a", ns=(0, EVEN_S * 10**9 + later_ns))
+    assert atoll("sync", "src", "box/p").code == 0 and stored(cluster)["a"] == ("x" if is_same else "1")
 
 
 @pytest.mark.usefixtures("umask")
@@ -490,6 +522,30 @@ def test_get_over_a_file_gives_nobody_a_right_that_either_mode_denies(
     assert mode_of("src/b-") == after
 
 
+@pytest.mark.usefixtures("umask")
+def test_a_change_of_mode_alone_is_synced_without_a_transfer(atoll: Atoll, cluster: FakeCluster) -> None:
+    for mode in (0o644, 0o700):
+        moved(cluster, "PUT")
+        Path("src/a").chmod(mode)
+        for sides in (("src", "box/p"), ("box/p", "box/q"), ("box/q", "./back")):
+            ran = atoll("sync", *sides)
+            assert ran.code == 0 and (mode == 0o644 or "5 unchanged" in ran.err)
+        assert mode_of("back/a") == mode
+
+
+def test_a_time_that_cannot_be_copied_alone_is_stored_with_the_file(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*_: object, **__: object) -> None:
+        raise Unavailable("no copy")
+
+    atoll("sync", "src", "box/p")
+    os.utime("src/a", ns=(7, 7))
+    monkeypatch.setattr(Client, "copy", refuse)
+    assert atoll("sync", "src", "box/p").code == 0
+    assert cluster.buckets["box"]["p/a"].meta[META_PREFIX + "mtime"] == "0.000000007"
+
+
 def test_files_get_the_md5_sum_that_rclone_reads_and_streams_do_not(
     atoll: Atoll, cluster: FakeCluster
 ) -> None:
@@ -500,6 +556,22 @@ def test_files_get_the_md5_sum_that_rclone_reads_and_streams_do_not(
         for key in ("p/a", "put", "cp", "stream")
     ]
     assert sums == [*["xMpCOKC5I4INzFCab3WEmw=="] * 3, None]
+
+
+def test_a_sum_that_a_change_has_outdated_fails_and_the_next_run_corrects_it(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def sum_and_change(path: Path) -> str:
+        md5 = md5_of(path)
+        path.write_text("2")
+        os.utime(path, (EVEN_S, EVEN_S))
+        return md5
+
+    with monkeypatch.context() as patch:
+        patch.setattr(put, "md5_of", sum_and_change)
+        assert atoll("put", "src/a", "box/p/a").code == 1
+    assert atoll("sync", "src", "box/p").code == 0
+    assert cluster.buckets["box"]["p/a"].meta[META_PREFIX + "md5chksum"] == md5_of(Path("src/a"))
 
 
 def test_a_missing_mode_or_sum_causes_no_transfer(atoll: Atoll, cluster: FakeCluster) -> None:
@@ -561,7 +633,7 @@ def test_blocked_entries_are_not_tried_again_after_sync_gave_up(
     assert atoll("sync", "src", "box/p").code == 0
     tried: list[str] = []
 
-    def transfer(direction: Down, entry: Entry, transfers: object) -> None:
+    def transfer(direction: Down, entry: Entry, old: None, transfers: object) -> None:
         tried.append(entry.name)
         raise Unmappable("in the way") if entry.name == "a" else Unavailable("no peer answers")
 

@@ -25,7 +25,7 @@ from tools.cli.data.describing import headers_in, pairs_in
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import files_then_objects
 from tools.clikit.common_options import connects, lists
-from tools.clikit.localtree import LINKS, LocalFile, Unmappable, permissions_in, walk
+from tools.clikit.localtree import LINKS, LocalFile, Skipped, Unmappable, permissions_in, walk
 from tools.clikit.output import Records
 from tools.clikit.parallel import Tally, check_stopped, run_parallel, terminable
 from tools.clikit.progress import Transfers
@@ -240,7 +240,7 @@ class _Plan:
         if source == "-":
             return
         if is_dir(path):
-            yield from walk(path, self._links)
+            yield from (item for item in walk(path, self._links) if not isinstance(item, Skipped))
         else:
             status = path.stat()
             yield LocalFile(path, path.name, status.st_size, status.st_mtime_ns)

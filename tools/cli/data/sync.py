@@ -19,14 +19,13 @@ from peer.client.model import ObjectInfo
 from peer.errors import AtollError
 from tools.cli.data.places import Below, resolve
 from tools.cli.data.sync_patterns import is_excluded, refuse_ambiguous, refuse_local_paths
-from tools.cli.data.sync_ways import Across, Direction, Down, Up
+from tools.cli.data.sync_ways import Across, Direction, Down, Up, in_the_way
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import files_or_objects
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.differences import Entry, Protected, pairs, readable
 from tools.clikit.exits import PARTLY
-from tools.clikit.filetimes import same_time
-from tools.clikit.localtree import LINKS, Unmappable
+from tools.clikit.localtree import LINKS, Skipped, Unmappable
 from tools.clikit.output import Records, clean, count_text, size_text
 from tools.clikit.parallel import Tally, pages, run_parallel, terminable
 from tools.clikit.progress import Transfers
@@ -86,7 +85,7 @@ def _refuse_joined_patterns(
     type=click.Choice(LINKS),
     default="follow",
     show_default=True,
-    help="Follow symbolic links, skip them, or report them as errors.",
+    help="Follow symbolic links, leave their names alone on both sides, or report them as errors.",
 )
 @click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Files in parallel.")
 @lists
@@ -112,9 +111,10 @@ def sync(
       atoll sync --delete -n ./photos backup/photos
 
     A file of TARGET that differs is replaced, even if it is newer. Files that SOURCE lacks are deleted only with
-    --delete, and only if no transfer failed. Without --checksum, files of the same size and modification time are
-    assumed to be the same. Run an interrupted sync again to continue it. Empty local folders are not stored. Nothing is
-    ever written outside the folder: keys that cannot be files below it are listed, and the exit code is 7.
+    --delete, and only if nothing else failed. Without --checksum, files of the same size and modification time are
+    assumed to be the same. Files keep their times and, within the umask, their permissions. Run an interrupted sync again
+    to continue it. Empty local folders are not stored. Nothing is ever written outside the folder: keys that cannot be
+    files below it are listed, and the exit code is 7.
     """
     options = SyncOptions(
         delete, dry_run, checksum, tuple(pattern.replace(os.sep, "/") for pattern in exclude)
@@ -163,6 +163,10 @@ class _Step:
         return self.new.size if self.new is not None else 0
 
 
+class _Spared(Unmappable):
+    """An entry that the source lacks, but that is not deleted. This does not stop other deletions."""
+
+
 def _needs_key(entry: Entry) -> bool:
     return isinstance(entry.origin, ObjectInfo) and entry.origin.needs_key
 
@@ -195,10 +199,11 @@ class _Sync:
         self._surplus = 0
         self._deleted = 0
         self._unmapped = 0
+        self._spared = 0
 
     def run(self, announce: Callable[[_Step], None]) -> int:
-        """Compare, transfer and delete, and return the exit code. Nothing is deleted if a transfer has failed with an
-        error other than Unmappable. If the source is empty, deleting needs a confirmation.
+        """Compare, transfer and delete, and return the exit code. Nothing is deleted once something of the source has
+        failed to arrive. If the source is empty, deleting needs a confirmation.
         """
         self._compare(announce)
         if self._options.dry_run:
@@ -206,21 +211,27 @@ class _Sync:
         if self._surplus:
             self._confirm_if_empty(count_text(self._surplus, self._direction.noun))
         blocked = self._transfer(self._steps())
-        if self._surplus and self._tally.failed:
-            self._transfers.say("atoll: nothing was deleted, as some files could not be transferred")
-        elif self._surplus:
-            self._delete()
-        if blocked and not self._tally.gave_up:  # what was in the way may be deleted by now
-            if self._options.delete and not self._tally.failed:
-                self._direction.make_room([step.name for step, _ in blocked], self._options.is_excluded)
-            blocked = self._transfer(step for step, _ in blocked)
+        if blocked and self._may_delete:
+            self._make_room([step.name for step, _ in blocked])
+            if not self._tally.gave_up:
+                blocked = self._transfer(step for step, _ in blocked)
         for step, why in blocked:
             self._refuse(Unmappable(f"{step.name}: not written: {why}"))
+        if self._surplus and self._may_delete:
+            self._delete()
+        elif self._surplus:
+            what = "nothing else" if self._deleted else "nothing"
+            self._transfers.say(f"atoll: {what} was deleted, as some files could not be transferred")
         self._records.end()
         same = f", {self._transfers.same:,} unchanged" if self._transfers.same else ""
         deleted = f", deleted {self._deleted:,}" if self._deleted else ""
-        self._transfers.summary(self._tally.failed + self._unmapped, same + deleted)
-        return PARTLY if self._unmapped else self._tally.exit_code(partly=self._transfers.same > 0)
+        refused = self._unmapped + self._spared
+        self._transfers.summary(self._tally.failed + refused, same + deleted)
+        return PARTLY if refused else self._tally.exit_code(partly=self._transfers.same > 0)
+
+    @property
+    def _may_delete(self) -> bool:
+        return self._options.delete and not self._tally.failed and not self._unmapped
 
     def _confirm_if_empty(self, what: str) -> None:
         if self._source_empty and not self._confirmed:
@@ -250,52 +261,61 @@ class _Sync:
     def _differences(
         self, refused: Callable[[Unmappable], None], unchanged: Callable[[], None]
     ) -> Iterator[_Step]:
-        """Compare both sides by name, size and time. With --checksum, entries that look equal are yielded, too.
+        """Compare both sides by name, size, time and mode. With --checksum, entries that look equal are yielded, too."""
+        direction = self._direction
+        for new, old in self._pairs(refused):
+            if new is None:
+                assert old is not None
+                if self._options.delete and not direction.source_has_folder(old):
+                    if why := direction.why_kept(old):
+                        refused(_Spared(f"{old.name}: not deleted: {why}; use `atoll rm`"))
+                    else:
+                        yield _Step(None, old)
+            elif old is None:
+                if direction.has_folder(new):
+                    unchanged()
+                else:
+                    yield _Step(new, None)
+            elif self._looks_same(new, old):
+                unchanged()
+            elif _needs_key(old) and not _needs_key(new):
+                why = "it would lose its SSE-C encryption; to replace it, first run `atoll rm` on it"
+                refused(Unmappable(f"{new.name}: not written: {why}"))
+            else:
+                yield _Step(new, old, differs=new.size != old.size)
 
-        A name that only the target has is not deleted if the source has something unusable at or above it.
-        Sets `_source_empty` before it yields the first difference.
+    def _pairs(self, refused: Callable[[Unmappable], None]) -> Iterator[tuple[Entry | None, Entry | None]]:
+        """The entries of both sides by name, without those that are excluded, or at or below something that is skipped or
+        unusable. Sets `_source_empty` before it yields the first pair.
         """
         protected, is_excluded = Protected(), self._options.is_excluded
 
         def refuse(problem: Unmappable) -> None:
             protected.add(problem.relative)
-            if not (problem.relative and is_excluded(problem.relative + "/" * problem.is_folder)):
+            excluded = problem.relative and is_excluded(problem.relative + "/" * problem.is_folder)
+            if not excluded and not isinstance(problem, Skipped):
                 refused(problem)
 
-        source = (
-            entry for entry in readable(self._direction.source(), refuse) if not is_excluded(entry.name)
+        source, target = (
+            (entry for entry in readable(side, refuse) if not is_excluded(entry.name))
+            for side in (self._direction.source(), self._direction.target())
         )
-        target = (entry for entry in self._direction.target() if not is_excluded(entry.name))
         first = list(islice(source, 1))
         self._source_empty = not first
         for new, old in pairs(chain(first, source), target):
-            if new is None and old is not None:
-                if (
-                    self._options.delete
-                    and not protected.covers(old.place)
-                    and not self._direction.source_has_folder(old)
-                ):
-                    if why := self._direction.why_kept(old):
-                        refused(Unmappable(f"{old.name}: not deleted: {why}; use `atoll rm`"))
-                    else:
-                        yield _Step(None, old)
-            elif new is not None and old is None:
-                if self._direction.has_folder(new):
-                    unchanged()
-                else:
-                    yield _Step(new, None)
-            elif new is not None and old is not None:
-                same_size = new.size == old.size
-                if same_size and not self._options.checksum and same_time(new.modified_ns, old.modified_ns):
-                    unchanged()
-                elif _needs_key(old) and not _needs_key(new):
-                    why = "it would lose its SSE-C encryption; to replace it, first run `atoll rm` on it"
-                    refused(Unmappable(f"{new.name}: not written: {why}"))
-                else:
-                    yield _Step(new, old, differs=not same_size)
+            if (entry := new or old) and not protected.covers(entry.place):
+                yield new, old
+
+    def _looks_same(self, new: Entry, old: Entry) -> bool:
+        if new.size != old.size or self._options.checksum:
+            return False
+        return self._direction.same_time(new, old) and self._direction.same_mode(new, old)
 
     def _refuse(self, problem: Unmappable) -> None:
-        self._unmapped += 1
+        if isinstance(problem, _Spared):
+            self._spared += 1
+        else:
+            self._unmapped += 1
         self._transfers.say(f"atoll: {problem}")
 
     # Transferring and deleting
@@ -324,7 +344,7 @@ class _Sync:
             self._transfers.expect(-1, -step.size)
             self._transfers.unchanged()
             return False
-        self._direction.transfer(step.new, self._transfers)
+        self._direction.transfer(step.new, step.old, self._transfers)
         self._warn_of_replaced(step)
         return True
 
@@ -333,18 +353,33 @@ class _Sync:
             self._transfers.say(f"warning: {step.name} loses its public ACL")
 
     def _is_same(self, step: _Step) -> bool:
-        """Compare entries of equal size by content, or without --checksum by time if the ETag cannot decide."""
-        if step.differs or step.new is None or step.old is None:
+        """Whether no transfer is needed, because the contents are the same. Then this copies the time and the mode."""
+        direction, new, old = self._direction, step.new, step.old
+        if step.differs or new is None or old is None:
             return False
-        same = self._direction.same_bytes(step.new, step.old, download=self._options.checksum)
-        same_mtime = same_time(step.new.modified_ns, step.old.modified_ns)
-        if same and not same_mtime and not self._options.dry_run:
-            self._direction.copy_mtime(step.new, step.old)
-        return same if same is not None else same_mtime
+        checksum, same_time = self._options.checksum, direction.same_time(new, old)
+        if (checksum or not same_time) and not direction.same_bytes(new, old, download=checksum):
+            return False
+        if self._options.dry_run or (same_time and direction.same_mode(new, old)):
+            return True
+        try:
+            direction.copy_attributes(new, old)
+        except (AtollError, OSError) as problem:
+            # A transfer sets them, too, or reports why it cannot. But a peer that cannot copy lists no times either.
+            return isinstance(problem, AtollError) and problem.code == "NotImplemented"
+        return True
 
-    def _delete(self) -> None:
+    def _make_room(self, names: Sequence[str]) -> None:
+        """Clear the way for blocked entries. A file whose name differs only in spelling is renamed, and never deleted,
+        so that the folder has it at every moment."""
+        self._direction.respell(names, self._options.is_excluded)
+        self._kept_all = False  # the names have changed
+        self._delete(in_the_way(names))
+        self._direction.make_room(names, self._options.is_excluded)
+
+    def _delete(self, chosen: Callable[[str], bool] = lambda name: True) -> None:
         def surplus() -> Iterator[Sequence[_Step]]:
-            for page in pages(step for step in self._steps() if step.new is None):
+            for page in pages(step for step in self._steps() if step.new is None and chosen(step.name)):
                 self._confirm_if_empty(f"all {self._direction.noun}s")
                 yield page
 
@@ -361,7 +396,7 @@ class _Sync:
     def _count_deletion(self, step: _Step, error: Exception | None) -> bool:
         """Returns False if the run should give up because no peer answers."""
         if isinstance(error, Unmappable):
-            self._refuse(Unmappable(f"{step.name}: not deleted: {error}"))
+            self._refuse(_Spared(f"{step.name}: not deleted: {error}"))
             return True
         if error is None:
             self._deleted += 1
@@ -370,6 +405,7 @@ class _Sync:
 
     def _dry_run(self) -> int:
         files = size = 0
+        surplus = self._surplus if self._may_delete else 0
         for step in self._steps():
             try:
                 is_same = self._is_same(step)
@@ -378,7 +414,8 @@ class _Sync:
                     break
                 continue
             if step.new is None:
-                self._record("delete", step)
+                if surplus:
+                    self._record("delete", step)
             elif is_same:
                 self._transfers.unchanged()
             else:
@@ -387,11 +424,12 @@ class _Sync:
                 self._record(self._direction.action, step)
         self._records.end()
         steps = [f"{self._direction.action} {count_text(files, 'object')}, {size_text(size)}"] * (files > 0)
-        steps += [f"delete {self._surplus:,}"] * (self._surplus > 0)
+        steps += [f"delete {surplus:,}"] * (surplus > 0)
         same = f"; {self._transfers.same:,} unchanged" if self._transfers.same else ""
-        failed = f"; {count_text(self._unmapped, 'name')} cannot exist there" if self._unmapped else ""
+        refused = self._unmapped + self._spared
+        failed = f"; {count_text(refused, 'name')} cannot exist there" if refused else ""
         self._transfers.say(f"dry run: would {' and '.join(steps) or 'change nothing'}{same}{failed}")
-        return PARTLY if self._unmapped or self._tally.failed else 0
+        return PARTLY if refused or self._tally.failed else 0
 
     def _record(self, action: str, step: _Step) -> None:
         line = f"{action:<6}  {size_text(step.size) if step.new else '':>10}  {clean(step.name)}"

@@ -6,23 +6,25 @@ import os
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import cached_property, lru_cache
-from itertools import accumulate
+from itertools import accumulate, chain, islice
 from pathlib import Path
 from typing import Generic, Self, TypeVar
 
-from peer.base.filetimes import MTIME, modified_ns, with_time
+from peer.base.filetimes import MODE, MTIME, mode_text, modified_ns, mtime_text, permissions_of, precision_ns
 from peer.base.system import is_dir
 from peer.client.model import ObjectInfo
 from peer.client.protocol.wire import quote_key
 from peer.client.sync import Client
-from peer.errors import AtollError, Invalid, NotFound
+from peer.errors import Invalid
 from tools.cli.data.get import Fetch, fetch
 from tools.cli.data.places import Below
-from tools.cli.data.put import PutOptions, Upload, store
+from tools.cli.data.put import MD5, PutOptions, Upload, md5_of, store
 from tools.clikit.differences import Entry, look_alikes
+from tools.clikit.filetimes import COARSEST_NS, Disk, probe, same_time
 from tools.clikit.folders import Folder, Spellings, file_system, folded, refusal
-from tools.clikit.localtree import LocalFile, LocalTree, Shadows, Unmappable, clash, parts_of, walk
+from tools.clikit.localtree import LocalFile, LocalTree, Shadows, Skipped, Unmappable, clash, parts_of, walk
 from tools.clikit.progress import Transfers
 
 From = TypeVar("From", Path, Below)
@@ -50,6 +52,7 @@ class Direction(ABC, Generic[From, To]):
         self._client = client
         self._links = links
         self._spellings = Spellings()
+        self._disks: dict[int, Disk] = {}
 
     def __enter__(self) -> Self:
         """Begin a run. Raises OSError if the source is a local folder that cannot be read."""
@@ -63,8 +66,8 @@ class Direction(ABC, Generic[From, To]):
         """The source's entries, ordered by `Entry.place`. Unmappable if one is unreadable or cannot exist at the target."""
 
     @abstractmethod
-    def target(self) -> Iterator[Entry]:
-        """The entries of the target, ordered by `Entry.place`. What cannot be listed in a local folder is left out."""
+    def target(self) -> Iterator[Entry | Unmappable]:
+        """The entries of the target, ordered by `Entry.place`. Of what a local folder cannot list, only Skipped is told."""
 
     def has_folder(self, entry: Entry) -> bool:
         """Whether the entry is a folder marker whose folder exists on this machine. Always False between buckets."""
@@ -83,6 +86,32 @@ class Direction(ABC, Generic[From, To]):
         """Why an entry that the source lacks must not be deleted: the source is a folder that could not have it."""
         return None
 
+    def same_time(self, new: Entry, old: Entry) -> bool:
+        """Whether the times are equal at the precision of the stored one, or of the local disk."""
+        times = new.modified_ns, old.modified_ns
+        # Of the time at which an object was stored, `get` gives a file only the whole seconds.
+        unstated_ns = 1000 if all(time % 10**9 for time in times) else 10**9
+        if same_time(*times, max(new.precision_ns or unstated_ns, old.precision_ns or unstated_ns)):
+            return True
+        return same_time(*times, COARSEST_NS) and same_time(*times, self._disk(new, old).precision_ns)
+
+    def same_mode(self, new: Entry, old: Entry) -> bool:
+        """Whether the permissions are equal, as far as both sides have any."""
+        if new.permissions is None or old.permissions in (None, new.permissions):
+            return True
+        return not self._disk(new, old).has_modes
+
+    def _disk(self, *entries: Entry) -> Disk:
+        """The disk of the entry that is a file. It is probed once."""
+        for entry in entries:
+            if isinstance(entry.origin, LocalFile):
+                folder = Path(os.path.realpath(entry.origin.path)).parent
+                with suppress(OSError):  # the folder may be gone
+                    if (device := folder.stat().st_dev) not in self._disks:
+                        self._disks[device] = probe(folder)
+                    return self._disks[device]
+        return Disk(precision_ns=1, has_modes=True)
+
     def same_bytes(self, new: Entry, old: Entry, *, download: bool = False) -> bool | None:
         """Whether both have the same content. If the ETag cannot tell, the result is None, or with `download` the object
         is read, which may raise KeyNeeded. Between buckets, different ETags count as different content."""
@@ -98,14 +127,18 @@ class Direction(ABC, Generic[From, To]):
         with other.path.open("rb") as file, self._client.get(stored.bucket, stored.key) as blocks:
             return all(file.read(len(block)) == block for block in blocks) and not file.read(1)
 
-    def copy_mtime(self, new: Entry, old: Entry) -> None:
-        """Give `old` the modification time of `new`, which has the same content. Failures are ignored."""
+    def respell(self, names: Sequence[str], is_excluded: Callable[[str], bool]) -> None:
+        """Where the disk has these entries or their folders in a spelling that the source lacks, rename them."""
 
     def make_room(self, names: Sequence[str], is_excluded: Callable[[str], bool]) -> None:
         """Remove the empty local folders that are in the way of these entries, unless they are excluded."""
 
     @abstractmethod
-    def transfer(self, entry: Entry, transfers: Transfers) -> None:
+    def copy_attributes(self, new: Entry, old: Entry) -> None:
+        """Give `old` the time and permissions of `new`, which has the same content. Raises AtollError or OSError."""
+
+    @abstractmethod
+    def transfer(self, entry: Entry, old: Entry | None, transfers: Transfers) -> None:
         """Copy the entry to the target. Raises Unmappable if something in a target folder is in the way."""
 
     @abstractmethod
@@ -118,8 +151,10 @@ def objects_below(client: Client, place: Below) -> Iterator[Entry]:
     for info in client.list(place.bucket, place.prefix, metadata=True):
         name = info.key[len(place.prefix) :]
         if name:  # the key that equals the prefix stands for the folder itself
-            stored_ns = int(info.modified.timestamp()) * 10**9  # whole seconds, as `get` receives it
-            yield Entry(name, info.size, modified_ns(info.metadata, stored_ns), info)
+            time_ns = modified_ns(info.metadata, round(info.modified.timestamp() * 10**6) * 1000)
+            yield Entry(
+                name, info.size, time_ns, info, permissions_of(info.metadata), precision_ns(info.metadata)
+            )
 
 
 def files_below(folder: Path, links: str) -> Iterator[Entry | Unmappable]:
@@ -127,7 +162,7 @@ def files_below(folder: Path, links: str) -> Iterator[Entry | Unmappable]:
         if isinstance(file, Unmappable):
             yield file
         else:
-            yield Entry(file.relative, file.size, file.modified_ns, file)
+            yield Entry(file.relative, file.size, file.modified_ns, file, file.permissions)
 
 
 class _IntoBucket(Direction[From, Below]):
@@ -137,6 +172,23 @@ class _IntoBucket(Direction[From, Below]):
 
     def target(self) -> Iterator[Entry]:
         return objects_below(self._client, self.destination)
+
+    def copy_attributes(self, new: Entry, old: Entry) -> None:
+        """Copy the object onto itself with new metadata. This adds a version if the bucket keeps them. A copy loses the
+        ACL and the lock, so public objects are skipped.
+        """
+        assert isinstance(old.origin, ObjectInfo)
+        if old.origin.public:
+            return
+        metadata = dict(old.origin.metadata)
+        if not self.same_time(new, old):
+            metadata[MTIME] = mtime_text(new.modified_ns)
+            if isinstance(new.origin, LocalFile):  # the sum is wrong if the file changed during its upload
+                metadata[MD5] = md5_of(new.origin.path)
+        if new.permissions is not None and self._disk(new).has_modes:
+            metadata[MODE] = mode_text(new.permissions)
+        target = self.destination.bucket, old.origin.key
+        self._client.copy(*target, *target, metadata=metadata, source_if_match=old.origin.etag)
 
     def remove(self, entries: Sequence[Entry]) -> Sequence[Exception | None]:
         keys = [self.destination.prefix + entry.name for entry in entries]
@@ -213,25 +265,16 @@ class Up(_IntoBucket[Path]):
         objects = self._client.list(place.bucket, place.prefix)
         return {name for info in objects for name in shadows.above(info.key[len(place.prefix) :])}
 
-    def copy_mtime(self, new: Entry, old: Entry) -> None:
-        """Copy the object onto itself with the new time, so that the next run need not compare contents.
-        This adds a version if the bucket keeps them. A copy loses the ACL and the lock, so public objects are skipped.
-        """
-        assert isinstance(old.origin, ObjectInfo)
-        if old.origin.public:
-            return
-        target = self.destination.bucket, old.origin.key
-        kept = {name: value for name, value in old.origin.metadata.items() if name != MTIME}
-        metadata = with_time(kept, new.modified_ns)
-        with suppress(AtollError):  # an older peer cannot copy; then the next run compares the contents again
-            self._client.copy(*target, *target, metadata=metadata, source_if_match=old.origin.etag)
-
-    def transfer(self, entry: Entry, transfers: Transfers) -> None:
+    def transfer(self, entry: Entry, old: Entry | None, transfers: Transfers) -> None:
         assert isinstance(entry.origin, LocalFile)
         upload = Upload(
             entry.origin.path, self.destination.prefix + entry.name, entry.size, entry.modified_ns
         )
-        store(self._client, self.destination.bucket, upload, _PLAIN, transfers)
+        options = _PLAIN
+        if old and old.permissions is not None and self.same_mode(entry, old):
+            # A disk without modes shows every file as readable by all, which must not replace the stored mode.
+            options = replace(options, metadata={MODE: mode_text(old.permissions)})
+        store(self._client, self.destination.bucket, upload, options, transfers)
 
 
 class Down(Direction[Below, Path]):
@@ -243,6 +286,8 @@ class Down(Direction[Below, Path]):
         """The folder is created only when something is written into it."""
         super().__init__(client, origin, destination, links)
         self._tree = LocalTree(destination)
+        self._umask = os.umask(0o077)  # it can be read only by setting it
+        os.umask(self._umask)
         self._spellings = self._tree.spellings  # it knows the new folders without a listing
 
     def __exit__(self, *_: object) -> None:
@@ -259,31 +304,66 @@ class Down(Direction[Below, Path]):
             else:
                 yield entry
 
-    def target(self) -> Iterator[Entry]:
+    def target(self) -> Iterator[Entry | Unmappable]:
         if is_dir(self.destination):
             for entry in files_below(self.destination, self._links):
-                if isinstance(entry, Entry):
+                if isinstance(entry, Entry | Skipped):
                     yield entry
 
-    def copy_mtime(self, new: Entry, old: Entry) -> None:
-        with suppress(Unmappable, OSError):
+    def same_mode(self, new: Entry, old: Entry) -> bool:
+        if new.permissions is not None and old.permissions == new.permissions & ~self._umask:
+            return True
+        return super().same_mode(new, old)
+
+    def copy_attributes(self, new: Entry, old: Entry) -> None:
+        if not self.same_time(new, old):
             self._tree.set_time(old.name.split("/"), new.modified_ns)
+        self._copy_mode(new, old)
+
+    def _copy_mode(self, new: Entry, old: Entry) -> None:
+        if new.permissions is not None and not self.same_mode(new, old):
+            self._tree.set_permissions(old.name.split("/"), new.permissions & ~self._umask)
+
+    def respell(self, names: Sequence[str], is_excluded: Callable[[str], bool]) -> None:
+        wanted: dict[str, dict[str, str]] = {}  # by folder, parents first, and by folded name
+        for path in (path for name in names for path in _paths_to(name.removesuffix("/"))):
+            name = path.rpartition("/")[2]
+            wanted.setdefault(path.removesuffix(name), {}).setdefault(folded(name), name)
+        for above, spellings in wanted.items():
+            with suppress(Unmappable, OSError):  # the entry stays blocked, and is reported
+                if not above or not clash(self.destination, above, self._spellings):
+                    self._tree.respell(above, spellings, lambda name: self._is_surplus(name, is_excluded))
+
+    def _is_surplus(self, name: str, is_excluded: Callable[[str], bool]) -> bool:
+        """Whether --delete would remove this local file, or all that is in this folder."""
+        top, key = self.destination / name, self.origin.prefix + name
+        for path in chain([top], top.rglob("*")):
+            relative = path.relative_to(self.destination).as_posix()
+            skipped = path.is_symlink() and self._links != "follow"
+            if skipped or is_excluded(f"{relative}/" if path.is_dir() else relative):
+                return False
+        if any(self._client.list(self.origin.bucket, f"{key}/", page_limit=1)):
+            return False
+        return not self._has_object(key)
 
     def make_room(self, names: Sequence[str], is_excluded: Callable[[str], bool]) -> None:
-        taken = {folded(path) for name in names for path in _paths_to(name)}
-        needed = {path for name in names for path in _paths_to(name)[:-1]}
-        for folder, _, _ in os.walk(self.destination, topdown=False):
-            parts = list(Path(folder).relative_to(self.destination).parts)
-            name = "/".join(parts)
-            in_the_way = any(folded(path) in taken and path not in needed for path in _paths_to(name))
-            if parts and in_the_way and not is_excluded(f"{name}/") and not self._must_keep_folder(parts):
-                self._tree.remove_empty(parts)
+        for name in names:
+            if clash(self.destination, name, self._spellings):
+                continue
+            for folder, _, _ in os.walk(self.destination / name, topdown=False):
+                parts = list(Path(folder).relative_to(self.destination).parts)
+                if not is_excluded("/".join(parts) + "/") and not self._must_keep_folder(parts):
+                    self._tree.remove_empty(parts)
 
-    def transfer(self, entry: Entry, transfers: Transfers) -> None:
+    def transfer(self, entry: Entry, old: Entry | None, transfers: Transfers) -> None:
         folder = _is_folder_marker(entry)
         parts = entry.name.removesuffix("/").split("/")
         job = Fetch(self.origin.prefix + entry.name, parts, entry.size, folder)
         fetch(self._client, self.origin.bucket, job, self._tree, transfers)
+        if entry.precision_ns is None and not folder:  # or an overwrite within that second would go unnoticed
+            self._tree.set_time(parts, entry.modified_ns)
+        if old:  # a download keeps the mode of the file that it replaces
+            self._copy_mode(entry, old)
 
     def remove(self, entries: Sequence[Entry]) -> Sequence[Exception | None]:
         """Also removes the folders that become empty, except for the root and those with a marker at the source."""
@@ -310,11 +390,12 @@ class Down(Direction[Below, Path]):
         with os.scandir(self.destination.joinpath(*parts)) as entries:  # `iterdir` would read them all
             if any(entries):
                 return True
-        try:
-            self._client.stat(self.origin.bucket, f"{self.origin.prefix}{'/'.join(parts)}/")
-        except NotFound:
-            return False
-        return True
+        return self._has_object(f"{self.origin.prefix}{'/'.join(parts)}/")
+
+    def _has_object(self, key: str) -> bool:
+        return any(
+            info.key == key for info in islice(self._client.list(self.origin.bucket, key, page_limit=1), 1)
+        )
 
 
 class Across(_IntoBucket[Below]):
@@ -330,7 +411,14 @@ class Across(_IntoBucket[Below]):
             True for _ in self._client.list(self.origin.bucket, self.origin.prefix + old.name, page_limit=1)
         )
 
-    def transfer(self, entry: Entry, transfers: Transfers) -> None:
+    def same_time(self, new: Entry, old: Entry) -> bool:
+        """The time at which an object was stored is not copied, and says nothing about the copy. Then the ETags decide."""
+        assert isinstance(new.origin, ObjectInfo) and isinstance(old.origin, ObjectInfo)
+        if new.precision_ns is None:
+            return new.origin.etag == old.origin.etag
+        return super().same_time(new, old)
+
+    def transfer(self, entry: Entry, old: Entry | None, transfers: Transfers) -> None:
         source, target = self.origin, self.destination
         with transfers.begin(entry.name, entry.size) as item:
             self._client.copy(
@@ -342,6 +430,12 @@ class Across(_IntoBucket[Below]):
 def _paths_to(name: str) -> list[str]:
     """`a`, `a/b` and `a/b/c` for `a/b/c`."""
     return list(accumulate(name.split("/"), "{}/{}".format))
+
+
+def in_the_way(names: Sequence[str]) -> Callable[[str], bool]:
+    """A test for whether a file is where one of `names` needs a folder, or is in a folder where one must be a file."""
+    files, folders = set(names), {path for name in names for path in _paths_to(name)[:-1]}
+    return lambda file: file in folders or not files.isdisjoint(_paths_to(file)[:-1])
 
 
 def _is_folder_marker(entry: Entry) -> bool:

@@ -1,4 +1,5 @@
-"""Makes the functions of `os` behave as on a disk that takes different names for the same, or refuses some."""
+"""Makes the functions of `os` behave as on a disk that takes different names for the same, refuses some, or keeps
+less of a file's time and mode."""
 
 from __future__ import annotations
 
@@ -6,6 +7,7 @@ import errno
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -56,6 +58,40 @@ def refusing(patch: pytest.MonkeyPatch, root: Path, refuses: Callable[[str], obj
     )
     if code == errno.ENAMETOOLONG:
         patch.setattr(os, "lstat", wrapped(lstat))
+
+
+def _is_below(root: Path, path: str | int, dir_fd: int | None = None) -> bool:
+    if isinstance(path, int):
+        path = os.readlink(f"/proc/self/fd/{path}")
+    start = os.getcwd() if dir_fd is None else os.readlink(f"/proc/self/fd/{dir_fd}")
+    return Path(start, path).is_relative_to(root)
+
+
+def coarse(patch: pytest.MonkeyPatch, root: Path, precision_ns: int) -> None:
+    """Below `root`, times that are set lose what is finer than this."""
+    utime = os.utime
+
+    def setting(path: str | int, *, ns: tuple[int, int], **options: Any) -> None:
+        cut = ns[1] % precision_ns if _is_below(root, path, options.get("dir_fd")) else 0
+        utime(path, ns=(ns[0], ns[1] - cut), **options)
+
+    patch.setattr(os, "utime", setting)
+
+
+def without_modes(patch: pytest.MonkeyPatch, root: Path) -> None:
+    """Below `root`, every file that `os.open` creates has the mode 0755, and no mode can be changed."""
+    create, chmod = os.open, os.chmod
+
+    def opening(path: str, flags: int, mode: int = 0o777, *, dir_fd: int | None = None) -> int:
+        return create(path, flags, 0o755 if _is_below(root, path, dir_fd) else mode, dir_fd=dir_fd)
+
+    def changing(path: str | int, mode: int, **options: Any) -> None:
+        if not _is_below(root, path):
+            chmod(path, mode, **options)
+
+    patch.setattr(os, "open", opening)
+    patch.setattr(os, "chmod", changing)
+    patch.setattr(os, "fchmod", changing)
 
 
 def usual_umask() -> Iterator[None]:
