@@ -65,7 +65,7 @@ def _of_sign_in(provider: Provider, document: Document) -> list[str]:
     if offered is not None and (unknown := [one for one in asked if one not in offered]):
         found.append(f"it does not offer the scope {', '.join(unknown)}; it has {', '.join(offered)[:200]}")
     methods = document.code_challenge_methods_supported
-    if "S256" not in (methods or ()) and (methods is not None or not provider.sealed):
+    if methods is not None and "S256" not in methods:  # Entra ID has PKCE, and announces no methods
         found.append("it does not offer PKCE with S256; switch that on")
     return found
 

@@ -403,6 +403,9 @@ def test_the_check_names_what_is_wrong_with_a_provider(world: ClusterWorld, prov
     ):
         provider.document = dict(fields)
         assert why in problems()
+    provider.document = {"code_challenge_methods_supported": None}  # as Entra ID, which has PKCE
+    put(world, provider.settings(secret=""))
+    assert "PKCE" not in problems()
     provider.reset()
     send(world, "POST", "/v1/tenants", {"name": "brief"})
     put(world, provider.settings(scopes=["roles"], rules=[{"subject": "*", "tenant": "brief"}]))
