@@ -64,6 +64,7 @@ def _parse_deletion(entry: Node, bypass: bool = False) -> Deletion:
         conditions = Conditions(
             as_stored([without_gzip(etag.strip('"'))] if etag else []),
             size=None if size is None else parse_int(size, "Size", 0, 2**63 - 1),
+            sees_markers=True,
         )
     return Deletion(
         key.encode(), None if version is None else checked_version(version), conditions, bypass=bypass

@@ -106,12 +106,14 @@ def as_stored(etags: Iterable[str]) -> frozenset[str]:
     return frozenset(etags) | {re.sub("-([1-9][0-9]*)$", r"-0\1", etag) for etag in etags}
 
 
-def write_conditions(headers: Any) -> Conditions | None:
+def write_conditions(headers: Any, *, deletes: bool = False) -> Conditions | None:
     """Like `peer.http.conditions.write_conditions`, but matches both stored forms of a multipart ETag."""
     conditions = plain_conditions(headers)
     if conditions is None:
         return None
-    return Conditions(as_stored(conditions.if_match), as_stored(conditions.if_none_match))
+    return Conditions(
+        as_stored(conditions.if_match), as_stored(conditions.if_none_match), sees_markers=deletes
+    )
 
 
 def read_conditions(headers: Any, head: Head) -> int:

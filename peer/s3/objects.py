@@ -271,7 +271,7 @@ async def delete(call: S3Call) -> web.StreamResponse:
     deleted = await call.objects.delete(
         call.bucket,
         call.key,
-        await call.permit.guarded(write_conditions(call.headers)),
+        await call.permit.guarded(write_conditions(call.headers, deletes=True)),
         operation_id(call),
         version_of(call),
         bypass=await may_bypass(call, call.permit),

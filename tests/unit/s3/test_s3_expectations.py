@@ -75,6 +75,24 @@ def test_errors_say_what_they_are_about(port: SimS3) -> None:
     assert fields(port.ask("POST", target, body=parts(1, 2)))["ProposedSize"] == "0"
 
 
+def test_a_conditional_deletion_of_a_deleted_object_fails_with_412(port: SimS3) -> None:
+    """Goal: a delete marker fails If-Match, as AWS documents for deletions. A put, and a key without versions, get 404."""
+    port.ask(
+        "PUT",
+        "/box?versioning",
+        body=b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
+    )
+    port.ask("DELETE", "/box/empty")
+    for etag in ("*", ETAG):
+        condition = {"If-Match": etag}
+        assert port.ask("DELETE", "/box/empty", condition).status == 412
+        assert port.ask("PUT", "/box/empty", condition).status == 404
+        assert port.ask("DELETE", "/box/never", condition).status == 404
+        listed = f"<Delete><Object><Key>empty</Key><ETag>{etag}</ETag></Object></Delete>"
+        assert b"<Code>PreconditionFailed<" in port.ask("POST", "/box?delete", body=listed.encode()).body
+    assert port.ask("GET", "/box?versions").body.count(b"<DeleteMarker>") == 1
+
+
 def test_the_end_of_an_empty_object_is_empty(port: SimS3) -> None:
     for method in ("GET", "HEAD"):
         assert port.ask(method, "/box/empty", {"Range": "bytes=-8"})[::2] == (200, b"")
