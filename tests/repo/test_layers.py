@@ -302,6 +302,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.base.labels",
         "peer.base.lifecycle_names",
         "peer.base.pace",
+        "peer.base.s3_paging",
         "peer.runtime.option",
         "peer.runtime.settings",
         "peer.base.system",

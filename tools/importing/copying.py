@@ -26,6 +26,7 @@ from tools.importing.descriptions import (
     Reader,
     Retention,
     canned,
+    close_body,
     grants_in,
     tags_digest,
 )
@@ -80,13 +81,15 @@ class Copier:
         sizes = self._part_sizes(version)
         checksum = {"ChecksumMode": "ENABLED"}
         if sizes:
-            response = self._read("head_object", version, **checksum)
+            response = self._read("head_object", version, version.size, **checksum)
             description, wanted = self._inspect(version, response, previous)
             params = self._put_arguments(version, description, wanted) | self._checksum_type(response)
             stored = self._copy_parts(version, sizes, response, params, condition, progress)
         else:
             # boto3 would verify a checksum of checksums as one of the bytes.
-            response = self._read("get_object", version, **({} if "-" in version.etag else checksum))
+            response = self._read(
+                "get_object", version, version.size, **({} if "-" in version.etag else checksum)
+            )
             with self._read_body(response, version.size, progress) as body:
                 _verify(version, response, body.md5)
                 description, wanted = self._inspect(version, response, previous)
@@ -101,7 +104,7 @@ class Copier:
     def preview(self, version: Version) -> None:
         """Report what a copy of the version would lack."""
         if not version.marker:
-            self._inspect(version, self.source.ask("head_object", version))
+            self._inspect(version, self.source.read("head_object", version, version.size))
 
     def attribute_updates(
         self, source: Version, at_source: Description, target: Version, at_target: Description
@@ -177,6 +180,8 @@ class Copier:
         wanted = self.source.attributes(version, description, lambda name, error: lost(f"its {name}", error))
         for what in description.lost:
             lost(what)
+        if wanted.has_annotations:
+            lost("its annotations")
         if description.encrypted and not self._options.encrypts:
             lost(f"its encryption; `atoll bucket set {self.target.bucket} --encrypt` switches that on")
         if others := (wanted.grants or frozenset()) - CANNED[self._acl(wanted)]:
@@ -229,7 +234,7 @@ class Copier:
 
     # --- bytes
 
-    def _read(self, operation: str, version: Version, **params: object) -> Json:
+    def _read(self, operation: str, version: Version, size: int | None, **params: object) -> Json:
         """GET or HEAD a version at the source. Raises PreconditionFailed if it was replaced since it was listed.
 
         SeaweedFS compares If-Match with the current version, whichever one is read. A version with an id never changes
@@ -237,10 +242,9 @@ class Copier:
         """
         if version.id is None or (version.id == NULL and version.latest):
             params["IfMatch"] = f'"{version.etag}"'
-        response = self.source.ask(operation, version, **params)
+        response = self.source.read(operation, version, size, **params)
         if version.id == NULL and not version.latest and response["ETag"].strip('"') != version.etag:
-            if "Body" in response:
-                response["Body"].close()
+            close_body(response)
             raise Invalid("the source has replaced this version", code="PreconditionFailed")
         return response
 
@@ -261,8 +265,8 @@ class Copier:
         count, left = 1, version.size
         while len(sizes) < count:
             try:
-                part = self._read("head_object", version, PartNumber=len(sizes) + 1)
-                count, size = min(part.get("PartsCount", 0), MAX_PARTS), part["ContentLength"]
+                part = self._read("head_object", version, None, PartNumber=len(sizes) + 1)
+                count, size = min(part.get("PartsCount", 0), MAX_PARTS), part.get("ContentLength", left)
             except Invalid as error:
                 if error.code in ("412", "PreconditionFailed"):
                     raise
@@ -321,7 +325,7 @@ class Copier:
                 yield body
             return
         span = f"bytes={start}-{start + size - 1}"
-        response = self._read("get_object", version, Range=span)
+        response = self._read("get_object", version, size, Range=span)
         with self._read_body(response, size, progress) as body:
             yield body
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from contextlib import ExitStack
 from datetime import UTC, datetime
 from typing import NamedTuple
 
@@ -12,7 +13,7 @@ from peer.base.labels import LABELS
 from peer.errors import AtollError, Denied
 from tools.importing.checkpoints import digest
 from tools.importing.histories import Version
-from tools.importing.places import UNSUPPORTED, Json, Place
+from tools.importing.places import UNSET, UNSUPPORTED, Json, Place
 from tools.importing.plan import owner_of
 
 META = "x-amz-meta-"
@@ -74,6 +75,8 @@ class Description(NamedTuple):
             lost.append("its storage class")
         if raw.get("x-amz-missing-meta", "0") != "0":
             lost.append("metadata that the source does not send")
+        if raw.get("x-amz-object-lock-event-hold") == "ON":
+            lost.append("its event hold; a legal hold can protect the copy")
         tagged = raw.get("x-amz-tagging-count", "0") != "0"
         origin, imported_tags = headers.pop(META + ETAG, ""), headers.pop(META + TAGS, "")
         return Description(headers, origin, ENCRYPTION in raw, tagged, lost, label, imported_tags)
@@ -105,11 +108,21 @@ class Attributes(NamedTuple):
     grants: frozenset[str] | None
     retention: Retention | None
     legal_hold: bool | None
+    has_annotations: bool = False
 
 
 class Reader:
-    def __init__(self, place: Place, bucket: str, *, counts_tags: bool, acls: bool, locks: bool) -> None:
-        """`counts_tags`: the store sends every reader the tag count. `acls`, `locks`: versions may have them."""
+    def __init__(
+        self,
+        place: Place,
+        bucket: str,
+        *,
+        counts_tags: bool,
+        acls: bool,
+        locks: bool,
+        annotations: bool = False,
+    ) -> None:
+        """`counts_tags`: the store sends every reader the tag count. The other flags: versions may have them."""
         self.place = place
         self.bucket = bucket
         self._counts_tags = counts_tags
@@ -117,13 +130,34 @@ class Reader:
         """Operations that do not apply to this bucket. Worker threads share the set."""
         if not locks:
             self._skipped |= {"get_object_retention", "get_object_legal_hold"}
+        if not annotations:  # a store that does not know the request may answer with the whole object
+            self._skipped.add("list_object_annotations")
 
     def ask(self, operation: str, version: Version, **arguments: object) -> Json:
         version_id = {"VersionId": version.id} if version.id else {}
         return self.place.ask(operation, Bucket=self.bucket, Key=version.key, **version_id, **arguments)
 
+    def read(self, operation: str, version: Version, size: int | None, **arguments: object) -> Json:
+        """GET or HEAD the stored bytes, of which `size` are expected.
+
+        R2 and Google unpack an object with the encoding gzip unless the request accepts that. But if it does, R2 and
+        proxies compress other objects. So only a response with another length, or none, is requested again.
+        """
+        plain = self.ask(operation, version, **arguments)
+        if size is None or plain.get("ContentLength") == size:
+            return plain
+        with ExitStack() as unused:
+            unused.callback(close_body, plain)
+            packed = self.ask(operation, version, **arguments, AcceptGzip=True)
+            at_google = packed["ResponseMetadata"]["HTTPHeaders"].get("x-goog-stored-content-encoding")
+            if packed.get("ContentLength") == size or at_google == "gzip":
+                return packed
+            unused.pop_all()
+        close_body(packed)
+        return plain
+
     def describe(self, version: Version) -> Description:
-        return Description.of(self.ask("head_object", version))
+        return Description.of(self.read("head_object", version, version.size))
 
     def attributes(
         self, version: Version, description: Description, unreadable: Callable[[str, AtollError], None]
@@ -140,7 +174,7 @@ class Reader:
                     return None
                 if error.code in UNSUPPORTED and error.code != "MethodNotAllowed":  # as for a delete marker
                     self._skipped.add(operation)
-                elif error.code not in ("NoSuchObjectLockConfiguration", "NoSuchTagSet"):
+                elif not UNSET.search(error.code):
                     raise
                 return {}
 
@@ -148,12 +182,19 @@ class Reader:
         acl = read("ACL", "get_object_acl")
         retention = read("retention", "get_object_retention")
         hold = read("legal hold", "get_object_legal_hold")
+        annotations = read("annotations", "list_object_annotations") or {}
         return Attributes(
             None if tags is None else {tag["Key"]: tag["Value"] for tag in tags.get("TagSet", ())},
             None if acl is None else grants_in(acl, self.place),
             None if retention is None else _active_retention(retention.get("Retention", {})),
             None if hold is None else hold.get("LegalHold", {}).get("Status") == "ON",
+            bool(annotations.get("Annotations")),
         )
+
+
+def close_body(response: Json) -> None:
+    if "Body" in response:
+        response["Body"].close()
 
 
 def tags_digest(tags: dict[str, str]) -> str:

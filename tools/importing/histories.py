@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from datetime import datetime
 from itertools import groupby
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from xml.etree import ElementTree
 
 from peer.errors import Denied, Invalid, KeyNeeded, NotFound
@@ -39,11 +39,7 @@ def histories(place: Place, bucket: str, prefix: str, *, versions: bool) -> Iter
     if place.lists_by_folder:
         yield from _histories_by_folder(place, bucket, prefix, versions=versions)
         return
-    if versions:
-        pages = _pages(place, "list_object_versions", Bucket=bucket, Prefix=prefix)
-        listed: Iterator[Version] = (version for page in pages for version in _versions_in(page))
-    else:
-        listed = _objects(place, bucket, prefix)
+    listed = _versions(place, bucket, prefix) if versions else _objects(place, bucket, prefix)
     previous = ""
     for key, group in groupby(listed, lambda version: version.key):
         if key < previous:
@@ -79,9 +75,17 @@ def _oldest_first(listed: list[Version]) -> list[Version]:
 
 
 def _objects(place: Place, bucket: str, prefix: str) -> Iterator[Version]:
-    for page in _pages(place, "list_objects_v2", Bucket=bucket, Prefix=prefix):
+    for page in place.pages("list_objects_v2", Bucket=bucket, Prefix=prefix):
         for row in page.get("Contents", ()):
             yield Version(row["Key"], row["ETag"].strip('"'), row["Size"], row["LastModified"])
+
+
+def _versions(place: Place, bucket: str, prefix: str) -> Iterator[Version]:
+    on_last_page: set[tuple[str, str | None]] = set()
+    for page in place.pages("list_object_versions", Bucket=bucket, Prefix=prefix):
+        listed = _versions_in(page)
+        yield from (version for version in listed if (version.key, version.id) not in on_last_page)
+        on_last_page = {(version.key, version.id) for version in listed}
 
 
 def _versions_in(page: Json) -> list[Version]:
@@ -153,7 +157,7 @@ def _walk(place: Place, bucket: str, prefix: str, database: sqlite3.Connection) 
     database.execute("insert into queue values (?)", (prefix,))
     number = 1
     while row := database.execute("select prefix from queue where rowid = ?", (number,)).fetchone():
-        for page in _pages(place, "list_object_versions", Bucket=bucket, Prefix=row[0], Delimiter="/"):
+        for page in place.pages("list_object_versions", Bucket=bucket, Prefix=row[0], Delimiter="/"):
             yield from _versions_in(page)
             further = [folder["Prefix"] for folder in page.get("CommonPrefixes", ())]
             if page.get("IsTruncated"):
@@ -170,20 +174,3 @@ def _prefixes_of_skipped(last: str, start: int) -> list[str]:
     """
     stems = [last[:end] for end in range(start, len(last)) if last[end] <= "/"]
     return [*stems, *(f"{key}.versions" for key in (*stems, last) if not key.endswith(".versions"))]
-
-
-def _pages(place: Place, operation: str, **params: Any) -> Iterator[Json]:
-    """Request each page separately, so that the listing can continue at another peer if one dies."""
-    cursors = {
-        "list_objects_v2": {"ContinuationToken": "NextContinuationToken"},
-        "list_object_versions": {"KeyMarker": "NextKeyMarker", "VersionIdMarker": "NextVersionIdMarker"},
-    }[operation]
-    more = True
-    while more:
-        page: Json = place.ask(operation, **params)
-        yield page
-        more = bool(page.get("IsTruncated"))
-        cursor = {name: page[marker] for name, marker in cursors.items() if page.get(marker)}
-        if more and cursor in ({}, {name: params[name] for name in cursors if name in params}):
-            raise Invalid(f"{place.urls[0]} does not say where its listing of {params['Bucket']} goes on")
-        params = {name: value for name, value in params.items() if name not in cursors} | cursor

@@ -61,7 +61,12 @@ class Passes:
     def _context(self, ready: Prepared) -> PassContext:
         minio = is_minio(self._source, self._name)  # MinIO has no ACLs, and always sends tag counts
         source = Reader(
-            self._source, self._name, counts_tags=minio, acls=ready.acls and not minio, locks=ready.locks
+            self._source,
+            self._name,
+            counts_tags=minio,
+            acls=ready.acls and not minio,
+            locks=ready.locks,
+            annotations=ready.annotations,
         )
         target = Reader(self._target, self._into, counts_tags=True, acls=ready.acls, locks=ready.locks)
         copier = Copier(

@@ -5,8 +5,9 @@ from __future__ import annotations
 import random
 import re
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
+from xml.etree import ElementTree
 
 import boto3
 from botocore.config import Config
@@ -19,6 +20,7 @@ from botocore.exceptions import (
 )
 
 from peer.base.backoff import Backoff
+from peer.base.s3_paging import BrokenListing, Pager
 from peer.errors import AtollError, Denied, Invalid, KeyNeeded, NotFound, Unavailable
 
 Json = dict[str, Any]
@@ -30,7 +32,20 @@ THROTTLED = frozenset(
 THROTTLING, PATIENCE_S = Backoff(2.0, jitter=(0.5, 1.0)), 120.0
 """How long a throttled request waits: before each retry, and in total."""
 UNSUPPORTED = frozenset(("NotImplemented", "MethodNotAllowed", "501"))
-WITH_XML = ("ListObjectVersions", "GetBucketLifecycleConfiguration", "GetBucketVersioning")
+UNSET = re.compile("NoSuch.*(Configuration|TagSet)|Configuration.*NotFound")
+"""The codes by which stores say that a bucket or an object does not have a setting. Their statuses differ."""
+MARKERS = {
+    "continuation-token": "ContinuationToken",
+    "key-marker": "KeyMarker",
+    "version-id-marker": "VersionIdMarker",
+}
+WITH_XML = (
+    "ListBuckets",
+    "ListObjectsV2",
+    "ListObjectVersions",
+    "GetBucketLifecycleConfiguration",
+    "GetBucketVersioning",
+)
 """Operations whose response also has its bytes, as `Xml`: boto3 drops elements that it does not know, and their order."""
 
 
@@ -69,6 +84,7 @@ class Place:
             for client in clients:
                 client.meta.events.register("provide-client-params.s3.*", _take_headers)
                 client.meta.events.register("before-call.s3.*", _add_headers)
+                client.meta.events.register_last("request-created.s3", _accept_gzip)
                 for operation in WITH_XML:
                     client.meta.events.register(f"after-call.s3.{operation}", _keep_xml)
             self._clients = clients
@@ -85,7 +101,8 @@ class Place:
             raise Unavailable("interrupted")
 
     def ask(self, operation: str, **arguments: Any) -> Json:
-        """Call an operation of boto3's S3 client. The extra argument `Headers` adds headers, which are sent in UTF-8."""
+        """Call an operation of boto3's S3 client. The extra argument `Headers` adds headers, which are sent in UTF-8, and
+        `AcceptGzip` accepts that encoding."""
         try:
             return self.call(operation, arguments)
         except Denied:
@@ -103,9 +120,26 @@ class Place:
         try:
             return self.ask(operation, Bucket=bucket)
         except AtollError as error:
-            if error.code == "NoSuchBucket" or (error.status != 404 and error.code not in UNSUPPORTED):
+            is_unset = error.status == 404 or error.code in UNSUPPORTED or UNSET.search(error.code)
+            if error.code == "NoSuchBucket" or not is_unset:
                 raise
         return {}
+
+    def pages(self, operation: str, **arguments: Any) -> Iterator[Json]:
+        """Yield the pages of a listing. Each is a request of its own, which another peer can answer if one dies."""
+        pager = Pager()
+        markers: dict[str, str] = {}
+        while True:
+            page = self.ask(
+                operation, **arguments, **{MARKERS[name]: value for name, value in markers.items()}
+            )
+            yield page
+            try:
+                markers = pager.markers_after(ElementTree.fromstring(page["Xml"]))
+            except BrokenListing as error:
+                raise Invalid(f"{self.urls[0]}/{arguments.get('Bucket', '')}: {error}") from None
+            if not markers:
+                return
 
     def call(self, operation: str, arguments: Json) -> Json:
         """Like `ask`, but without a second try after a refusal. Backs off for up to PATIENCE_S if the store throttles."""
@@ -133,6 +167,10 @@ class Place:
     def _ask(self, operation: str, arguments: Json) -> Json:
         """Call the operation at the first address that answers."""
         for client in self._clients:
+            if not hasattr(client, operation):
+                raise Denied(
+                    f"this boto3 does not have {operation}; upgrade it with `pip install --upgrade boto3`"
+                )
             if "Body" in arguments:
                 arguments["Body"].seek(0)
             try:
@@ -162,12 +200,19 @@ def _explained(error: AtollError, operation: str, arguments: Json) -> AtollError
 
 
 def _take_headers(params: Json, context: Json, **_: Any) -> None:
-    """Move the argument `Headers`, which boto3 would refuse, to the request's context."""
+    """Move the arguments `Headers` and `AcceptGzip`, which boto3 would refuse, to the request's context."""
     context["atoll_headers"] = params.pop("Headers", {})
+    context["atoll_gzip"] = params.pop("AcceptGzip", False)
 
 
 def _add_headers(params: Json, context: Json, **_: Any) -> None:
     params["headers"].update(context.get("atoll_headers", {}))
+
+
+def _accept_gzip(request: Any, **_: Any) -> None:
+    """Add the header after signing, because Google changes it before it checks the signature."""
+    if request.context.get("atoll_gzip"):
+        request.headers["Accept-Encoding"] = "gzip"
 
 
 def _keep_xml(http_response: Any, parsed: Json, **_: Any) -> None:
@@ -196,4 +241,7 @@ def translated(error: ClientError, name: str = "") -> AtollError:
         kind = NotFound
     if code == "RequestTimeTooSkewed":
         message = "The clocks of this machine and of the store differ by more than 15 minutes: set them"
+    region = error.response.get("ResponseMetadata", {}).get("HTTPHeaders", {}).get("x-amz-bucket-region")
+    if 300 <= status < 400 and region:
+        message = f"The bucket is in the region {region}: give the endpoint of that region"
     return kind(f"{name and f'{name}: '}{message.rstrip('.')} ({code})", code=code)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from itertools import islice
 from typing import NamedTuple
 
 from peer.errors import AtollError, Denied, Invalid, NotFound
@@ -39,7 +40,9 @@ class Plan(NamedTuple):
 
 def buckets_of(source: Place) -> list[str]:
     try:
-        return sorted(bucket["Name"] for bucket in source.ask("list_buckets").get("Buckets", ()))
+        return sorted(
+            bucket["Name"] for page in source.pages("list_buckets") for bucket in page.get("Buckets", ())
+        )
     except Denied as error:
         if error.code == "AccessDenied":
             raise Denied(f"{error}; these keys cannot list buckets, so name one", code=error.code) from None
@@ -117,13 +120,8 @@ def bucket_exists(target: Place, bucket: str) -> bool:
 
 def count_objects(source: Place, bucket: str, prefix: str) -> Amount:
     objects = size = 0
-    params = {"Bucket": bucket, "Prefix": prefix}
-    for _ in range(MAX_PAGES):
-        page = source.ask("list_objects_v2", **params)
+    for page in islice(source.pages("list_objects_v2", Bucket=bucket, Prefix=prefix), MAX_PAGES):
         entries = page.get("Contents", ())
         objects += len(entries)
         size += sum(entry["Size"] for entry in entries)
-        if not page.get("IsTruncated") or "NextContinuationToken" not in page:
-            return Amount(objects, size)
-        params["ContinuationToken"] = page["NextContinuationToken"]
-    return Amount(objects, size, whole=False)
+    return Amount(objects, size, whole=not page.get("IsTruncated"))

@@ -69,12 +69,18 @@ _ACTIONS = {
 }
 
 
+def _conditions(rule: Json) -> Json:
+    """All conditions of a lifecycle rule that are not empty, as the members of And."""
+    given = rule.get("Filter", {})
+    conditions = _without(given, "And") | given.get("And", {})
+    conditions["Prefix"] = conditions.get("Prefix") or given.get("Prefix") or rule.get("Prefix")
+    conditions["Tags"] = conditions.get("Tags", []) + ([conditions.pop("Tag")] if "Tag" in conditions else [])
+    return {name: value for name, value in conditions.items() if value not in (None, "", [])}
+
+
 def _normal_rule(rule: Json) -> Json:
     """A lifecycle rule without its id, which Atoll makes up if it is missing, and with a flat filter."""
-    given = rule.get("Filter", {})
-    conditions = {"Prefix": rule.get("Prefix")} | _without(given, "And") | given.get("And", {})
-    conditions["Tags"] = conditions.get("Tags", []) + ([conditions.pop("Tag")] if "Tag" in conditions else [])
-    parts = {"Filter": conditions} | {name: rule.get(name, {}) for name in _ACTIONS}
+    parts = {"Filter": _conditions(rule)} | {name: rule.get(name, {}) for name in _ACTIONS}
     kept = {name: {field: item for field, item in part.items() if item} for name, part in parts.items()}
     return _without(rule, "ID", "Prefix") | kept
 
@@ -96,10 +102,18 @@ def usable_rules(rules: Parts, answer: Json, report: Callable[[str], None]) -> P
             report(f"{action} of {name}: Atoll does not have it")
         actions = {action: rule[action] for action in _ACTIONS if any(rule.get(action, {}).values())}
         if actions:
-            scope: Json = {"Filter": {}} if "Prefix" not in rule or rule.get("Filter") else {}
-            names = ("ID", "Status", "Filter" if scope else "Prefix")
-            usable.append(scope | {field: rule[field] for field in names if field in rule} | actions)
+            names = {field: rule[field] for field in ("ID", "Status") if field in rule}
+            usable.append(names | _scope(rule) | actions)
     return usable
+
+
+def _scope(rule: Json) -> Json:
+    """A rule's conditions in a form that S3 takes. Ceph returns a prefix beside And, where it belongs inside."""
+    prefix = {"Prefix": rule["Prefix"]} if "Prefix" in rule else {}
+    given = rule.get("Filter", {})
+    if len(prefix) + len(given) > 1:
+        return {"Filter": {"And": _conditions(rule)}}
+    return prefix or {"Filter": given}
 
 
 def _unknown_actions(rule: ElementTree.Element) -> Iterator[str]:

@@ -53,6 +53,8 @@ class Prepared(NamedTuple):
     default_retention: bool
     encrypts: bool
     checkpoints: dict[str, str]
+    annotations: bool
+    """Whether the source's versions may have annotations."""
 
 
 class _Access(NamedTuple):
@@ -195,6 +197,7 @@ class Setup:
             default_retention=locks and bool(self._target.read(RETENTION)),
             encrypts=self._is_set_at_target("encryption"),
             checkpoints=self._target.checkpoints,
+            annotations=self._is_aws,
         )
 
     def after(self, prepared: Prepared) -> None:

@@ -72,8 +72,8 @@ class PastStore(S3Store):
         """Whether the bucket has versioning for this file, without which its past cannot be seen. Ignores `at_us`."""
         with self._operation("list", name):
             pages = self._version_pages(name)
-            ids = [version.id async for page, _ in pages for version in page if version.name == name]
-        return len(ids) > 1 or any(version_id != _UNVERSIONED for version_id in ids)
+            versions = {version async for page, _ in pages for version in page if version.name == name}
+        return len(versions) > 1 or any(version.id != _UNVERSIONED for version in versions)
 
     async def _get_request(self, name: str) -> Request:
         if name not in self._version_ids:
@@ -123,9 +123,8 @@ class PastStore(S3Store):
     async def _version_pages(
         self, prefix: str, **extra_query: str
     ) -> AsyncIterator[tuple[builtins.list[_Version], builtins.list[str]]]:
-        markers = {"key-marker": "NextKeyMarker", "version-id-marker": "NextVersionIdMarker"}
         query = {"versions": "", **extra_query}
-        async for page in self._list_pages("ListVersionsResult", prefix, query, markers):
+        async for page in self._list_pages("ListVersionsResult", prefix, query):
             items = page.elements("Version", "DeleteMarker")
             versions = [_parse_version(page.name(item, "Key"), item) for item in items]
             yield versions, [page.name(item, "Prefix") for item in page.elements("CommonPrefixes")]

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import builtins
-import itertools
 import shutil
 import tempfile
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping
@@ -17,7 +16,6 @@ from datetime import datetime
 from html import escape
 from pathlib import Path
 from typing import Final, NamedTuple
-from urllib.parse import unquote_plus
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
@@ -33,6 +31,7 @@ from peer.backup.target.s3_requests import (
     wait_to_retry,
 )
 from peer.backup.target.store import Entry, Retry, read_all, retried, split_name
+from peer.base.s3_paging import BrokenListing, Pager, text_in
 
 PART_BYTES: Final = 8 << 20
 MAX_PART_BYTES: Final = 5 << 30
@@ -49,12 +48,8 @@ SLOW_COPY_BYTES: Final = 256 << 20
 """A copy request gets one more timeout period per this many bytes, as the service may be silent while it copies."""
 ABORT_S: Final = 5.0
 PAGE: Final = 1000
-MAX_EMPTY_PAGES: Final = 10_000
-"""The limit of consecutive empty pages in a listing. A service may return some while it skips deleted keys."""
 MAX_UPLOADS: Final = 10_000
 """`abort_uploads` stops listing after this many."""
-_ITEM_TAGS: Final = ("Contents", "CommonPrefixes", "Version", "DeleteMarker", "Upload")
-_URL_ENCODED_TAGS: Final = ("Key", "Prefix", "NextKeyMarker")
 
 
 def part_bytes(size_hint: int, number: int, room_bytes: int = MAX_PART_BYTES) -> int:
@@ -185,12 +180,11 @@ class S3Store:
                     raise
 
     async def abort_uploads(self, is_dead: Callable[[str], bool]) -> int:
-        markers = {"key-marker": "NextKeyMarker", "upload-id-marker": "NextUploadIdMarker"}
         # This listing asks for no URL encoding, because SeaweedFS would confirm it without encoding the keys.
         query = {"uploads": "", "max-uploads": str(PAGE)}
         uploads: builtins.list[tuple[str, str]] = []
         with self._operation("list", ""):
-            async for page in self._list_pages("ListMultipartUploadsResult", "", query, markers):
+            async for page in self._list_pages("ListMultipartUploadsResult", "", query):
                 uploads += [
                     (page.name(item, "Key"), page.text(item, "UploadId")) for item in page.elements("Upload")
                 ]
@@ -331,52 +325,34 @@ class S3Store:
         self, prefix: str, retry: Retry | None = None, **extra_query: str
     ) -> AsyncIterator[tuple[builtins.list[Entry], builtins.list[str]]]:
         """Yield the files and the folders of each page."""
-        markers = {"continuation-token": "NextContinuationToken"}
         async for page in self._list_pages(
-            "ListBucketResult", prefix, {"list-type": "2", **extra_query}, markers, retry
+            "ListBucketResult", prefix, {"list-type": "2", **extra_query}, retry
         ):
             yield page.files(), [page.name(item, "Prefix") for item in page.elements("CommonPrefixes")]
 
     async def _list_pages(
-        self,
-        tag: str,
-        prefix: str,
-        query: dict[str, str],
-        markers: dict[str, str],
-        retry: Retry | None = None,
+        self, tag: str, prefix: str, query: dict[str, str], retry: Retry | None = None
     ) -> AsyncIterator[_ListingPage]:
-        """Yield the pages of any kind of S3 listing, and fail if the listing never ends.
-
-        `markers` maps each query parameter that requests the next page to the XML element that supplies its value.
-        """
+        """Yield the pages of any kind of S3 listing, and fail if the listing never ends."""
         query = query | {"prefix": self._prefix + prefix}
         if "uploads" not in query:
             query |= {"encoding-type": "url", "max-keys": str(PAGE)}
-        empty_pages = 0
-        checkpoint = None
+        pager = Pager()
+        markers: dict[str, str] = {}
 
         async def fetch() -> tuple[Element, str]:
             with self._operation("list", prefix) if retry else nullcontext():
-                return await _parse_xml(await self._bucket.call(Request("GET", query=query)), tag)
+                return await _parse_xml(await self._bucket.call(Request("GET", query=query | markers)), tag)
 
-        for number in itertools.count(1):
+        while True:
             root, namespace = await retried(fetch, retry)
-            yield (page := _ListingPage(root, namespace, self._prefix, prefix))
-            if root.findtext(f"{namespace}IsTruncated") != "true":
+            yield _ListingPage(root, namespace, self._prefix, prefix)
+            try:
+                markers = pager.markers_after(root)
+            except BrokenListing as error:
+                raise Fault(str(error)) from None
+            if not markers:
                 return
-            items = [tuple(item.itertext()) for item in page.elements(*_ITEM_TAGS)]
-            empty_pages = 0 if items else empty_pages + 1
-            if (items and items == checkpoint) or empty_pages > MAX_EMPTY_PAGES:
-                raise Fault("the store's listing goes round in a circle")
-            if number.bit_count() == 1:  # Brent's algorithm finds a cycle of any length
-                checkpoint = items
-            next_markers = {name: page.text(root, element) for name, element in markers.items()}
-            if not any(next_markers.values()):
-                raise Fault("the store does not say where its listing goes on; it must have ListObjectsV2")
-            query |= next_markers
-            for name, value in next_markers.items():
-                if not value:
-                    del query[name]
 
 
 class _PartReader:
@@ -435,10 +411,7 @@ class _ListingPage(NamedTuple):
         return [item for item in self.root if item.tag.removeprefix(self.namespace) in tags]
 
     def text(self, element: Element, tag: str) -> str:
-        text = element.findtext(self.namespace + tag, "")
-        if tag in _URL_ENCODED_TAGS and self.root.findtext(f"{self.namespace}EncodingType") == "url":
-            return unquote_plus(text)
-        return text
+        return text_in(self.root, element, tag)
 
     def name(self, element: Element, tag: str) -> str:
         """Return the key in an element, without `backup_prefix`."""

@@ -77,7 +77,12 @@ class Store:
                 answer = found.status, found.body, found.headers
             status, content, told = (*answer, {})[:3]
         raw = HTTPResponse(
-            BytesIO(content), told, status, preload_content=False, request_method=request.method
+            BytesIO(content),
+            told,
+            status,
+            preload_content=False,
+            decode_content=False,
+            request_method=request.method,
         )
         return AWSResponse(request.url, status, raw.headers, raw)
 
