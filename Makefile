@@ -18,7 +18,7 @@ CONDA  := micromamba create --yes --quiet --channel conda-forge --prefix
 # Where this is set, every peer and every command of the tests would compile all of Atoll anew, half of a start's work.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run install uninstall check test test-rest coverage mutants compiled test-slow test-changed test-outside test-soak test-figures test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers processors guest windows lint types lock dist picture screens clean
+.PHONY: run install uninstall check test test-rest coverage mutants compiled test-slow test-changed test-outside test-soak test-figures test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients ceph containers processors guest windows lint types lock dist picture screens clean
 
 run: $(STAMP)
 	$(BIN)/atoll dev
@@ -62,7 +62,7 @@ test-changed: $(DEV)
 	echo "$$(echo $$files | wc -w) test files concern the changes since $(SINCE); those of make test are left out."; \
 	[ -z "$$files" ] || ($(call tests,$(VENV),rest or slow,$$files)) || [ $$? = 5 ]
 
-test-outside: $(DEV) clients containers processors windows
+test-outside: $(DEV) clients ceph containers processors windows
 	$(BIN)/python -m pytest -m outside $(ONLY)
 
 # These two run at their full size, or with `SMALL=1` just far enough to show that they work.
@@ -77,7 +77,7 @@ test-figures: $(DEV) clients
 	$(SIZE) $(BIN)/python -m pytest -m figures $(ONLY)
 
 # All kinds, one test at a time, each at its full size.
-test-full: $(DEV) $(FUZZ) lint types clients containers processors windows
+test-full: $(DEV) $(FUZZ) lint types clients ceph containers processors windows
 	$(SIZE) $(BIN)/python -m pytest -m ""
 
 # The suite with the newest and the oldest versions that pyproject.toml allows, instead of the locked ones.
@@ -124,6 +124,10 @@ clients: .venv-clients/.installed
 	  mvn -q -B dependency:copy -Dartifact=org.keycloak:keycloak-quarkus-dist:26.4.7:tar.gz -DoutputDirectory=keycloak; \
 	  tar -xzf keycloak/*.tar.gz -C keycloak --strip-components=1; rm keycloak/*.tar.gz; fi
 	@touch $@
+
+# Ceph, as a source of imports and a target of backups. Without Debian or root, those tests are skipped.
+ceph:
+	set -e; . /etc/os-release; if [ "$$ID $$(id -u)" = "debian 0" ]; then tests/install-deps.sh ceph; fi
 
 # What test-outside builds the image with, without a registry, and tries unit, Helm chart and alerts with. The base image is this
 # machine's Debian with its Python. Elsewhere, or without root, those tests are skipped.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs the system packages that tests need. Idempotent; as root or with sudo.
 # With the argument `containers`, also those with which test-outside builds and runs the image, and tries the alerts.
+# With `ceph`, also the daemons of Ceph, which only tests start.
 # With `guest`, also qemu.
 # With `processors`, also qemu-user.
 # With `windows`, also Wine.
@@ -44,6 +45,9 @@ fi
 bare=()  # without what they recommend, which for gvfs is much of a desktop
 if [ "${1:-}" = processors ]; then  # what it recommends would register it with the kernel
   command -v qemu-aarch64 >/dev/null || bare+=(qemu-user)
+fi
+if [ "${1:-}" = ceph ]; then  # what they recommend includes the manager
+  for one in radosgw ceph-mon ceph-osd; do command -v "$one" >/dev/null || bare+=("$one"); done
 fi
 [ "${1:-}" != windows ] || command -v wine >/dev/null || bare+=(wine wine64)
 PATH=$PATH:/usr/sbin command -v apache2 >/dev/null || bare+=(apache2-bin)

@@ -145,6 +145,27 @@ def test_a_store_without_versions_cannot_pass_for_its_past(tmp_path: Path) -> No
         assert ran.returncode == 7 and "no inventory of that time" in ran.stderr, ran
 
 
+def test_the_past_of_a_target_at_ceph_is_restored_whole(tmp_path: Path) -> None:
+    """Goal: no file is lost between the pages of a listing, whose markers Ceph does not encode."""
+    names = {("logs", f"10:{minute}:00 +ü") for minute in range(10, 50)}
+    with other_stores.ceph(tmp_path / "ceph", page=7) as key:
+        target = Target.bucket(tmp_path / "target", key)
+        key.do("PUT", BUCKET, {"versioning": ""}, other_stores.VERSIONING)
+        with site(tmp_path / "old") as old, old.client() as client:
+            client.create_bucket("logs", shards=1)
+            for bucket, name in names:
+                client.put(bucket, name, name.encode())
+            succeed(old, *target.add)
+            succeed(old, "backup", "status", "--wait")
+            succeed(old, "backup", "check", "offsite", "--all")
+        then = datetime.now(UTC).isoformat()
+        for name in key.listed(BUCKET):
+            key.do("DELETE", f"{BUCKET}/{name}")
+        with site(tmp_path / "new") as new:
+            succeed(new, *target.restore, "--target-at", then, "--yes")
+            assert objects_of(new) == names
+
+
 @pytest.fixture
 def seaweedfs(tmp_path: Path) -> Iterator[tuple[Target, Account]]:
     (home := tmp_path / "target").mkdir()

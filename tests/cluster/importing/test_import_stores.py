@@ -1,4 +1,4 @@
-"""`atoll import` from real MinIO, Garage and SeaweedFS into a real cluster, judged by `tests.support.s3.comparison`."""
+"""`atoll import` from real MinIO, Garage, SeaweedFS and Ceph into a cluster, judged by `tests.support.s3.comparison`."""
 
 from __future__ import annotations
 
@@ -46,6 +46,12 @@ def garage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Account]:
 @pytest.fixture(scope="module")
 def seaweedfs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Account]:
     with other_stores.seaweedfs(tmp_path_factory.mktemp("seaweedfs")) as key:
+        yield key
+
+
+@pytest.fixture(scope="module")
+def ceph(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Account]:
+    with other_stores.ceph(tmp_path_factory.mktemp("ceph")) as key:
         yield key
 
 
@@ -298,6 +304,89 @@ def test_no_version_is_lost_between_the_pages_of_seaweedfs(seaweedfs: Account, s
             listed = histories(place, bucket, prefix, versions=False)
             current = [(key, history[-1]) for key, history in wanted if history[-1]]
             assert [(key, version.size) for key, (version,) in listed] == current
+
+
+def test_all_pages_of_a_bucket_of_ceph_arrive(ceph: Account, target: Target) -> None:
+    """Goal: no key is lost after a full page, although Ceph does not encode the marker of the next one."""
+    ceph.do("PUT", "hours")
+    versioning(ceph, "hours", "Enabled")
+    keys = [f"hour={hour}%3A00/part+{part}" for hour in range(10, 20) for part in range(110)]
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda key: ceph.do("PUT", f"hours/{key}", body=key.encode()), keys))
+    ran = target.take(ceph, "hours")
+    assert ran.code == 0 and "imported 1,100 objects" in ran.err, ran.err
+    assert list(target.account.listed("hours")) == sorted(keys)
+
+
+def test_all_that_ceph_can_hold_arrives(ceph: Account, target: Target) -> None:
+    """Goal: objects with and without locks arrive, as do parts, and lifecycle rules with a prefix and tags."""
+    ceph.do("PUT", "locked", headers=LOCKED)
+    for key in ("free", "held", "kept", "a b+ü%41/"):
+        ceph.do("PUT", f"locked/{key}", body=b"x", headers={"x-amz-tagging": "a=b", "x-amz-meta-by": "me"})
+    ceph.do("PUT", "locked/held", {"legal-hold": ""}, b"<LegalHold><Status>ON</Status></LegalHold>")
+    retention = (
+        f"<Retention><Mode>COMPLIANCE</Mode><RetainUntilDate>{in_days(9)}</RetainUntilDate></Retention>"
+    )
+    ceph.do("PUT", "locked/kept", {"retention": ""}, retention.encode())
+    ceph.put_in_parts("locked/parts", {1: os.urandom(5 * MIB), 2: b"end"})
+    one, two = (f"<Tag><Key>{key}</Key><Value>b</Value></Tag>" for key in "ac")
+    filters = [f"<And><Prefix>x/</Prefix>{tags}</And>" for tags in (one, one + two)]
+    filters += [one, f"<And>{one}{two}</And>", "<Prefix>y/</Prefix>", "<Prefix></Prefix>"]
+    rules = "".join(
+        f"<Rule><ID>rule-{days}</ID><Status>Enabled</Status><Filter>{text}</Filter>"
+        f"<Expiration><Days>{days}</Days></Expiration></Rule>"
+        for days, text in enumerate(filters, 1)
+    )
+    ceph.do(
+        "PUT",
+        "locked",
+        {"lifecycle": ""},
+        f"<LifecycleConfiguration>{rules}</LifecycleConfiguration>".encode(),
+    )
+    planned = target.take(ceph, "locked", "--dry-run")
+    assert (planned.code, planned.err) == (0, "")
+    target.equals(ceph, "locked")
+    copied = target.account.do("GET", "locked", {"lifecycle": ""}).xml.iter("Filter")
+    assert ["".join(sorted(one.itertext())) for one in copied] == ["abx/", "abbcx/", "ab", "abbc", "y/"]
+    again = target.take(ceph, "locked")
+    assert again.code == 0 and "imported nothing" in again.err, again.err
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("kind", ["ceph", "minio"])
+def test_no_version_is_lost_between_pages(request: pytest.FixtureRequest, kind: str, seed: int) -> None:
+    """Goal: wherever pages end, the listing has every version once, in order, with odd keys and null versions."""
+    store: Account = request.getfixturevalue(kind)
+    rng, bucket = random.Random(seed), f"pages-{seed}"
+    store.do("PUT", bucket)
+    keys = [
+        f"a{first}{second}"
+        for first in (" ", "+", "%20", "%3A", ":", "ü", "&<", "\r")
+        for second in ("", "z/%")
+    ]
+    written: dict[str, list[tuple[int, bool]]] = {}  # the size, and whether it is the null version
+    for status in ("", "Enabled", "Suspended", "Enabled", "Suspended"):
+        if status:
+            versioning(store, bucket, status)
+        for key in rng.choices(keys, k=12):
+            exists = key in written and written[key][-1][0]  # stores differ in deleting a missing key
+            size = 0 if status and exists and rng.random() < 0.5 else rng.randrange(1, 1000)
+            store.do("PUT" if size else "DELETE", f"{bucket}/{key}", body=bytes(size))
+            is_null = status != "Enabled"
+            kept = [version for version in written.get(key, ()) if not (is_null and version[1])]
+            written[key] = [*kept, (size, is_null)]
+    place = Place([store.url], store.access, store.secret, jobs=1)
+    page = {"MaxKeys": 1000}
+    for operation in ("ListObjectVersions", "ListObjectsV2"):
+        place._clients[0].meta.events.register(
+            f"before-parameter-build.s3.{operation}", lambda params, **_: params.update(page)
+        )
+    whole = list(histories(place, bucket, "", versions=True))
+    assert {key: [(one.size, one.id == "null") for one in versions] for key, versions in whole} == written
+    current = [key for key, versions in whole if not versions[-1].marker]
+    for page["MaxKeys"] in (2, 3, 4, 5, 7):
+        assert list(histories(place, bucket, "", versions=True)) == whole
+        assert [key for key, _ in histories(place, bucket, "", versions=False)] == current
 
 
 def test_a_put_above_the_limit_is_cut_into_parts(

@@ -1,4 +1,4 @@
-"""Goal: a folder, Atoll, MinIO, Garage and SeaweedFS do the same behind `Store`, and their refusals are understood."""
+"""Goal: a folder, Atoll, MinIO, Garage, SeaweedFS and Ceph do the same behind `Store`, and their refusals are understood."""
 
 from __future__ import annotations
 
@@ -30,6 +30,7 @@ OUTSIDE = pytest.mark.outside
 S3 = [
     "atoll",
     pytest.param("minio", marks=OUTSIDE),
+    pytest.param("ceph", marks=OUTSIDE),
     pytest.param("garage", marks=OUTSIDE),
     pytest.param("seaweedfs", marks=OUTSIDE),
 ]
@@ -61,6 +62,12 @@ def garage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Account]:
 @pytest.fixture(scope="module")
 def seaweedfs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Account]:
     with other_stores.seaweedfs(tmp_path_factory.mktemp("seaweedfs")) as key:
+        yield key
+
+
+@pytest.fixture(scope="module")
+def ceph(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Account]:
+    with other_stores.ceph(tmp_path_factory.mktemp("ceph")) as key:
         yield key
 
 
@@ -162,6 +169,7 @@ def test_a_folder_conforms(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
             for one in [
                 ("minio", False),
                 ("minio", True),
+                ("ceph", False),
                 ("garage", False),
                 ("seaweedfs", False),
             ]
@@ -246,7 +254,7 @@ def test_only_dead_uploads_are_aborted(
     assert left == ["b/alive@/file"]
 
 
-@pytest.mark.parametrize("kind", S3[:2])
+@pytest.mark.parametrize("kind", S3[:3])
 def test_the_past_of_a_target_is_what_it_listed_then(
     kind: str, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -257,7 +265,7 @@ def test_the_past_of_a_target_is_what_it_listed_then(
     account, rng = request.getfixturevalue(kind), random.Random(1)
     bucket = new_bucket(account)
     account.do("PUT", bucket, {"versioning": ""}, other_stores.VERSIONING)
-    names = ["a/x", "a/x ü+%25", "a/xy", "b/c/d", "e/f"]
+    names = ["a/x", "a/x ü+%25", "a/x%3A1", "a/x%3A2", "a/xy", "b/c/d", "e/f"]
 
     async def main() -> None:
         files: dict[str, bytes] = {}

@@ -1,17 +1,21 @@
-"""MinIO, Garage and SeaweedFS, as processes on this machine that call nobody."""
+"""MinIO, Garage, SeaweedFS and Ceph, as processes on this machine that call nobody."""
 
 from __future__ import annotations
 
 import base64
 import json
+import os
 import secrets
+import shutil
 import ssl
 import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from uuid import uuid4
 
 import pytest
 
@@ -436,3 +440,63 @@ def seaweedfs_cluster(
             "all volume servers have joined", START_S,
         )  # fmt: skip
         yield keys, pids
+
+
+CEPH_SETTINGS = """\
+[global]
+fsid = {fsid}
+mon host = v2:127.0.0.1:{monitor}
+public addr = 127.0.0.1
+cluster addr = 127.0.0.1
+auth cluster required = none
+auth service required = none
+auth client required = none
+ms mon client mode = crc
+ms bind msgr1 = false
+run dir = {home}
+crash dir = {home}
+admin socket =
+keyring = /dev/null
+log file =
+log to stderr = false
+mon cluster log to file = false
+mon data = {home}/mon
+mon data avail crit = 0
+osd data = {home}/osd
+osd objectstore = memstore
+osd crush chooseleaf type = 0
+osd pool default size = 1
+osd pool default pg num = 1
+osd pool default pg autoscale mode = off
+rgw data = {home}
+rgw frontends = beast endpoint=127.0.0.1:{gateway}
+rgw thread pool size = 16
+rgw max listing results = {page}
+"""
+
+
+@contextmanager
+def ceph(home: Path, page: int = 1000) -> Iterator[Account]:
+    """Start a monitor, an OSD in memory and a gateway whose listings have at most `page` entries; yield a user's key.
+    There is no manager, which is the daemon that could send telemetry."""
+    if not shutil.which("radosgw"):
+        pytest.skip("Ceph is missing; make ceph installs it")
+    port, fsid = free_base(1), uuid4()
+    key = Account(f"http://127.0.0.1:{port}", "root", secrets.token_hex(16))
+    for part in ("mon", "osd"):
+        (home / part).mkdir(parents=True)
+    settings = CEPH_SETTINGS.format(fsid=fsid, home=home, gateway=port, monitor=port + 1, page=page)
+    (home / "ceph.conf").write_text(settings)
+    environment = {"CEPH_CONF": str(home / "ceph.conf"), "PATH": os.defpath}
+    run = partial(_run, home, **environment)
+    monitor = f"[v2:127.0.0.1:{port + 1}]"
+    run("monmaptool", "--create", "--fsid", str(fsid), "--addv", "a", monitor, home / "monmap")
+    run("ceph-mon", "--mkfs", "-i", "a", "--monmap", home / "monmap")
+    with _started(home / "mon", "ceph-mon", "-f", "-i", "a", **environment):
+        run("ceph", "osd", "create")
+        run("ceph-osd", "--mkfs", "-i", "0")
+        with _started(home / "osd", "ceph-osd", "-f", "-i", "0", **environment):
+            pair = f"--access-key={key.access}", f"--secret-key={key.secret}"
+            run("radosgw-admin", "user", "create", "--uid=root", "--display-name=root", *pair)
+            with _serving(home, key, "radosgw", "-f", **environment):
+                yield key
