@@ -9,7 +9,7 @@ from importlib import resources
 
 from peer.console.pages import ASSETS, File, pages
 
-FIRST_VIEW_BYTES = 80_000
+FIRST_VIEW_BYTES = 82_000
 _IMPORT = re.compile(r"""^(?:import|export)\s(?:[^"';]*?from\s*)?"(\.[^"]+)";""", re.MULTILINE)
 
 

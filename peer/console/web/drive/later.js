@@ -5,6 +5,7 @@
 
 import { soon } from "../core/soon.js";
 import { fail } from "../ui/toast.js";
+import { asOneChange } from "../ui/undo.js";
 
 /** @typedef {import("../core/dom.js").Child} Child */
 
@@ -63,15 +64,15 @@ export function rest() {
 }
 
 /** @type {typeof import("./move-copy-delete/organise.js").place} */
-export const place = (...given) => organise.run((its) => its.place(...given));
+export const place = (...given) => asOneChange(() => organise.run((its) => its.place(...given)));
 /** @type {typeof import("./move-copy-delete/organise.js").newFolder} */
 export const newFolder = (...given) => organise.run((its) => its.newFolder(...given));
 /** @type {typeof import("./move-copy-delete/organise.js").rename} */
-export const rename = (...given) => organise.run((its) => its.rename(...given));
+export const rename = (...given) => asOneChange(() => organise.run((its) => its.rename(...given)));
 /** @type {typeof import("./move-copy-delete/organise.js").bring} */
-export const bring = (...given) => organise.run((its) => its.bring(...given));
+export const bring = (...given) => asOneChange(() => organise.run((its) => its.bring(...given)));
 /** @type {typeof import("./move-copy-delete/organise.js").remove} */
-export const remove = (...given) => organise.run((its) => its.remove(...given));
+export const remove = (...given) => asOneChange(() => organise.run((its) => its.remove(...given)));
 /** @type {typeof import("../upload/start.js").upload} */
 export const upload = (...given) => start.run((its) => its.upload(...given));
 
@@ -93,7 +94,7 @@ export const openShared = (...given) => lent.run((its) => its.openShared(...give
 /** @type {typeof import("./download/download.js").download} */
 export const download = (...given) => saving.run((its) => its.download(...given));
 /** @type {typeof import("./rewind/rewind.js").rewind} */
-export const rewind = (...given) => past.run((its) => its.rewind(...given));
+export const rewind = (...given) => asOneChange(() => past.run((its) => its.rewind(...given)));
 /** The menu of a drive; empty if its module cannot be loaded.
  * @param {Parameters<typeof import("./drive-menu.js").driveItems>} given */
 export const driveItems = (...given) => whole.run((its) => its.driveItems(...given)).catch(() => []);

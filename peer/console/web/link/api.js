@@ -8,6 +8,7 @@ import { signal } from "../core/signal.js";
 import { answers } from "./health.js";
 import { addresses, home, setMembers, stranded, switchTo } from "./members.js";
 import { sentence, silence } from "./words.js";
+import { noteRequest } from "./writes.js";
 
 /** `looks`: may see the control room. `limited`: is under a policy. `sso`: signs in through a provider.
  * @typedef {{name: string, operator: boolean, looks?: boolean, tenant: string, email: string | null, phone: string | null, factors: string[], limited?: boolean, sso?: boolean}} User */
@@ -155,6 +156,7 @@ export async function request(
         continue;
       }
       stranded.value = false;
+      if (answer.ok) noteRequest(method, path, json);
       if (silent || answer.status !== 503) switchTo(from, url, silent);
       if (answer.ok) return answer;
       last = await problem(answer, path);

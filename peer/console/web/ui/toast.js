@@ -6,15 +6,13 @@ import { h } from "../core/dom.js";
 import { icon } from "../core/icons.js";
 import { shortcut } from "../core/keys.js";
 import { isFull, toStorage } from "./to-storage.js";
+import { lastUndo, offer, runUndo } from "./undo.js";
 
 const STAYS_MS = 8_000;
-const BACKS_MOST = 20;
 const shelf = h("div", { class: "toasts", role: "status", "aria-live": "polite" });
 /** The progress of long work (`ui/progress.js`), above the messages. */
 export const tasks = h("div", { class: "tasks" });
 const place = h("div", { class: "messages" }, tasks, shelf);
-/** Functions that undo an action, the newest last. @type {(() => unknown)[]} */
-const backs = [];
 let timer = 0;
 
 /** Adds the place for messages to the page, or moves it into an element. @param {Element} [into] */
@@ -24,7 +22,7 @@ export function messages(into) {
 
 /** Shows a message in place of the last one. `undo` adds a button that calls it, and Ctrl+Z does so, too. `full` adds
  * the link to Storage.
- * @param {string} text @param {{undo?: () => unknown, error?: boolean, full?: boolean}} [more] */
+ * @param {string} text @param {{undo?: import("./undo.js").Undo, error?: boolean, full?: boolean}} [more] */
 export function toast(text, { undo, error = false, full = false } = {}) {
   messages();
   clearTimeout(timer);
@@ -32,14 +30,7 @@ export function toast(text, { undo, error = false, full = false } = {}) {
   const later = () => {
     if (!error) timer = setTimeout(close, STAYS_MS);
   };
-  if (undo) backs.splice(0, backs.length, ...backs.slice(1 - BACKS_MOST), undo);
-  const back = () => {
-    close();
-    if (undo && backs.includes(undo)) {
-      backs.splice(backs.indexOf(undo), 1);
-      undo();
-    }
-  };
+  if (undo) offer(undo);
   shelf.replaceChildren(
     h(
       "div",
@@ -47,7 +38,7 @@ export function toast(text, { undo, error = false, full = false } = {}) {
       icon(error ? "warn" : "check"),
       h("p", {}, text),
       full && toStorage(),
-      undo ? h("button", { onclick: back }, "Undo") : "",
+      undo ? h("button", { onclick: () => takeBack(undo).catch(fail) }, "Undo") : "",
       h("button", { class: "bare only-icon", "aria-label": "Close", onclick: close }, icon("close")),
     ),
   );
@@ -60,10 +51,12 @@ export function fail(error) {
   toast(error instanceof Error ? error.message : String(error), { error: true, full: isFull(error) });
 }
 
-shortcut("Ctrl+Z", "Undo", () => {
-  const undo = backs.pop();
-  if (undo) {
-    shelf.replaceChildren();
-    undo();
-  } else toast("There is nothing to undo");
-});
+/** Undoes a change, by default the last one, and names it. */
+async function takeBack(undo = lastUndo()) {
+  if (!undo) return toast("There is nothing to undo");
+  shelf.replaceChildren();
+  const what = await runUndo(undo);
+  if (what) toast(`Undone: ${what}`);
+}
+
+shortcut("Ctrl+Z", "Undo", () => takeBack().catch(fail));

@@ -7,6 +7,7 @@ import { random } from "../core/random.js";
 import { effect, signal, untracked } from "../core/signal.js";
 import { credentials, renewPass, uploading, user } from "../link/api.js";
 import { forget, keep } from "../link/kept.js";
+import { writes } from "../link/writes.js";
 import { handlesOf } from "./pick.js";
 import { LARGE } from "./sizes.js";
 
@@ -206,6 +207,7 @@ export const idOf = ({ bucket, prefix, name, folder, loose }) =>
  * without a problem.
  * @param {string} bucket @param {string} prefix @param {Picked[]} picked @param {boolean} replace Whether files that are there may be replaced. @param {string} [note] */
 export function add(bucket, prefix, picked, replace, note = "") {
+  writes.any = true; // the worker sends its own requests
   if (!busy()) {
     moved.value = "";
     rows.value = rows.value.filter((row) => row.taken.value.length || row.failed.value.length || row.why.value);

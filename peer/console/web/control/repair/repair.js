@@ -90,7 +90,7 @@ async function pause(worker, node) {
     () => order(worker, "pause", node),
     { does: "Pause" },
   );
-  if (done) toast("Paused", { undo: () => resume(worker, node) });
+  if (done) toast("Paused", { undo: () => order(worker, "resume", node).then(() => "pausing the repair") });
 }
 
 /** @param {string} worker @param {string} [node] */
@@ -120,7 +120,7 @@ async function limit({ worker, ones }) {
   );
   if (done) {
     toast("The limit is set", {
-      undo: () => order(worker, "throttle", undefined, before).then(() => toast("Undone"), fail),
+      undo: () => order(worker, "throttle", undefined, before).then(() => `the limit of “${title(worker)}”`),
     });
   }
 }

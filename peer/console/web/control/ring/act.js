@@ -8,7 +8,7 @@ import { effect, ended, scope, signal, untracked } from "../../core/signal.js";
 import { ask, user } from "../../link/api.js";
 import { states } from "../../link/events.js";
 import { copyable, dialog, field } from "../../ui/dialog.js";
-import { fail, toast } from "../../ui/toast.js";
+import { toast } from "../../ui/toast.js";
 import { choice } from "../../you/choice.js";
 import { codes } from "./coding.js";
 import { isDown } from "../health/judged.js";
@@ -224,7 +224,7 @@ async function change(one) {
     if (!done) return;
     const moves = moving(done) ? `; about ${size(done.bytes)} move` : "";
     const { back } = one;
-    toast(one.done + moves, back ? { undo: () => back().then(() => toast("Undone"), fail) } : {});
+    toast(one.done + moves, back ? { undo: () => back().then(() => `“${one.title.replace("?", "")}”`) } : {});
   } finally {
     end();
   }

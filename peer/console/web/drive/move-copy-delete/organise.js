@@ -8,7 +8,7 @@ import { joined, withoutTurns } from "../../core/visible.js";
 import { object, Problem, request } from "../../link/api.js";
 import { dialog, field } from "../../ui/dialog.js";
 import { progress } from "../../ui/progress.js";
-import { fail, toast } from "../../ui/toast.js";
+import { toast } from "../../ui/toast.js";
 import { absent, checkOriginals, copyAll, each, removeAll, restoreAll, takenAs, vanished } from "./carry.js";
 import { changed } from "../listing/changes.js";
 import { folderTree } from "./choose-folder.js";
@@ -106,7 +106,13 @@ export async function rename(here, entry) {
     { does: "Rename" },
   );
   if (!to || to.key === entry.key) return;
-  await move(here.bucket, here.bucket, [{ from: entry, next: to }], `“${entry.name}” is now called “${to.name}”`);
+  await move(
+    here.bucket,
+    here.bucket,
+    [{ from: entry, next: to }],
+    `“${entry.name}” is now called “${to.name}”`,
+    "renaming",
+  );
 }
 
 /** @param {Pair[]} pairs */
@@ -130,8 +136,9 @@ async function checkPresent(bucket, entries, outcome) {
 }
 
 /** Moves entries, unless one is locked or the user does not want the consequences.
- * @param {string} bucket @param {string} to_bucket @param {Pair[]} pairs @param {string} done Said at the end. */
-async function move(bucket, to_bucket, pairs, done) {
+ * @param {string} bucket @param {string} to_bucket @param {Pair[]} pairs @param {string} done Said at the end.
+ * @param {"moving" | "renaming"} doing */
+async function move(bucket, to_bucket, pairs, done, doing) {
   const [left, made] = [pairs.map((one) => one.from), pairs.map((one) => one.next)];
   const there = { what: told(left), bucket, to_bucket, steps: stepsOf(pairs) };
   checkSettled(bucket, left);
@@ -148,7 +155,12 @@ async function move(bucket, to_bucket, pairs, done) {
   const files = await go(there, left, made);
   if (!files) return;
   const back = reversed(there);
-  const undo = back ? () => go(back, made, left, `Undoing: ${there.what}`).catch(fail) : undefined;
+  const undo = back
+    ? async () => {
+      checkSettled(to_bucket, made);
+      if (await go(back, made, left, `Undoing: ${there.what}`)) return `${doing} ${there.what}`;
+    }
+    : undefined;
   toast(pairs.length > 1 ? `${files} moved` : done, { undo }); // of several items, only the total is certain
 }
 
@@ -257,29 +269,33 @@ export async function place(carried, to) {
       throw new Error(`“${from.name}” would replace its own files there. Rename it first.`);
     }
   }
-  const named = told(steps.map((one) => one.from));
-  if (way === "move") return await move(bucket, to.bucket, steps, `${named} moved`);
-  const made = steps.map((one) => one.next);
-  const [prefix = "", other] = new Set(entries.map((one) => folderAround(one.key)));
+  if (way === "copy") await copy(bucket, to.bucket, steps);
+  else await move(bucket, to.bucket, steps, `${told(steps.map((one) => one.from))} moved`, "moving");
+}
+
+/** @param {string} bucket @param {string} to_bucket @param {Pair[]} pairs */
+async function copy(bucket, to_bucket, pairs) {
+  const [originals, made] = [pairs.map((one) => one.from), pairs.map((one) => one.next)];
+  const [named, steps] = [told(originals), stepsOf(pairs)];
+  const [prefix = "", other] = new Set(originals.map((one) => folderAround(one.key)));
   const from = other === undefined ? { bucket, prefix } : undefined;
-  if (!(await beforeStoring(to.bucket, made.map((one) => one.key), "copy", from))) return;
-  await checkPresent(bucket, steps.map((step) => step.from), "Nothing was copied.");
-  const work = progress(
-    `Copying ${named}`,
-    (tell, ended) => copyAll(bucket, to.bucket, stepsOf(steps), tell, ended),
-  );
-  changed(to.bucket, { come: made }, work);
+  if (!(await beforeStoring(to_bucket, made.map((one) => one.key), "copy", from))) return;
+  await checkPresent(bucket, originals, "Nothing was copied.");
+  const replaces = pairs.some((one) => one.replace);
+  const work = progress(`Copying ${named}`, (tell, ended) => copyAll(bucket, to_bucket, steps, tell, ended));
+  changed(to_bucket, { come: made }, work);
   await work;
   const undo = () => {
     const back = progress(`Undoing: ${named}`, async (tell, ended) => {
-      await checkOriginals(bucket, to.bucket, stepsOf(steps), ended);
-      const { missing } = await removeAll(to.bucket, made, tell, ended);
-      if (missing.length) fail(vanished(to.bucket, missing, missing.length < made.length ? "The rest is undone." : ""));
+      await checkOriginals(bucket, to_bucket, steps, ended);
+      const { missing } = await removeAll(to_bucket, made, tell, ended);
+      if (missing.length) throw vanished(to_bucket, missing, missing.length < made.length ? "The rest is undone." : "");
+      return `copying ${named}`;
     });
-    changed(to.bucket, { gone: made.map((one) => one.key) }, back);
-    return back.catch(fail);
+    changed(to_bucket, { gone: made.map((one) => one.key) }, back);
+    return back;
   };
-  toast(`${named} copied`, { undo: steps.some((one) => one.replace) ? undefined : undo });
+  toast(`${named} copied`, { undo: replaces ? undefined : undo });
 }
 
 /** What deleting does while versions are suspended, in words. @param {string} bucket @param {Entry[]} entries */
@@ -326,7 +342,7 @@ export async function remove(here, entries) {
   changed(here.bucket, { gone: keys }, work);
   const { links, markers, missing, sent } = await work;
   const restorable = !owner && drive.versions;
-  const undo = restorable && markers?.length ? () => restore(here, markers, entries).catch(fail) : undefined;
+  const undo = restorable && markers?.length ? () => restore(here, markers, entries) : undefined;
   const rest = missing.length < keys.length ? "The rest is deleted." : "Nothing is left to delete here.";
   if (keys.length === 1 && links.length && !sent) toast(`${what} deleted. It had no files.`); // its sharing has ended
   else if (missing.length) toast(vanished(here.bucket, missing, rest).message, { undo, error: true });
@@ -342,4 +358,5 @@ async function restore(here, markers, entries) {
   here.changed();
   const what = `“${key}”${others.length ? ` and ${counted(others.length, "other file")}` : ""}`;
   if (key) throw new Error(`Not restored: ${what}. Replaced or removed meanwhile; look in Old versions and Deleted.`);
+  return `deleting ${told(entries)}`;
 }
