@@ -120,3 +120,48 @@ def test_undo_goes_back_change_by_change_and_skips_none(page: Page, ann: Owner, 
     choose(page, "c.txt")
     page.keyboard.press("Delete")
     key_says(page, "Control+z", "still under way")
+
+
+def test_every_interrupted_upload_is_offered_whole(page: Page, ann: Owner, tmp_path: Path) -> None:
+    """Goal: also without handles, and if the cluster has seen nothing of it. What has arrived is not offered."""
+    photos = tmp_path / "Photos"
+    write(photos, "1.jpg", "2.jpg", "3.jpg")
+    note, arrived = write(tmp_path, "note.txt", "arrived.txt")
+    loose = write(tmp_path / "other", *(f"{number}.txt" for number in range(6)))
+    upload(page, arrived)
+    until(page, "1 file stored", ".tray")
+    page.evaluate(HOLD_UPLOADS)
+    upload(page, arrived)
+    page.get_by_label("Replace").check()
+    press(page, "Continue")
+    upload_folder(page, photos)
+    upload(page, note)
+    upload(page, *loose)
+    until(page, "Uploading 11 files", ".tray")
+    assert page.evaluate(KEPT, ann.name) == 4  # reading waits until all rows are written
+    ann.store("Photos/1.jpg", body=b"1.jpg")
+    page.reload()
+    expect(page.locator(".tray .name")).to_have_text(["6 files", "Photos", "note.txt"])
+
+    choose_again(page, "Photos", tmp_path / "other")
+    until(page, "That is “other”. Choose “Photos”.", ".toasts")
+    choose_again(page, "6 files", loose[:2])
+    until(page, "Choose all 6 files", ".toasts")
+    for name, files, stored in (("Photos", photos, 2), ("6 files", loose, 6), ("note.txt", note, 1)):
+        choose_again(page, name, files)
+        expect(page.locator(".tray h2").first).to_have_text(f"{stored} file{'s' * (stored > 1)} stored")
+    assert len(keys(ann)) == len(FILES) + 11
+    assert page.evaluate(KEPT, ann.name) == 0
+
+
+def test_a_folder_stays_in_place_during_its_upload(page: Page, ann: Owner, tmp_path: Path) -> None:
+    write(tmp_path / "Trip", "new.txt")
+    page.evaluate(HOLD_UPLOADS)
+    upload_folder(page, tmp_path / "Trip")
+    until(page, "Uploading 1 file", ".tray")
+    for key in ("F2", "Delete"):
+        choose(page, "Trip")
+        key_says(page, key, "The upload to “Trip” is still running")
+        page.locator(".toast").get_by_label("Close").click()
+    press(page, "Stop Trip")
+    rename(page, "Trip", "Tour")

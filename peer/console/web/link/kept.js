@@ -1,8 +1,8 @@
-/** What this browser keeps across reloads: handles to files and folders whose upload is not finished. */
+/** What this browser keeps across reloads: the uploads that are not finished. */
 
-/** `handles`: of the file, the folder, or all the loose files that are uploaded. `loose`: see `Row` in `upload/queue.js`.
- * `files`: how many files the upload has.
- * @typedef {{id: string, user: string, name: string, bucket: string, prefix: string, replace: boolean, folder: boolean, loose: string, files: number, at: number, handles: any[]}} Kept */
+/** `handles`: of the file, the folder, or all the loose files that are uploaded; empty if the browser gave none. `loose`: see
+ * `Row` in `upload/queue.js`. `files`: how many files the upload has. `file`: of a single file; earlier pages kept none.
+ * @typedef {{id: string, user: string, name: string, bucket: string, prefix: string, replace: boolean, folder: boolean, loose: string, files: number, file?: {bytes: number, modified: number}, at: number, handles: any[]}} Kept */
 
 const STORE = "uploads";
 const DAYS = 30;

@@ -148,11 +148,11 @@ function progress(row, news) {
   if (news.ended !== undefined) end(row, news.stopped ? "" : news.ended);
 }
 
-/** Ends a row. If every file is stored, nothing of it is kept for a later try. @param {Row} row @param {string} why */
+/** Ends a row. If every file is stored, or it is one small file, nothing is kept for a later try. @param {Row} row @param {string} why */
 function end(row, why) {
   if (row.state.value !== "stopped") row.state.value = "ended";
   row.why.value = why;
-  if (!row.files.size) {
+  if (!row.files.size || (!row.folder && row.bytes <= LARGE)) {
     forget(idOf(row));
     arrived.delete(idOf(row));
   } else if (!row.folder) arrived.set(idOf(row), row.sent.value);
@@ -238,15 +238,14 @@ export function add(bucket, prefix, picked, replace, note = "") {
   }
 }
 
-/** Gives a row to the worker, 2,000 files at a time, so that the page does not freeze. Unless the row is one
- * small file, the browser keeps the handles of its files, if all have one.
+/** Gives a row to the worker, 2,000 files at a time, so that the page does not freeze. The browser keeps the row
+ * until it has ended, as the cluster knows nothing of files that were not begun.
  * @param {Row} row @param {Picked[]} files */
 async function begin(row, files) {
   const { id, name, folder, loose, bucket, prefix, replace, total } = row;
   const handles = handlesOf(files);
-  if (handles.length && (folder || row.bytes > LARGE)) {
-    keep({ id: idOf(row), user: owner, name, folder, loose, bucket, prefix, replace, files: total, handles });
-  }
+  const file = folder ? undefined : { bytes: row.bytes, modified: files[0]?.file?.lastModified ?? 0 };
+  keep({ id: idOf(row), user: owner, name, folder, loose, bucket, prefix, replace, files: total, file, handles });
   const hand = uploadWorker();
   hand.postMessage(credentials());
   for (let at = 0; at < files.length; at += AT_ONCE) {
@@ -303,6 +302,12 @@ export function underWay(bucket) {
     files: some.reduce((sum, row) => sum + row.files.size, 0),
   };
 }
+
+/** Whether files are on their way into a folder, or one below it. @param {string} bucket @param {string} folder */
+export const isUploadingInto = (bucket, folder) =>
+  rows.value.some((row) =>
+    row.bucket === bucket && isBusy(row) && [...row.files.keys()].some((path) => (row.prefix + path).startsWith(folder))
+  );
 
 addEventListener("beforeunload", (event) => {
   if (user.value && (busy() || checking.value)) event.preventDefault();

@@ -55,6 +55,7 @@ export async function upload(bucket, prefix, picked, { resumed = false, replace 
   // A folder that exists needs no question: leave it out.
   let wanted = spelled.filter((one) => one.file || !found(one));
   if (resumed) wanted = wanted.filter((one) => !isSame(one, found(one)));
+  if (resumed && !wanted.length) toast("All of it is stored already");
   if (wanted.some(found) && !replace) {
     const same = wanted.filter(found).every((one) => isSame(one, found(one)));
     const total = wanted.length;

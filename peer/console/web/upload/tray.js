@@ -171,7 +171,7 @@ function lineOf(one) {
     h(
       "span",
       { class: "soft" },
-      () => one.folder ? counted(one.files, "file") : `${size(one.arrived.value)} of ${size(one.bytes)}`,
+      () => one.folder ? `${counted(one.files, "file")} in all` : `${size(one.arrived.value)} of ${size(one.bytes)}`,
     ),
     h("span", { class: "acts" }, small(`Remove the upload of ${one.name}`, "close", end)),
     h(
@@ -185,6 +185,14 @@ function lineOf(one) {
     ),
   );
 }
+
+/** Counts the entries that a list does not show. @param {{value: unknown[]}} list */
+const more = (list) =>
+  h(
+    "p",
+    { class: "soft", hidden: () => list.value.length <= SHOWN },
+    () => `and ${count(list.value.length - SHOWN)} more`,
+  );
 
 export function tray() {
   const any = () => rows.value.length + unfinished.value.length + namesRead.value + checking.value > 0;
@@ -226,12 +234,9 @@ export function tray() {
     ),
     show(h("div", { class: "told", role: "status" }), told),
     showFor(h("ul", {}), rows, (all) => all.slice(0, SHOWN).map(line)),
-    h(
-      "p",
-      { class: "soft", hidden: () => rows.value.length <= SHOWN },
-      () => `and ${count(rows.value.length - SHOWN)} more`,
-    ),
+    more(rows),
     h("h2", { class: "left", hidden: () => !rows.value.length || !unfinished.value.length }, "Unfinished"),
-    showFor(h("ul", {}), unfinished, (some) => some.map(lineOf)),
+    showFor(h("ul", {}), unfinished, (all) => all.slice(0, SHOWN).map(lineOf)),
+    more(unfinished),
   );
 }

@@ -8,16 +8,17 @@ import { beside, choose } from "../drive/move-copy-delete/clash.js";
 import { ask, at, query, request, user } from "../link/api.js";
 import { forget, kept } from "../link/kept.js";
 import { toast } from "../ui/toast.js";
+import { isUnchanged } from "./names.js";
 import { again as read, chosen, renamed } from "./pick.js";
-import { arrived, idOf, isBusy, rows } from "./queue.js";
+import { arrived, ended, idOf, isBusy, rows } from "./queue.js";
 import { upload } from "./start.js";
 
-/** `upload`: the id of a file's upload in parts, "" for a folder or several loose files. `handles`: empty if the
+/** `upload`: the id of a file's upload in parts, "" if there is none, as for a folder. `handles`: empty if the
  * files have to be chosen again.
  * @typedef {{id: string, name: string, folder: boolean, loose: string, bucket: string, prefix: string, replace: boolean, upload: string, bytes: number, modified: number, files: number, arrived: import("../core/signal.js").Signal<number>, handles: any[]}} Unfinished */
 
 const LATER_MS = 1_500;
-const SHOWN = 20;
+const MAX_BEGUN = 20;
 const MARK = /^(\d+)-(\d+)-\d+$/;
 
 export const unfinished = signal(/** @type {Unfinished[]} */ ([]));
@@ -30,6 +31,9 @@ effect(() => {
   });
 });
 
+// The user may upload the same again, instead of continuing it.
+ended.add((row) => row.files.size || without({ id: idOf(row) }));
+
 /** Loads the list again. If no peer answers, the next call tries again. */
 export async function reload() {
   const name = user.value?.name;
@@ -37,20 +41,31 @@ export async function reload() {
   const over = rows.value.filter((row) => !isBusy(row)); // the others may end while the answers are on their way
   try {
     const [there, entries] = await Promise.all([begun(), kept(name)]);
-    const folders = [...entries.values()].filter((one) => one.folder).map(ofFolder);
+    const folders = [...entries.values()].filter((one) => one.folder).map(ofKept);
     const files = there
       .filter((one) => !folders.some((folder) => one.id.startsWith(folder.id)))
       .map((one) => ({ ...one, handles: entries.get(one.id)?.handles ?? [] }));
     const running = new Set(rows.value.filter((row) => isBusy(row) || !over.includes(row)).map(idOf));
-    unfinished.value = [...folders, ...files].filter((one) => !running.has(one.id)).slice(0, SHOWN);
-    for (const one of unfinished.value) if (one.upload) await count(one);
+    const waiting = [...entries.values()].filter((one) => one.file && !there.some(({ id }) => id === one.id));
+    unfinished.value = [...folders, ...files, ...waiting.map(ofKept)].filter((one) => !running.has(one.id));
+    for (const one of unfinished.value) {
+      if (one.upload) await count(one);
+      else if (!one.folder && await isStored(one)) await remove(one);
+    }
   } catch {
     // no peer answers
   }
 }
 
 /** @param {import("../link/kept.js").Kept} one @returns {Unfinished} */
-const ofFolder = (one) => ({ ...one, upload: "", bytes: 0, modified: 0, arrived: signal(0) });
+const ofKept = (one) => ({ ...one, upload: "", bytes: 0, modified: 0, ...one.file, arrived: signal(0) });
+
+/** Whether a file has arrived after all: as the page closed, or from another browser. @param {Unfinished} one */
+async function isStored({ bucket, prefix, name, bytes, modified }) {
+  const page = await ask(at(bucket, "objects") + query({ prefix: prefix + name, limit: 1 })).catch(() => null);
+  const first = page?.objects[0];
+  return first?.key === prefix + name && isUnchanged({ size: bytes, lastModified: modified }, first);
+}
 
 /** Unfinished uploads in parts that the console has begun, in this browser or another.
  * @returns {Promise<Unfinished[]>} */
@@ -58,7 +73,7 @@ async function begun() {
   const found = [];
   /** @type {Record<string, string> | null} */
   let next = {};
-  while (next && found.length < SHOWN) {
+  while (next && found.length < MAX_BEGUN) {
     const page = await ask(`/v1/uploads${query(next)}`);
     for (const { bucket, key, upload, metadata } of page.uploads) {
       const [, bytes, modified] = MARK.exec(metadata["console-file"] ?? "") ?? [];
@@ -98,9 +113,9 @@ async function count(one) {
   arrived.set(one.id, bytes);
 }
 
-/** @param {Unfinished} one */
-const without = (one) => {
-  unfinished.value = unfinished.value.filter((each) => each !== one);
+/** @param {{id: string}} one */
+const without = ({ id }) => {
+  unfinished.value = unfinished.value.filter((each) => each.id !== id);
 };
 
 /** Reads the files of an upload by its handles, and tells the user which are gone. If they cannot be read, throws, and
@@ -118,6 +133,16 @@ async function reread(one) {
   return picked;
 }
 
+/** Throws unless the user has chosen the whole folder, or all loose files, again: the rest would be forgotten.
+ * @param {Unfinished} one @param {import("./pick.js").Picked[]} picked */
+function checkChoice({ name, loose, files }, picked) {
+  const [folder = ""] = picked[0]?.path.split("/") ?? [];
+  if (!loose && folder.normalize() !== name.normalize()) throw new Error(`That is “${folder}”. Choose “${name}”.`);
+  if (loose && picked.length < files) {
+    throw new Error(`Choose all ${counted(files, "file")}. Those that are stored are not sent again.`);
+  }
+}
+
 /** Continues an upload. Throws an error with a sentence for the user if its files cannot be read, or another file was
  * chosen.
  * @param {Unfinished} one */
@@ -126,8 +151,10 @@ export async function resume(one) {
   const [first] = picked;
   if (!first) return;
   if (one.folder) {
+    if (!one.handles.length) checkChoice(one, picked);
     without(one);
-    return upload(one.bucket, one.prefix, picked, { resumed: true, replace: one.replace, follows: one.id });
+    const how = { resumed: true, replace: one.replace, follows: one.id };
+    return upload(one.bucket, one.prefix, picked, how).finally(reload); // the user may cancel
   }
   const file = /** @type {File} */ (first.file);
   const same = file.size === one.bytes && file.lastModified === one.modified;
@@ -141,7 +168,9 @@ export async function resume(one) {
   if (way === "both") return upload(one.bucket, one.prefix, [renamed(first, beside(one.name))]);
   if (!same) await remove(one);
   without(one);
-  await upload(one.bucket, one.prefix, [renamed(first, one.name)], { replace: one.replace });
+  await upload(one.bucket, one.prefix, [renamed(first, one.name)], { replace: one.replace, follows: one.id }).finally(
+    reload,
+  );
 }
 
 /** Asks what to do if the chosen file differs from the one that was begun. @param {Unfinished} one @param {File} file */

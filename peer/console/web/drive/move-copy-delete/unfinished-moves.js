@@ -9,6 +9,7 @@ import { effect, untracked } from "../../core/signal.js";
 import { ask, leaving, user } from "../../link/api.js";
 import { dialog } from "../../ui/dialog.js";
 import { fail, messages, tasks, toast } from "../../ui/toast.js";
+import { isUploadingInto } from "../../upload/queue.js";
 import { jobs, namesIn } from "../drives/moving.js";
 import { nameAt } from "../sharing/shared.js";
 import { followed, succeeded, watch } from "./cluster-moves.js";
@@ -28,9 +29,13 @@ const moveOf = ({ bucket, to_bucket, steps, reversible }) => ({
   steps: steps.map(({ key, to_key, replace }) => ({ key, to: to_key, replace, folder: !key || key.endsWith("/") })),
 });
 
-/** Throws if one of these folders is half moved, or lies in or around one that is.
+/** Throws if one of these folders is being uploaded to, is half moved, or lies in or around one that is.
  * @param {string} bucket @param {import("./carry.js").Item[]} items */
 export function checkSettled(bucket, items) {
+  const growing = items.find(({ key, folder }) => folder && isUploadingInto(bucket, key));
+  if (growing) {
+    throw new Error(`The upload to “${nameAt(bucket, growing.key)}” is still running. Wait for it, or stop it.`);
+  }
   for (const job of jobs.value) {
     const { what } = moveOf(job);
     const folders = namesIn(job, bucket).filter((name) => !name || name.endsWith("/"));
