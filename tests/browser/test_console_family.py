@@ -131,7 +131,7 @@ def test_some_photos_are_shared_and_have_thumbnails_once_deleted(
 
         press(page, "Share by link…")
         page.locator("dialog").get_by_label("New folder").fill("Best")
-        press(page, "Make a link")
+        press(page, "Copy and make a link")
         path = urlsplit(page.inner_text("dialog .copyable code")).path
         with zipfile.ZipFile(
             io.BytesIO(cluster.call("GET", f"{path}?zip=true", authorised=False).body)

@@ -13,6 +13,7 @@ from playwright.sync_api import Browser, Page, Route, expect
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import load_rest, page_of, until
 from tests.support.console.steps import Owner, choose, upload
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -165,3 +166,43 @@ def test_a_folder_stays_in_place_during_its_upload(page: Page, ann: Owner, tmp_p
         page.locator(".toast").get_by_label("Close").click()
     press(page, "Stop Trip")
     rename(page, "Trip", "Tour")
+
+
+def test_a_copy_is_checked_first_and_counted_if_it_fails(
+    cluster: ClusterWorld, page: Page, ann: Owner
+) -> None:
+    refuse_copy_of(page, "Trip/z.txt")
+    choose(page, "Trip")
+    page.keyboard.press("Control+c")
+    key_says(page, "Control+v", "Only 2 of 3 files copied.")
+
+    quota = json.dumps({"limits": {"bytes": 9 * 1024}}).encode()
+    assert cluster.call("PATCH", f"/v1/buckets/{ann.drive}", quota).status == 200
+    page.unroute("**/copy")
+
+    def drive() -> dict[str, int]:
+        return dict(ann.call("GET", "/v1/usage").json["buckets"][0])
+
+    wait_until(lambda: (drive()["bytes"], drive()["max_bytes"]) == (7 * 1024, 9 * 1024), "2 KiB are left")
+    key_says(
+        page, "Control+v", "Nothing was copied. The copy needs 3.0 KiB, and 2.0 KiB of the drive's quota"
+    )
+    assert len(keys(ann)) == len(FILES) + 2
+
+
+def test_a_link_to_several_files_that_fails_leaves_nothing(page: Page, ann: Owner) -> None:
+    choose(page, "a.txt")
+    page.locator("virtual-list").get_by_text("b.txt").click(modifiers=["Control"])
+    page.locator(".chosen-act[title=Share]").click()
+    press(page, "Share by link…")
+    page.get_by_label("Password").fill("password")
+    press(page, "Copy and make a link")
+    until(page, "most common", "dialog")
+    assert keys(ann, "versions") == FILES
+
+    refuse_copy_of(page, "b.txt")
+    page.get_by_label("Password").fill("")
+    press(page, "Copy and make a link")
+    until(page, "Nothing was shared.", "dialog")
+    assert keys(ann) == FILES and not ann.call("GET", "/v1/shares").json["shares"]
+    expect(page.locator("virtual-list")).not_to_contain_text("Shared")

@@ -13,7 +13,8 @@ import { folderAround } from "../listing/names.js";
 /** `folder`: stands for every object whose key begins with `key`. @typedef {{key: string, folder: boolean}} Item */
 /** @typedef {Item & {to: string, replace?: boolean}} Step */
 /** `from`: the key of its step. @typedef {Omit<Step, "folder"> & {modified?: string, from?: string}} Source */
-/** Reports how many are done, and of how many (0 if unknown). @typedef {(done: number, total: number) => void} Tell */
+/** Reports how many are done, and of how many (0 if unknown). `carry` adds the object's key.
+ * @typedef {(done: number, total: number, key?: string) => void} Tell */
 /** A delete marker, which hides an object. @typedef {{key: string, version: string}} Marker */
 
 const AT_ONCE = 6;
@@ -156,7 +157,7 @@ export async function carry(bucket, to_bucket, steps, way, tell, ended, until = 
     await each(page, async (step) => {
       ended.throwIfAborted();
       if (!(await one(step))) [stayed.count, stayed.first] = [stayed.count + 1, stayed.first || step.key];
-      tell(done += 1, total);
+      tell(done += 1, total, step.key);
     });
   }
   return { ...stayed, moved, skipped: steps.filter(({ key }) => !carried.has(key)) };

@@ -2,7 +2,7 @@
  * takes it back if it fails. */
 
 import { h } from "../../core/dom.js";
-import { counted } from "../../core/format.js";
+import { count, counted } from "../../core/format.js";
 import { signal } from "../../core/signal.js";
 import { joined, withoutTurns } from "../../core/visible.js";
 import { object, Problem, request } from "../../link/api.js";
@@ -13,8 +13,9 @@ import { absent, checkOriginals, copyAll, each, removeAll, restoreAll, takenAs, 
 import { changed } from "../listing/changes.js";
 import { folderTree } from "./choose-folder.js";
 import { clash } from "./clash.js";
+import { checkRoom, measure } from "./copy-room.js";
 import { described } from "../listing/described.js";
-import { drives } from "../drives/drives.js";
+import { driveNamed, drives } from "../drives/drives.js";
 import { beforeDelete, beforeStoring, follow } from "../sharing/following.js";
 import { freshDrive } from "../drives/fresh.js";
 import { confirmed, reversed, run } from "./moves.js";
@@ -273,7 +274,7 @@ export async function place(carried, to) {
   else await move(bucket, to.bucket, steps, `${told(steps.map((one) => one.from))} moved`, "moving");
 }
 
-/** @param {string} bucket @param {string} to_bucket @param {Pair[]} pairs */
+/** Copies entries, unless they do not fit. @param {string} bucket @param {string} to_bucket @param {Pair[]} pairs */
 async function copy(bucket, to_bucket, pairs) {
   const [originals, made] = [pairs.map((one) => one.from), pairs.map((one) => one.next)];
   const [named, steps] = [told(originals), stepsOf(pairs)];
@@ -281,10 +282,21 @@ async function copy(bucket, to_bucket, pairs) {
   const from = other === undefined ? { bucket, prefix } : undefined;
   if (!(await beforeStoring(to_bucket, made.map((one) => one.key), "copy", from))) return;
   await checkPresent(bucket, originals, "Nothing was copied.");
+  const needed = await measure(bucket, originals);
   const replaces = pairs.some((one) => one.replace);
-  const work = progress(`Copying ${named}`, (tell, ended) => copyAll(bucket, to_bucket, steps, tell, ended));
+  // Without old versions, what is replaced makes room.
+  if (!replaces || driveNamed(to_bucket)?.versions) await checkRoom(to_bucket, needed);
+  let copied = 0;
+  const work = progress(`Copying ${named}`, (tell, ended) =>
+    copyAll(bucket, to_bucket, steps, (_done, _total, key) => {
+      if (!key?.endsWith("/")) tell(copied += 1, needed.files);
+    }, ended));
   changed(to_bucket, { come: made }, work);
-  await work;
+  await work.catch((error) => {
+    const tally = `Only ${count(copied)} of ${counted(needed.files, "file")} copied.`;
+    if (copied && copied < needed.files && error.name !== "AbortError") error.message = `${tally} ${error.message}`;
+    throw error;
+  });
   const undo = () => {
     const back = progress(`Undoing: ${named}`, async (tell, ended) => {
       await checkOriginals(bucket, to_bucket, steps, ended);

@@ -152,7 +152,8 @@ const secret = (label, password, required) =>
     `${required ? "" : "Optional. "}At least 8 characters. Send it separately from the link.`,
   );
 
-/** Gives a selection a folder for its link. @typedef {(name: string) => {input: HTMLElement, fill: () => Promise<string>}} Album */
+/** Gives a selection a folder for its link.
+ * @typedef {(name: string) => {input: HTMLElement, fill: (linkTo: (key: string) => Promise<Link>) => Promise<Link>}} Album */
 
 /** The Share dialog: the people who have a file or folder, and its links. @param {string} bucket @param {Entry} entry
  * @param {Entry[]} all The selection that begins with `entry`. @param {Album} [album] */
@@ -194,11 +195,11 @@ async function shareByLink(bucket, entry, receives, all, album) {
   const named = copies ? counted(all.length, "item") : `“${entry.name}”`;
   const [password, most, intake] = [signal(""), signal(""), room()];
   const end = ending(7, Date.now() + 7 * DAY_MS);
-  const make = async () => {
+  const linkTo = (/** @type {string} */ key) => {
     const expires = end.expires();
     const json = {
       bucket,
-      [copies || entry.folder ? "prefix" : "key"]: copies ? await copies.fill() : entry.key,
+      [copies || entry.folder ? "prefix" : "key"]: key,
       ...(expires ? { expires } : { forever: true }),
       password: password.value || undefined,
       downloads: Number(most.value) || undefined,
@@ -221,8 +222,8 @@ async function shareByLink(bucket, entry, receives, all, album) {
         ? intake.field
         : field("Downloads", most, { type: "number", min: 1, max: 1_000_000, placeholder: "Any number" }),
     ],
-    make,
-    { does: "Make a link" },
+    () => (copies ? copies.fill(linkTo) : linkTo(entry.key)),
+    { does: copies ? "Copy and make a link" : "Make a link" },
   );
   if (!made) return;
   noted(made, made);
