@@ -194,12 +194,13 @@ def folder_page(folder: Folder, sender: Sender) -> str:
 
 
 def receiving_page(left: int, sender: Sender) -> str:
-    """The HTML page of a link that takes `left` more bytes. It does not name the folder."""
+    """The HTML page of a link that takes `left` more bytes. It tells neither the folder nor its owner's quota."""
     to = f" to <bdi>{_named(sender.name)}</bdi>" if sender.name else ""
     return _page(
         "Send files",
         f'<section class="facts"><h1>Send files{to}</h1><p class="soft">Others who have this link cannot see them.'
-        f' There is room for <span id="left" data-bytes="{left}">{size_text(left)}</span>.</p>'
+        f' The link takes up to <span id="left" data-bytes="{left}">{size_text(left)}</span> more,'
+        " if the recipient has that much room.</p>"
         f"{_terms(sender._replace(name=''))}</section>"
         f'<div class="zone">{icon("upload")}<button class="main">Choose files</button>'
         '<p class="soft">or drop them here</p><input type="file" multiple hidden>'

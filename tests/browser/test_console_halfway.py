@@ -12,7 +12,7 @@ from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import load_rest, page_of, until
-from tests.support.console.steps import Owner, choose, upload
+from tests.support.console.steps import PASSWORD, Owner, choose, upload
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -121,6 +121,36 @@ def test_undo_goes_back_change_by_change_and_skips_none(page: Page, ann: Owner, 
     choose(page, "c.txt")
     page.keyboard.press("Delete")
     key_says(page, "Control+z", "still under way")
+
+
+def test_an_editor_keeps_the_right_and_cannot_undo_a_deletion(
+    cluster: ClusterWorld, browser: Browser, page: Page, ann: Owner
+) -> None:
+    with page_of(browser, cluster.api_url()) as his:
+        bob = Owner(cluster, his, f"{ann.name}-bob")
+        mailed = {"name": f"{ann.name}-eve", "password": PASSWORD, "email": f"{ann.name}@example.org"}
+        assert cluster.call("POST", "/v1/users", json.dumps(mailed).encode()).status == 201
+        for user in (bob.name, mailed["name"]):
+            terms = {"bucket": ann.drive, "prefix": "Trip/", "user": user, "edit": True}
+            assert ann.call("POST", "/v1/shares", json.dumps(terms).encode()).status == 201
+        choose(page, "Trip")
+        page.get_by_role("button", name="Share").first.click()
+        for typed, user in ((bob.name, bob.name), (mailed["email"], mailed["name"])):
+            page.get_by_label("User name or e-mail").fill(typed)
+            press(page, "Add")
+            until(page, f"{user} has this already", "dialog")
+        assert [one["edit"] for one in ann.call("GET", "/v1/shares?people=true").json["shares"]] == [True] * 2
+
+        his.goto(f"{cluster.api_url()}/#/{ann.drive}/Trip/")
+        his.reload()
+        load_rest(his)
+        rename(his, "x.txt", "w.txt")
+        choose(his, "y.txt")
+        his.keyboard.press("Delete")
+        press(his, "Delete")
+        until(his, "“y.txt” deleted", ".toasts")
+        key_says(his, "Control+z", "cannot be undone")
+        assert keys(ann)[:3] == ["Trip/", "Trip/w.txt", "Trip/z.txt"]
 
 
 def test_every_interrupted_upload_is_offered_whole(page: Page, ann: Owner, tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ def test_a_guest_sends_files_and_the_owner_sees_how_much_has_arrived(
         with page_of(browser, link["url"], 390) as guest:
             guest.get_by_label("Password").fill("correct horse")
             guest.get_by_role("button", name="Open").click()
-            until(guest, "Send files to receives-ann")
+            assert "up to 1.0 MiB more, if the recipient has" in until(guest, "Send files to receives-ann")
             guest.wait_for_load_state()
             sizes = {"a.txt": 300_000, "large.bin": 800_000, "b #?%.txt": 0}
             files = [

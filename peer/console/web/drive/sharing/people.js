@@ -98,6 +98,20 @@ function commonHolders(bucket, entries) {
   return found.length ? `Shared with ${listed(found.map(([name]) => name))}. Change that under “Shared by me”.` : "";
 }
 
+/** Shares a file or folder, but takes no right away. `had`: the recipient had that much already.
+ * @param {Recipient & {edit: boolean}} json @param {Link[]} known The user's shares of it.
+ * @returns {Promise<{share: Link, had: boolean}>} */
+async function give(json, known) {
+  const suffices = (/** @type {Link} */ one) => one.edit || !json.edit;
+  const named = known.find((one) => recipient(one.to ?? {}) === recipient(json));
+  if (named && suffices(named)) return { share: named, had: true };
+  let share = await ask("/v1/shares", { method: "POST", json }).catch(explained);
+  // Only the peer knows whom an e-mail address names, and it has changed that person's share.
+  const old = known.find((one) => one.id === share.id);
+  if (old?.edit && !share.edit) share = await ask(`/v1/shares/${old.id}`, { method: "PATCH", json: { edit: true } });
+  return { share, had: Boolean(old && suffices(old)) };
+}
+
 /** `links`: shown below the people. `all`: the selection, of which each gets a share of its own.
  * @param {string} bucket @param {{key: string, name: string, folder: boolean}} entry @param {import("../../core/dom.js").Child} links */
 export async function shareWithPeople(bucket, entry, links, all = [entry]) {
@@ -140,23 +154,27 @@ export async function shareWithPeople(bucket, entry, links, all = [entry]) {
     if (all.length > MAX_SHARES) throw new Error(`For more than ${MAX_SHARES} items, share a folder or make a link.`);
     const name = sending = input.value.trim();
     const terms = { bucket, [group.value ? "group" : "user"]: name, edit: edit.value };
-    let made;
+    const results = [];
     try {
+      const own = (await reload(bucket)).filter((one) => one.to && !one.user);
       for (const [done, { key, folder }] of all.entries()) {
         const json = { ...terms, [folder ? "prefix" : "key"]: key };
-        made = await ask("/v1/shares", { method: "POST", json }).catch(explained).catch((error) => {
+        const result = await give(json, own.filter((one) => targetOf(one) === key)).catch((error) => {
           if (done) error.message = `Only ${done} of ${all.length} are shared. ${error.message}`;
           throw error;
         });
+        results.push(result);
       }
     } finally {
       sending = "";
-      if (made) noted(made, made);
+      if (results[0]) noted(results[0].share, results[0].share);
       if (several) loadOwn().catch(() => {});
     }
     if (input.value.trim() === name) input.value = typed.value = ""; // the user may be typing the next name
     input.focus();
-    say(`Shared with ${whoOf(made)}`);
+    const who = whoOf(/** @type {Link} */ (results[0]?.share));
+    if (results.every((one) => one.had)) wrong.value = `${who} has this already. Nothing was changed.`;
+    else say(`Shared with ${who}`);
   };
   const hint = () => {
     const [view, change] = several
