@@ -236,3 +236,14 @@ def test_a_link_to_several_files_that_fails_leaves_nothing(page: Page, ann: Owne
     until(page, "Nothing was shared.", "dialog")
     assert keys(ann) == FILES and not ann.call("GET", "/v1/shares").json["shares"]
     expect(page.locator("virtual-list")).not_to_contain_text("Shared")
+
+
+def test_a_table_of_years_has_a_header_and_its_emptied_folder_is_not_missing(page: Page, ann: Owner) -> None:
+    ann.store("Solo/people.csv", body=b"Country,2023,2024\nPeru,33,34\n", Content_Type="text/csv")
+    page.evaluate(f"location.hash = '#/{ann.drive}/Solo/'")
+    page.locator("virtual-list").get_by_text("people.csv").dblclick()
+    expect(page.locator("dialog thead")).to_contain_text("Country")
+    page.keyboard.press("Escape")
+    choose(page, "people.csv")
+    key_says(page, "Delete", "deleted")
+    assert "no folder" not in until(page, "“Solo” is empty now")

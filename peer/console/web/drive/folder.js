@@ -6,7 +6,7 @@ import { counted, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { isTyping, shortcut } from "../core/keys.js";
 import { go, to } from "../core/route.js";
-import { derived, ended, untracked } from "../core/signal.js";
+import { derived, ended, signal, untracked } from "../core/signal.js";
 import { menu } from "../ui/menu.js";
 import { toStorage } from "../ui/to-storage.js";
 import { fail } from "../ui/toast.js";
@@ -84,8 +84,9 @@ function showUploads(reading, { bucket, prefix }) {
 }
 
 /** Updates the list when something in this folder is moved, deleted or made, also by an undo after the page was left.
- * @param {Reading} reading @param {Target} here */
+ * Returns whether the last such change has emptied the folder. @param {Reading} reading @param {Target} here */
 function showChanges(reading, { bucket, prefix }) {
+  const emptied = signal(false);
   const inside = (/** @type {string} */ key) => folderAround(key) === prefix || key === prefix;
   follow((name, { gone = [], come = [] }, work) => {
     if (name !== bucket) return;
@@ -93,7 +94,9 @@ function showChanges(reading, { bucket, prefix }) {
     if (change.gone.length + change.come.length) reading.change(change, work);
     else if (!gone.length && !come.length) reading.change({}, work); // anything may change
     else if (come.some((one) => one.key.startsWith(prefix))) work.then(() => reading.again(), () => {}); // it may lie in a new folder
+    if (change.gone.length + change.come.length) emptied.value = !reading.state.value.entries.length;
   });
+  return emptied;
 }
 
 /** Takes pasted files: those of a drive are copied or moved, those of the computer are uploaded. @param {Target} here */
@@ -155,18 +158,19 @@ function nothing({ bucket, prefix }, pick) {
 /** Shown in an empty folder that the user can only view. */
 const bare = () => h("div", { class: "empty" }, icon("folder"), h("h2", {}, "Nothing here yet"));
 
-/** Shown if the cluster has no key that begins with the folder's path. @param {Place} here */
-const missing = ({ bucket, prefix, root, title, name }) =>
+/** Shown if the cluster has no key that begins with the folder's path. `emptied`: the user has taken its last
+ * file out. @param {Place} here @param {boolean} emptied */
+const missing = ({ bucket, prefix, root, title, name }, emptied) =>
   h(
     "div",
     { class: "empty", role: "status" },
-    icon("search"),
-    h("h2", {}, `There is no folder “${name}”`),
+    icon(emptied ? "folder" : "search"),
+    h("h2", {}, emptied ? `“${name}” is empty now` : `There is no folder “${name}”`),
     h(
       "p",
       { class: "soft" },
-      "It may have been renamed, moved or deleted.",
-      mayEdit(bucket, prefix) && " An upload here creates it.",
+      emptied ? "It disappears when you leave it." : "It may have been renamed, moved or deleted.",
+      mayEdit(bucket, prefix) && ` An upload here ${emptied ? "keeps" : "creates"} it.`,
     ),
     h("button", { onclick: () => go(bucket, ...root.split("/")) }, `To ${title}`),
   );
@@ -187,7 +191,6 @@ function about(reading, { bucket, prefix, name }, isMissing, isShown = hasPanel)
       folders && counted(folders, "folder"),
       files.length && counted(files.length, "file") + (folders || cut ? "" : ` (${size(bytes)})`),
     ];
-    if (isMissing.value) return "No such folder";
     return as_of ? (cut ? "At least " : "") + told.filter(Boolean).join(", ") || "Nothing" : "…";
   };
   const held = () => {
@@ -229,7 +232,7 @@ export function folderPage(bucket, prefix) {
     close();
   });
   showUploads(reading, place);
-  showChanges(reading, place);
+  const emptied = showChanges(reading, place);
   if (edits) takePasted(place);
 
   const pick = (/** @type {boolean} */ whole) => () =>
@@ -318,7 +321,8 @@ export function folderPage(bucket, prefix) {
       bar,
       above: keepLive(reading),
       below,
-      nothing: () => (isMissing.value ? missing(place) : !edits ? bare() : nothing(place, open(uploads))),
+      nothing:
+        () => (isMissing.value ? missing(place, emptied.value) : !edits ? bare() : nothing(place, open(uploads))),
       about: () => about(reading, place, isMissing),
       ground: async (at) => menu(at, await all()),
       area: dropTarget(place, put),

@@ -11,6 +11,7 @@ const NAMED = /^"?sep=(.)"?[,;\t]*\n/i;
 const SAMPLE_CHARS = 2 ** 16;
 const SAMPLE_ROWS = 200;
 const NOTES_MOST = 20;
+const YEAR = /^(19|20)\d\d$/;
 const NUMBER = /^[-+−(]?[$€£¥]?\s?[-+]?[.,]?\d[\d.,'’\s]*(e[-+]?\d+)?\s?[%$€£)-]?$/i;
 
 /** The index of the quote that closes the one at `open`; -1 if there is none.
@@ -88,14 +89,19 @@ export function sheetOf(text, cut, chosen) {
   const [first = [], ...rest] = all.slice(begins);
   const width = rest.reduce((most, row) => Math.max(most, row.length), first.length);
   const sample = rest.slice(0, SAMPLE_ROWS);
-  const numeric = first.slice(0, COLUMNS_MOST).map((_, at) => {
+  const mostly = (/** @type {number} */ at, /** @type {(cell: string) => boolean} */ test) => {
     const cells = sample.map((row) => row[at] ?? "").filter(Boolean);
-    return cells.filter(isNumber).length > cells.length * 0.6;
-  });
-  const is_data = numeric.some(Boolean) && first.every((cell, at) => !numeric[at] || isNumber(cell));
+    return cells.filter(test).length > cells.length * 0.6;
+  };
+  const numeric = first.slice(0, COLUMNS_MOST).map((_, at) => mostly(at, isNumber));
+  // Years above other numbers are the names of their columns.
+  const has_years = first.every((cell, at) => !numeric[at] || (isYear(cell) && !mostly(at, isYear)));
+  const is_data = !has_years && first.every((cell, at) => !numeric[at] || isNumber(cell));
   const headed = rest.length > 0 && !is_data;
   return { separator, notes, head: headed ? first : null, rows: headed ? rest : all.slice(begins), width, numeric };
 }
 
 /** @param {string} cell */
 const isNumber = (cell) => cell.length < 40 && NUMBER.test(cell);
+/** @param {string} cell */
+const isYear = (cell) => YEAR.test(cell);

@@ -31,6 +31,12 @@ Deno.test("a title stands above the table, and empty rows are left out", () => {
   same(sheet.numeric, [false, true, false]);
 });
 
+Deno.test("years above other numbers are a header, and above years they are data", () => {
+  same(cells("Country,2023,2024\nPeru,33.8,34.2\nMalta,2010,563")[0], ["Country", "2023", "2024"]);
+  same(cells("Ann,1990,2024\nBen,1985,2021")[0], null);
+  same(cells("Ann,2000,7\nBen,350,9")[0], null);
+});
+
 Deno.test("a stray quote swallows nothing, and a longer row loses nothing", () => {
   same(cells('a,b\n5" disk,"open\nx, "y, z" ,more'), [["a", "b"], ['5" disk', '"open'], ["x", "y, z", "more"]]);
   same(sheetOf("a,b\n1,2\n1,2,3", false).width, 3);
