@@ -59,7 +59,7 @@ def _gossip(replica: Replica, membership: Membership | None) -> Families:
         told = membership.stats()
         yield gauge(
             "atoll_gossip_health_score",
-            "Lifeguard's local health score: 0 while this peer itself answers in time, up to 8.",
+            "Lifeguard's local health score: 0 while this peer itself answers in time, up to 7.",
             told["health"],
         )
         yield counters(

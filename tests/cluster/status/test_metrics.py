@@ -12,6 +12,7 @@ import pytest
 from prometheus_client import Metric
 from prometheus_client.parser import text_string_to_metric_families
 
+from gossip.config import Config
 from peer.api.context import OPERATIONS
 from peer.metrics.cluster import FLAGS, PARTITIONS, STATES, VERDICTS
 from peer.s3.routes import KINDS
@@ -103,6 +104,11 @@ def test_every_metric_is_documented(cluster: ClusterWorld) -> None:
     assert told == named
     advice = MANUAL.read_text() + DOCUMENT.read_text().split("## Where to look")[1].partition("\n## ")[0]
     assert set(re.findall(r"`(atoll_[a-z_]+)", advice)) <= told
+
+
+def test_the_help_of_the_health_score_names_its_limit(cluster: ClusterWorld) -> None:
+    family = next(family for family in families(cluster) if family.name == "atoll_gossip_health_score")
+    assert family.documentation.endswith(f"up to {Config().awareness_max}.")
 
 
 def test_requests_are_counted_by_operation_and_status(cluster: ClusterWorld, bucket: str) -> None:
