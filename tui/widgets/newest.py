@@ -12,8 +12,8 @@ from textual.widgets import Static
 
 from tui.journal import Entry, Journal
 
-SAME_S = 30.0
-"""Another peer's equal message is folded into the first one if it comes within this time."""
+SAME_S = 60.0
+"""Another peer's equal message is folded into the first one if it comes within this time, as in the web UI."""
 MAX_ENTRIES = 300
 SEVERAL = {
     "peer_suspect": "are suspect",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
+from tests import ROOT
 from tui.journal import Entry
 from tui.widgets.newest import SAME_S, entry_lines, folded
 
@@ -50,3 +51,8 @@ def test_an_event_repeated_by_one_peer_or_reported_much_later_gets_a_new_line() 
     assert len(folded(again, 9)) == 2
     later = [said("peer-1", "peer-4 is dead", 0), said("peer-2", "peer-4 is dead", SAME_S + 1)]
     assert len(folded(later, 9)) == 2
+
+
+def test_events_are_folded_over_the_same_time_as_in_the_web_ui() -> None:
+    script = (ROOT / "peer/console/web/control/log/folding.js").read_text("utf-8")
+    assert f"TOGETHER_MS = {SAME_S * 1000:_.0f};" in script
