@@ -703,7 +703,7 @@ class ClusterFacts(Health):
     """Instructions for adding a machine, in the form of a remedy."""
     notes: NotRequired[list[Reason]]
     """What operators should know, although it is no fault. Viewers and events get only no_backup, no_alert,
-    stale_uploads, space_unexplained, databases_outgrow_memory and former_database."""
+    stale_uploads, space_unexplained, databases_outgrow_memory, former_database and shared_disk."""
 
 
 class Cluster(ClusterFacts):

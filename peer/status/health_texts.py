@@ -1073,7 +1073,7 @@ HINTS_DROPPED = _code("hints_dropped")
 
 def hints_dropped() -> Reason:
     return HINTS_DROPPED(
-        "a peer may have missed changes for which no hint is left; the peers are comparing their copies"
+        "a peer may have missed changes that no hint covers; the peers are comparing their copies"
     )
 
 

@@ -18,6 +18,7 @@ from peer.status.summary.facts import Refused, is_rechecking, removable
 from peer.status.timeline import growth
 from peer.status.tolerance.links import doubted_link
 from peer.status.tolerance.refused_writes import refused_writes
+from peer.status.tolerance.shared_rows import shared_disk_notes
 from peer.status.tolerance.spread import permanent_loss_remark
 from peer.status.verdict import answers, machines, peer_remedies
 from peer.status.verdict.assessment import Partitions
@@ -196,5 +197,7 @@ def _add_details(facts: records.ClusterFacts, snapshot: Snapshot) -> None:
     if facts["verdict"] == "healthy":
         notes += precautions.missing_precaution_notes(snapshot)
     notes += memory.memory_notes(snapshot) + precautions.former_database_notes(snapshot)
+    if facts["tolerates"] and "machines" in facts and not facts["machines"]["tolerates"]:
+        notes += shared_disk_notes(snapshot)  # otherwise the summary would say that a disk may fail
     if notes:
         facts["notes"] = notes

@@ -114,7 +114,7 @@ def _hinted_handoff(peers: Sequence[_Peer], nodes: Sequence[Node], hints: Counte
 
 def _read_repair(peers: Sequence[_Peer], now_us: int) -> Mechanism:
     total = _total([peer.healing.get("read_repairs") for peer in peers], now_us)
-    now = "reads are repairing stale copies" if total.is_recent else "no recent repairs"
+    now = "reads are repairing stale copies" if total.is_recent else "no repair under way"
     return {
         "name": "read_repair",
         "title": "read repair",

@@ -312,4 +312,4 @@ def test_status_and_top_of_either_version_agree_on_real_machines(tmp_path: Path)
         assert first.call("GET", "/health/cluster?maintenance=m2").status == 412
         removal = world.atoll("node", "remove", "m3", "--confirm", "m3")
         assert removal.returncode == 0 and "A disk may fail, but no machine." in removal.stderr
-        shown("Working, but no machine may fail.", "No, but a disk may", "Add a machine")
+        shown("Working, but no machine may fail.", "May a machine fail? No", "Add a machine")

@@ -209,6 +209,11 @@ def stoppable_machines(cluster: ClusterFacts) -> list[str]:
     ]
 
 
+def has_shared_disk(cluster: ClusterFacts) -> bool:
+    """Whether some of the disks that `tolerates` counts are only folders on one disk."""
+    return "shared_disk" in codes_of(cluster.get("notes", []))
+
+
 def needed_machines(cluster: ClusterFacts) -> list[str]:
     """The running machines that must not fail, if another one may. Otherwise there is no need to name them."""
     if not is_by_machine(cluster) or not stoppable_machines(cluster):

@@ -249,6 +249,8 @@ def _may_machine_fail(cluster: ClusterFacts, machines: Machines) -> Reply:
 
 
 def _only_a_disk_may_fail(cluster: ClusterFacts, owning_machines: int, stoppable: str) -> Reply:
+    if facts.has_shared_disk(cluster):
+        return f"Only {stoppable}" if stoppable else "No", "several folders share a disk", CAUTION
     if owning_machines == 1:
         because = "there is only one machine"
     elif owning_machines > 1 and "coding" in cluster and not cluster["redundancy"]["whole"]:

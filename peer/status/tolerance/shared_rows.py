@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from peer.base.words import names
 from peer.reports.records import Reason
 from peer.status import health_texts as texts
 from peer.status.members import Snapshot
@@ -44,6 +45,26 @@ class SharedDisk(NamedTuple):
 def find_shared_disks(snapshot: Snapshot) -> list[SharedRows | SharedDisk]:
     """All disks on which more than one living member depends."""
     return [*_shared_rows(snapshot), *_shared_disks(snapshot)]
+
+
+def shared_disk_notes(snapshot: Snapshot) -> list[Reason]:
+    """A note for each file system that holds several data directories. With `--trial`, no warning names these."""
+    paths_on: dict[tuple[str, str], list[str]] = {}
+    for member in snapshot.living:
+        disk, file_system = (
+            snapshot.disks.of_member.get(member.id),
+            snapshot.info(member.id).get("file_system"),
+        )
+        if disk and file_system:
+            paths_on.setdefault((member.zone, file_system), []).append(disk["path"])
+    return [
+        {
+            "code": "shared_disk",
+            "message": f"{names(sorted(paths))} on {machine} share a disk, and would fail together.",
+        }
+        for (machine, _), paths in paths_on.items()
+        if len(paths) > 1
+    ]
 
 
 def _shared_disks(snapshot: Snapshot) -> list[SharedDisk]:

@@ -190,6 +190,8 @@ def _tolerance_of(cluster: ClusterFacts) -> str:
     when = "for reads" if unwritable_peers(cluster) and less_for_writes else "now"
     if machines:
         return f"tolerates the failure of {counted(machines, 'machine')} {when}"
+    if queries.has_shared_disk(cluster):
+        return f"tolerates the failure of {counted(peers, 'folder')} {when}, but not of a shared disk"
     needed = one_of(queries.needed_machines(cluster)) or "a machine"
     return f"tolerates the failure of {counted(peers, 'disk')} {when}, but not of {needed}"
 

@@ -156,7 +156,7 @@ class Redundancy:
         snapshot = self._snapshot
         members = snapshot.lacking_copies - self._joining
         if incomplete := members & (snapshot.damaged | snapshot.with_missed_writes):
-            return f"some lack a copy on {names(self._names(incomplete) or ['a former member'])}"
+            return f"some may lack a copy on {names(self._names(incomplete) or ['a former member'])}"
         if silent := members.intersection(snapshot.silent):
             return f"some may lack a copy, as {self._with_verb(silent, 'does', 'do')} not answer"
         if comparing := [member for member in members if not snapshot.healing(member).get("new")]:
@@ -180,7 +180,9 @@ class Redundancy:
         if all_are_being_removed:  # new owners are taking over, so the end can be estimated
             if not_taken_over := self._sum("merging"):
                 partitions = min(partitions, not_taken_over)
-            return self._objects_lack(self._objects_in(partitions), self._moving_s(), self._healing)
+            lacking, left_s = self._objects_in(partitions), self._moving_s()
+            message = f"{self._objects_text(lacking)} lack {self._a_copy}"
+            return Lack(f"{message}{self._time_left_text(left_s, self._healing)}.", lacking, left_s)
         lacking, they_are = self._objects_in(partitions), self._with_verb(dead, "is", "are")
         return Lack(
             f"{self._objects_text(lacking)} lack {self._a_copy} until {they_are} {self._back}.", lacking
@@ -214,14 +216,19 @@ class Redundancy:
         return Lack(f"{subject}{self._time_left_text(left_s, self._healing)}.", lacking, left_s)
 
     def _members_behind(self) -> Lack | None:
-        """Living members have missed writes. Each waiting hint counts as one object that lacks a copy."""
+        """Living members have missed writes. Hints do not tell how many objects lack a copy: an object may have several,
+        and a read may have repaired it since."""
         hints = sum((Counter(report.get("hints", {})) for report in self._healing.values()), Counter[str]())
         waiting = {target: count for target, count in hints.items() if target in self._healing}
         if not (members := self._snapshot.behind.union(waiting)):
             return None
         left_s = self._catch_up_s(members, waiting)
         if changes := sum(waiting.values()):
-            return self._objects_lack(min(changes, self.objects or changes), left_s, members)
+            subject, hints_wait = names(self._names(members)), counted(changes, "hint waits", "hints wait")
+            return Lack(
+                f"{subject} may lack copies: {hints_wait}{self._time_left_text(left_s, members)}.",
+                left_s=left_s,
+            )
         if silent := members.intersection(self._snapshot.silent):
             subject = self._with_verb(silent, "does", "do")
             return Lack(f"{subject} not answer, so it is not known which copies exist.")
@@ -370,13 +377,6 @@ class Redundancy:
         return max(left, default=None)
 
     # --- words
-
-    def _objects_lack(self, lacking: int, left_s: float | None, members: Collection[str]) -> Lack:
-        return Lack(
-            f"{self._objects_text(lacking)} lack {self._a_copy}{self._time_left_text(left_s, members)}.",
-            lacking,
-            left_s,
-        )
 
     def _objects_text(self, lacking: int) -> str:
         if not self.objects or not lacking:  # the number is unknown, or rounds to 0

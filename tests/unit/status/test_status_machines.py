@@ -267,6 +267,20 @@ def test_after_one_of_three_machines_was_removed_not_all_is_well(served: bool) -
     )
 
 
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_folders_on_one_file_system_are_not_called_disks_that_may_fail(is_shared: bool) -> None:
+    world = Machines(3)
+    for name in ("m1-1", "m1-2", "m1-3"):
+        world.more[name] = {"file_system": "8:1" if is_shared and name != "m1-3" else name}
+    told = world.told()
+    lines = "\n".join(text.summary(told))
+    assert ("/mnt/disk1 and /mnt/disk2 on m1 share a disk" in lines) == is_shared
+    assert short(told)[2] == ("No" if is_shared else "No, but a disk may")
+    assert told["summary"]["tolerance"].endswith(
+        "1 folder now, but not of a shared disk" if is_shared else "1 disk now, but not of a machine"
+    )
+
+
 def test_a_further_machine_is_told_to_use_tls_if_the_others_do() -> None:
     world: Any = Machines(2, 2)
     plain = world.get

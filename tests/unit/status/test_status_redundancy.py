@@ -122,15 +122,15 @@ def test_objects_still_to_be_copied_to_new_owners_are_reported() -> None:
     )
 
 
-def test_hints_count_as_missing_copies_only_for_a_living_owner() -> None:
-    """Goal: hints for a living owner count as missing copies, with the time left at the owner's rate. Hints for a dead one
-    do not count in addition."""
+def test_hints_for_a_living_owner_are_not_stated_as_missing_copies() -> None:
+    """Goal: hints for a living owner give the time left at its rate, but no share of the objects, since a read may have
+    repaired the copy. Hints for a dead one do not count in addition."""
     hints = {member(2).id: 1204, member(3).id: 0}
     told = infos(THREE, hints=hints)
     told[member(2).id]["healing"]["workers"] = [worker("hints", rate=30.0), worker("garbage", left_s=9e9)]
     answer = judged(THREE, told, behind=(2,))
-    assert answer["message"] == "About 6 % of the objects lack one of their copies; about 40 s left."
-    assert (answer["lacking"], answer["left_s"], answer["whole"]) == (1204, 40.1, False)
+    assert answer["message"] == "p2 may lack copies: 1,204 hints wait; about 40 s left."
+    assert (answer["lacking"], answer["left_s"], answer["whole"]) == (0, 40.1, False)
     dead = judged(THREE, infos(THREE, 2, hints=hints), dead=(2,))
     assert dead["lacking"] == OBJECTS
 
@@ -140,17 +140,14 @@ def test_stalled_healing_is_reported_with_its_cause_instead_of_a_time() -> None:
     told = infos(THREE, hints={member(2).id: 5})
     told[member(2).id]["healing"]["workers"] = [worker("hints", rate=30.0, state="paused")]
     answer = judged(THREE, told)
-    assert answer["message"] == "Under 1 % of the objects lack one of their copies; repair is paused on p2."
+    assert answer["message"] == "p2 may lack copies: 5 hints wait; repair is paused on p2."
     assert answer["left_s"] is None
     told[member(2).id] |= {"condition": {"read_only": "Read-only file system"}}
     assert judged(THREE, told)["message"] == (
-        "Under 1 % of the objects lack one of their copies; the disk of p2 takes no writes."
+        "p2 may lack copies: 5 hints wait; the disk of p2 takes no writes."
     )
     told[member(2).id] |= {"condition": {}, "full": "1 MiB free is below the floor of 64 MiB"}
-    assert (
-        judged(THREE, told)["message"]
-        == "Under 1 % of the objects lack one of their copies; the disk of p2 is full."
-    )
+    assert judged(THREE, told)["message"] == "p2 may lack copies: 5 hints wait; the disk of p2 is full."
 
 
 def test_full_redundancy_is_not_claimed_while_a_peer_is_behind_or_silent() -> None:
@@ -258,7 +255,7 @@ def test_a_join_stays_a_move_while_peers_catch_up_and_other_gaps_are_named() -> 
     assert because(behind="m2-1") == f"{moved}; some may lack a copy, as m2 is catching up"
     assert because(new=False) == f"{moved}; some may lack a copy, as m4 is catching up"
     assert because(silent="m2-1") == f"{moved}; some may lack a copy, as m2 does not answer"
-    assert because(missed="m4-1") == because(damaged=1) == f"{moved}; some lack a copy on m4"
+    assert because(missed="m4-1") == because(damaged=1) == f"{moved}; some may lack a copy on m4"
     assert "moved" not in because(dead="m2-1") + because(dead="m4-1") + because(relocating=False)
 
 

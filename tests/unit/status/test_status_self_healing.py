@@ -132,7 +132,7 @@ def test_delivered_hints_stay_when_their_target_restarts_and_leave_out_redirecte
 def test_read_repair_claims_only_that_it_made_no_repairs() -> None:
     nodes: Any = [{"id": IDS[0], "name": "peer-1", "state": "alive"}]
     report: Any = {"healing": healing()}
-    assert mechanisms(nodes, {IDS[0]: report}, NOW_US)[1]["now"] == "no recent repairs"
+    assert mechanisms(nodes, {IDS[0]: report}, NOW_US)[1]["now"] == "no repair under way"
 
 
 # --- the journal
