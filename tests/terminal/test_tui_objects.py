@@ -32,7 +32,7 @@ from tests.support.terminal.canned import (
     until,
 )
 from tui.app import TopApp
-from tui.browser.listing import ITSELF, Listing
+from tui.browser.listing import ITSELF, REFRESH_S, Listing
 from tui.browser.objects import PagedRows
 from tui.browser.objectwords import object_lines, owner_lines
 from tui.browser.saving import Transfer, file_name, target_of, target_problem
@@ -266,9 +266,9 @@ def test_a_listing_shows_its_age_and_a_reload_shows_new_objects_or_the_error(sto
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await into_photos(app, pilot)
-        clock.now += 75
+        clock.now += 4
         await tell(app, pilot)
-        assert "75 s ago" in screen(app)
+        assert "4.0 s ago" in screen(app)
         put(store, "second")
         await tell(app, pilot)
         assert "second" not in screen(app)
@@ -278,7 +278,38 @@ def test_a_listing_shows_its_age_and_a_reload_shows_new_objects_or_the_error(sto
         await press(app, pilot, "r")
         assert "there is no bucket photos" in screen(app)
         await press(app, pilot, "escape")
-        assert "75 s ago" in screen(app)
+        assert "4.0 s ago" in screen(app)
+
+    browse(store, story, clock=clock)
+
+
+def test_an_open_list_refreshes_itself_and_a_hidden_one_does_not(store: FakeCluster) -> None:
+    """Goal: buckets show their objects, size and versioning, and stay fresh. So do objects, where the selection stays."""
+    clock = Clock()
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        async def wait() -> None:
+            clock.now += REFRESH_S
+            await tell(app, pilot)
+            await settled(app, pilot)
+
+        put(store, "readme")
+        await wait()
+        assert re.search(r"photos +1 +5 B +off ", screen(app)) and "shards" not in screen(app), screen(app)
+        store.has_usage = False
+        await wait()
+        assert re.search(r"photos +- +- +off ", screen(app)), screen(app)
+        await into_photos(app, pilot)
+        put(store, "earlier")
+        await wait()
+        assert "earlier" in screen(app) and app.query_one(PagedRows).current.name == "readme"
+        del store.buckets["photos"]
+        await wait()
+        assert "there is no bucket photos" in screen(app)
+        await press(app, pilot, "1")
+        asked = len(store.seen)
+        await wait()
+        assert len(store.seen) == asked
 
     browse(store, story, clock=clock)
 

@@ -12,14 +12,15 @@ from datetime import datetime
 from typing import TYPE_CHECKING
 
 from tui.clean import clean_name
-from tui.model import size_words
+from tui.model import DASH, size_words
 from tui.widgets.rows import Cell, Column
 
 if TYPE_CHECKING:
-    from peer.client import BucketInfo, ObjectInfo, Page
+    from peer.client import BucketInfo, ObjectInfo, Page, UsageInfo
 
 PAGE = 200
 KEPT = 10_000
+REFRESH_S = 5.0
 DELIMITER = "/"
 ITSELF = "(this very name)"
 """Shown for a key that is equal to the current prefix."""
@@ -35,6 +36,7 @@ class Item:
     unicode: bool
     object: ObjectInfo | None = None
     bucket: BucketInfo | None = None
+    usage: UsageInfo | None = None
 
 
 @dataclass(slots=True)
@@ -61,14 +63,24 @@ class Listing:
     def has_more(self) -> bool:
         return self.next is not None and len(self.items) < KEPT
 
+    @property
+    def refresh_s(self) -> float:
+        """The pause between two refreshes. It grows with the list, so that a long one costs the cluster no more."""
+        return REFRESH_S * max(1, len(self.items) / PAGE)
+
     def forget(self) -> None:
         """Drop the contents. They are requested again when the place is shown again."""
         self.items, self.next, self.asked, self.error, self.at = [], None, False, "", None
 
-    def add_buckets(self, buckets: Iterable[BucketInfo], *, unicode: bool) -> None:
+    def add_buckets(
+        self, buckets: Iterable[BucketInfo], usage: Iterable[UsageInfo], *, unicode: bool
+    ) -> None:
+        by_name = {line.name: line for line in usage if line.kind == "bucket"}
         for bucket in buckets:
             shown = clean_name(bucket.name, unicode=unicode)
-            self.items.append(Item("bucket", bucket.name, shown, unicode, bucket=bucket))
+            self.items.append(
+                Item("bucket", bucket.name, shown, unicode, bucket=bucket, usage=by_name.get(bucket.name))
+            )
 
     def add_page(self, page: Page, *, unicode: bool) -> None:
         from peer.client import ObjectInfo
@@ -130,14 +142,24 @@ def _bucket_cell(text_of: Callable[[BucketInfo], str]) -> Callable[[Item], Cell]
     return lambda item: ("" if item.bucket is None else text_of(item.bucket), "")
 
 
+def _usage_cell(text_of: Callable[[UsageInfo], str]) -> Callable[[Item], Cell]:
+    """A plus sign says that some peers are still counting."""
+    return lambda item: (
+        DASH if item.usage is None else text_of(item.usage) + ("" if item.usage.complete else "+"),
+        "",
+    )
+
+
 def local_words(moment: datetime) -> str:
     return moment.astimezone().strftime("%Y-%m-%d %H:%M:%S")
 
 
 BUCKET_COLUMNS: Sequence[Column[Item]] = (
     Column("bucket", 20, 0, _name, grows=True),
-    Column("created", 19, 1, _bucket_cell(lambda bucket: local_words(bucket.created))),
-    Column("shards", 6, 2, _bucket_cell(lambda bucket: str(bucket.shards)), right=True),
+    Column("objects", 13, 1, _usage_cell(lambda usage: f"{usage.objects:,}"), right=True),
+    Column("size", 9, 1, _usage_cell(lambda usage: size_words(usage.bytes)), right=True),
+    Column("versioning", 10, 2, _bucket_cell(lambda bucket: bucket.versioning)),
+    Column("created", 19, 3, _bucket_cell(lambda bucket: local_words(bucket.created))),
 )
 OBJECT_COLUMNS: Sequence[Column[Item]] = (
     Column("name", 24, 0, _name, grows=True),

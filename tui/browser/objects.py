@@ -12,6 +12,7 @@ from textual.binding import Binding, BindingType
 from textual.containers import Container, VerticalScroll
 from textual.message import Message
 from textual.widgets import Input, Static
+from textual.worker import Worker
 
 from peer.errors import AtollError
 from tui.browser.fetching import Downloader
@@ -34,7 +35,7 @@ from tui.widgets.dialog import Confirm
 from tui.widgets.rows import Rows, lines_text
 
 if TYPE_CHECKING:
-    from peer.client import AsyncClient, ObjectInfo
+    from peer.client import AsyncClient, ObjectInfo, UsageInfo
 
 AHEAD = 50
 """The next page is requested when this many rows or fewer are left below the visible ones."""
@@ -42,11 +43,13 @@ TYPING_S = 0.2
 """Debounces the requests that follow typing or a move of the cursor."""
 VERSIONING_S = 2.0
 """How long the confirmation of a deletion waits to learn whether the bucket keeps versions."""
+USAGE_S = 3.0
+"""How long the list of buckets waits for their sizes."""
 MAX_TOTAL_ENTRIES = 3 * KEPT
 MEANING = (
     "Enter opens a bucket or a prefix, or shows the details of an object; Backspace or Escape goes back. The filter keeps"
-    " names that begin with it. A list is not updated by itself: its age stands above it, and r loads it again. Characters"
-    " that cannot be printed are shown as escapes, and a backslash as two."
+    " names that begin with it. A list refreshes itself, a long one less often; r does so at once. A bucket's objects"
+    " and size include old versions. Characters that cannot be printed are shown as escapes, and a backslash as two."
 )
 
 
@@ -86,6 +89,8 @@ class Objects(Page):
         self._details: ObjectInfo | None = None
         self._detail_text = Text()
         self._is_confirming = False
+        self._refresher: Worker[None] | None = None
+        self._answered_s = 0.0
         self._downloader = Downloader(self, self.redraw)
 
     def compose(self) -> ComposeResult:
@@ -116,6 +121,7 @@ class Objects(Page):
 
     def show(self, state: State) -> None:
         place = self.place
+        self._refresh_if_due(place)
         heading = Text(f"{place.path(unicode=self.unicode)}", style="bold", no_wrap=True, overflow="crop")
         if self.filter and place.bucket is not None:
             heading.append(f"{clean_name(self.filter, unicode=self.unicode)}*", style="yellow")
@@ -159,12 +165,39 @@ class Objects(Page):
 
     async def _loaded(self, place: Listing) -> None:
         """Fetch the next page of a place. An error is shown instead of the number of entries."""
+        await self._fetch(place)
+        # Not reached after a cancellation: the place is then being requested again already, or will be
+        # (`action_up`).
+        place.loading = False
+        if place is self.place:
+            self._show_place()
+            self._load_more_if_near()
+
+    def _refresh_if_due(self, place: Listing) -> None:
+        is_busy = place.loading or (self._refresher is not None and not self._refresher.is_finished)
+        is_due = self.top.clock() - self._answered_s >= place.refresh_s
+        if is_due and place.asked and not is_busy:
+            self._refresher = self.run_worker(self._refreshed(place), group="listing", exit_on_error=False)
+
+    async def _refreshed(self, place: Listing) -> None:
+        """Fetch as many entries as the place has, and replace them all at once. After an error, the old ones stay."""
+        fresh = Listing(place.bucket, place.prefix, place.filter)
+        await self._fetch(fresh)
+        while fresh.has_more and not fresh.error and len(fresh.items) < len(place.items):
+            await self._fetch(fresh)
+        place.error = fresh.error
+        if not fresh.error:
+            place.items, place.next, place.at, place.at_s = fresh.items, fresh.next, fresh.at, fresh.at_s
+        if place is self.place:
+            self._show_place()
+
+    async def _fetch(self, place: Listing) -> None:
         client = self.client
         assert client is not None
         at, at_s = self.top.state.wall(), self.top.clock()
         try:
             if place.bucket is None:
-                place.add_buckets(await client.buckets(), unicode=self.unicode)
+                place.add_buckets(await client.buckets(), await _usage(client), unicode=self.unicode)
             else:
                 prefix = place.prefix + place.filter
                 page = await client.list_page(
@@ -175,12 +208,7 @@ class Objects(Page):
                 place.at, place.at_s = at, at_s
         except Exception as error:  # noqa: BLE001 (the place must say why it is empty)
             place.error = str(error) or repr(error)
-        # Not reached after a cancellation: the place is then being requested again already, or will be
-        # (`action_up`).
-        place.loading = False
-        if place is self.place:
-            self._show_place()
-            self._load_more_if_near()
+        self._answered_s = self.top.clock()
 
     def _load_more_if_near(self) -> None:
         place = self.place
@@ -378,6 +406,8 @@ class Objects(Page):
             self.top.say(messages.get(error.code, str(error)), "error")
             return
         self.top.say(f"deleted {name}", "good")
+        if self._refresher is not None:
+            self._refresher.cancel()  # it may have listed the object
         if self._details is not None and self._details.key == info.key:
             self._close_details()
         for place in self._places:
@@ -387,3 +417,12 @@ class Objects(Page):
 
     def copied(self) -> str:
         return self._detail_text.plain if self._details is not None else self.table.plain()
+
+
+async def _usage(client: AsyncClient) -> list[UsageInfo]:
+    """Empty if it cannot be had, since the buckets can be browsed without it."""
+    try:
+        async with asyncio.timeout(USAGE_S):
+            return await client.usage()
+    except (AtollError, TimeoutError):
+        return []

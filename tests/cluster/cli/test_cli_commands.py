@@ -501,3 +501,16 @@ def test_giving_up_is_final_and_is_said_once() -> None:
 def test_the_advice_for_a_bucket_without_a_policy_allows_for_acls() -> None:
     """Goal: a bucket without a policy is not called private, because an ACL may make it public."""
     assert "ACL" in str(remedy(NotFound("no policy", code="NoSuchBucketPolicy")))
+
+
+def test_ls_shows_what_each_bucket_holds_and_its_json_keeps_the_shards(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
+    atoll.use(cluster)
+    assert atoll("put", "-", "box/a", stdin=b"hello").code == 0
+    heading, row = atoll("ls", "-o", "table").out.splitlines()
+    assert heading.split() == ["CREATED", "OBJECTS", "SIZE", "VERSIONING", "NAME"]
+    assert row.split()[-5:] == ["1", "5", "B", "off", "box"]
+    assert atoll("ls", "-o", "jsonl").json["shards"] == 64
+    cluster.has_usage = False
+    assert atoll("ls", "-o", "table").out.split()[-4:] == ["-", "-", "off", "box"]

@@ -179,6 +179,10 @@ class FakePeer:
             return self._cluster_view(request, path)
         if path == "/v1/console":
             return web.json_response(self.cluster.console())
+        if path == "/v1/usage" and self.cluster.has_usage:
+            return web.json_response(
+                {"buckets": [self.cluster.usage_entry(name) for name in self.cluster.buckets]}
+            )
         if parts[:2] != ["v1", "buckets"]:
             raise ApiError(404, "NotFound", "there is nothing at this path")
         fault = self.faults.popleft() if self.faults else ""
@@ -323,6 +327,7 @@ class FakeCluster:
 
     def __init__(self, peers: int = 3, replicas: int = 3) -> None:
         self.buckets: dict[str, dict[str, Stored]] = {}
+        self.has_usage = True
         self.shards: dict[str, int] = {}
         self.replicas = replicas
         self.verdict = "healthy"
@@ -456,6 +461,10 @@ class FakeCluster:
 
     def bucket_entry(self, name: str) -> dict[str, Any]:
         return {"name": name, "created": "2026-11-21T01:02:03.456789Z", "shards": self.shards[name]}
+
+    def usage_entry(self, name: str) -> dict[str, Any]:
+        held = self.buckets[name].values()
+        return {"name": name, "objects": len(held), "bytes": sum(len(stored.data) for stored in held)}
 
     def list_page(self, bucket: str, request: web.Request) -> web.Response:
         query = request.query

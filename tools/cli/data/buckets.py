@@ -4,22 +4,23 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 from itertools import islice
 from typing import Any
 
 import click
 
-from peer.client.model import ObjectInfo, Prefix, name_of, parse_time
+from peer.client.model import ObjectInfo, Prefix, UsageInfo, name_of, parse_time
 from peer.client.sync import Client
+from peer.errors import AtollError
 from tools.cli.data.earlier import Earlier, at_time
 from tools.clikit.candidates import buckets, objects
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.exits import PARTLY
 from tools.clikit.habits import NO_WILDCARDS
 from tools.clikit.limits import limits_text
-from tools.clikit.output import Column, Prose, clean, emit, emit_one, shown, size_text, time_text, write
+from tools.clikit.output import Column, Prose, Row, clean, emit, emit_one, shown, size_text, time_text, write
 from tools.clikit.rules import Case, needs
 from tools.clikit.session import BucketName, connect, note, split_target
 
@@ -69,7 +70,10 @@ def rb(bucket: str) -> None:
 @lists
 @connects
 def ls(target: str | None, recursive: bool, limit: int | None, after: str | None, at: datetime | None) -> int:
-    """List buckets, or the objects and folders whose keys begin with PREFIX. Objects inside those folders need -r."""
+    """List buckets, or the objects and folders whose keys begin with PREFIX. Objects inside those folders need -r.
+
+    The OBJECTS and SIZE of a bucket include its old versions.
+    """
     with connect() as client:
         if not target:
             _list_buckets(client, after, limit)
@@ -80,14 +84,30 @@ def ls(target: str | None, recursive: bool, limit: int | None, after: str | None
 
 def _list_buckets(client: Client, after: str | None, limit: int | None) -> None:
     infos = [bucket for bucket in client.buckets() if after is None or bucket.name > after]
+    usage = _usage_by_bucket(client) if infos and current().output == "table" else {}
+
+    def figure(text_of: Callable[[UsageInfo], str]) -> Callable[[Row], str]:
+        return lambda row: text_of(usage[row["name"]]) if row["name"] in usage else "-"
+
     columns = [
         Column("CREATED", lambda row: time_text(parse_time(row["created"]))),
-        Column("SHARDS", lambda row: str(row["shards"]), right=True),
+        Column("OBJECTS", figure(lambda held: f"{held.objects:,}"), right=True),
+        Column("SIZE", figure(lambda held: size_text(held.bytes)), right=True),
+        Column("VERSIONING", lambda row: row["versioning"]),
         Column("NAME", lambda row: row["name"]),
     ]
     emit((bucket.to_json() for bucket in infos[:limit]), columns, lambda row: str(row["name"]))
     if limit is not None and len(infos) > limit:
         _note_more(infos[limit - 1].name)
+    if not all(held.complete for held in usage.values()):
+        note("some peers are still counting after a start; ask again in a moment")
+
+
+def _usage_by_bucket(client: Client) -> dict[str, UsageInfo]:
+    try:
+        return {held.name: held for held in client.usage() if held.kind == "bucket"}
+    except AtollError:  # the names are worth listing without it
+        return {}
 
 
 def _list_objects(
