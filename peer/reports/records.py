@@ -1084,6 +1084,16 @@ class NodeRates(Member):
     or if the peer did not answer just now."""
     hints: NotRequired[Count | None]
     """The number of hints that the living peers keep for this peer."""
+    cpu_percent: NotRequired[Amount | None]
+    """The processor time that the peer uses; 100 is one core."""
+    rss_bytes: NotRequired[int | None]
+    """The peer's resident memory."""
+    disk_read: NotRequired[Amount | None]
+    """Bytes a second that the peer reads from its files of data, also for repair. The database does not count."""
+    disk_written: NotRequired[Amount | None]
+    """Bytes a second that it writes to those files."""
+    syncs: NotRequired[Amount | None]
+    """Syncs a second of those files and of the database."""
 
 
 class Mechanism(TypedDict):

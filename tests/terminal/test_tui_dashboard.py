@@ -12,31 +12,22 @@ from peer.client import Event
 from peer.status.self_healing import mechanisms
 from tests.support.status.machines import Machines
 from tests.support.terminal import canned
-from tests.support.terminal.canned import degraded, healthy_events, play, screen, tell
+from tests.support.terminal.canned import (
+    cluster,
+    healing_events,
+    healthy_events,
+    node,
+    play,
+    requests,
+    screen,
+    tell,
+)
 from tests.support.terminal.snapshots import told
 from tui.app import DevApp, TopApp
 from tui.background.mechanisms import TITLES
 
 PANELS = ("Health", "Ring", "Peers", "Self-healing", "Storage", "Traffic", "Events")
 ADDRESSES = [*((f"line {number}", "x" * 60) for number in range(7)), ("paste this", "atoll ls")]
-
-
-def requests(nodes: list[dict[str, Any]], **figures: Any) -> Event:
-    """The event `requests`. Each value of `figures` has one item for each node."""
-    each = [
-        {"id": node["id"]} | dict(zip(figures, values, strict=True))
-        for node, *values in zip(nodes, *figures.values(), strict=True)
-    ]
-    return Event("requests", {"all": 79, "errors": 0, "bytes_in": 0, "bytes_out": 0, "nodes": each})
-
-
-def healing_events() -> list[Event]:
-    """peer-2 is dead, 110 hints wait for it, and reads have made 5 repairs."""
-    nodes = degraded()["nodes"]
-    report = {"hints": {nodes[1]["id"]: 110}, "read_repairs": {"count": 5, "last_us": 0}}
-    event = requests(nodes, all=[41, None, 38], latency_ms=[2.1, None, 1500], hints=[0, 110, 0])
-    event.data["self_healing"] = mechanisms(nodes, {nodes[0]["id"]: {"healing": report}}, 30_000_000)
-    return [*healthy_events(degraded()), event]
 
 
 @pytest.mark.parametrize(("size", "panel"), [((80, 24), ()), ((80, 24), ADDRESSES), ((200, 60), ())])
@@ -54,6 +45,51 @@ def test_load_hints_and_read_repairs_are_on_the_overview(size: tuple[int, int], 
     play(healing_events(), story, size=size, panel=panel)
 
 
+def workload_events() -> list[Event]:
+    nodes = cluster()["nodes"]
+    figures = {
+        "all": 42, "per_second": {"PUT": 12, "GET": 30}, "cpu_percent": 37.2, "rss_bytes": 90 << 20,
+        "disk_read": 1 << 20, "disk_written": 2 << 20, "syncs": 8,
+    }  # fmt: skip
+    return [*healthy_events(), requests(nodes, **{name: [value] * 3 for name, value in figures.items()})]
+
+
+@pytest.mark.parametrize("size", [(80, 24), (200, 60)])
+def test_the_workload_is_on_the_peers_page_and_on_the_overview_where_there_is_room(
+    size: tuple[int, int],
+) -> None:
+    row = r"peer-2 .* 37 % +90 MiB +3.0 MiB"
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        assert "operations GET 90, PUT 36" in screen(app)
+        assert size == (80, 24) or re.search(row, screen(app)), screen(app)
+        await pilot.press("2")
+        await tell(app, pilot)
+        text = screen(app)
+        assert re.search(row, text), text
+        assert "GET 30, PUT 12" in text and "1.0 MiB/s read, 2.0 MiB/s written, 8 syncs/s" in text
+
+    play(workload_events(), story, size=size)
+
+
+@pytest.mark.parametrize("peers", [4, 7])
+def test_under_dev_the_peers_come_before_the_addresses(peers: int) -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        assert len(re.findall(r"peer-\d.* ● alive", screen(app))) == peers, screen(app)
+        assert "paste this" in screen(app)
+
+    nodes = [node(number + 1) for number in range(peers)]
+    panel = [*ADDRESSES[:4], ADDRESSES[-1], *ADDRESSES[:5]]
+    play(healthy_events(cluster(nodes=nodes)), story, panel=panel)
+
+
+def test_a_mechanism_at_rest_makes_one_statement() -> None:
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        assert "read repair     5 stale copies, the last 30 s ago" in screen(app)
+
+    play(healing_events(), story, size=(200, 60))
+
+
 def test_a_large_ring_names_its_peers() -> None:
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         left = "".join(line[:68] for line in screen(app).splitlines()[10:40])
@@ -67,6 +103,9 @@ def test_the_figures_that_an_older_peer_lacks_stay_blank() -> None:
         text = screen(app)
         assert all(re.search(f"{title} *$", text, re.MULTILINE) for title in TITLES)
         assert " ms" not in text
+        await pilot.press("2")
+        await tell(app, pilot)
+        assert "req/s" in screen(app) and "cpu" not in screen(app)
 
     assert tuple(mechanism["title"] for mechanism in mechanisms([], {}, 0)) == TITLES
     play(told("killed", 12), story)
@@ -117,7 +156,7 @@ def test_the_repair_page_begins_with_each_mechanism_its_purpose_and_its_total() 
         await tell(app, pilot)
         assert re.search(r"Latest repairs.*\n│.* reads repaired 5", screen(app))
 
-    play(events, story)
+    play(events, story, size=(80, 30))
 
 
 def test_under_dev_q_is_labelled_for_what_it_does(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -132,20 +132,24 @@ def test_a_condition_is_said_to_heal_by_itself_unless_healing_is_paused() -> Non
 
 
 def test_many_and_long_reasons_are_bounded() -> None:
-    """Goal: long lists of reasons are cut, with the number of hidden ones, and the remedy stays visible."""
+    """Goal: only the first of many reasons are shown, with the number of hidden ones and the remedy."""
     reasons = [{"code": "peer_down", "message": f"peer-{n} is dead " + "and so on " * 30} for n in range(9)]
     lines = told(because_of(reasons))
-    assert len(lines) <= 10 and all(len(line) <= 78 for line in lines)
-    assert "  and 5 more: atoll status" in lines and lines[-1].startswith("→ Start that peer again")
+    assert len(lines) <= 12 and all(len(line) <= 78 for line in lines)
+    assert lines[lines.index("  and 8 more: atoll status") + 1].startswith("→ Start that peer again")
     assert len(told(because_of(reasons), room=0)) <= 6
 
 
-def test_a_long_reason_is_shortened_but_keeps_its_code() -> None:
-    """Goal: a reason that is too long is shortened before its code."""
-    reasons = [{"code": "recovering", "message": "peer-2 answers for nothing " * 9}]
-    for room in (0, 12):
-        lines = told(because_of(reasons), width=60, room=room)
-        assert lines[-2].endswith("... (recovering)") and len(lines[-2]) <= 60
+@pytest.mark.parametrize("room", [0, 5, 7, 12])
+def test_reasons_are_shown_whole_or_counted(room: int) -> None:
+    """Goal: with little room there are fewer sentences, and none is cut. The remedy always stays."""
+    reasons = [{"code": "peer_down", "message": f"peer-{n} is dead" + ", and so on" * 8} for n in range(3)]
+    lines = told(because_of(reasons), room=room)
+    text = " ".join(line.strip() for line in lines)
+    whole = sum(f"{reason['message']} (peer_down)" in text for reason in reasons)
+    assert text.count("is dead") == whole and "..." not in text
+    assert whole == 3 or f"and {3 - whole} more: atoll status" in text
+    assert text.endswith("in docs/troubleshoot.md.") and len(lines) <= max(room, 3)
 
 
 # --- numbers
@@ -285,20 +289,14 @@ def busy_events() -> list[Event]:
 def test_every_size_shows_verdict_reasons_remedy_peers_and_the_newest_event(
     size: tuple[int, int], unicode: bool
 ) -> None:
-    """Goal: at every size the page shows verdict, redundancy, reasons, remedy, peers and the newest event. Larger ones add
-    drawings and numbers."""
+    """Goal: at every size the page shows verdict, first reason, remedy, peers and the newest event. Larger ones add
+    redundancy, the other reasons, drawings and numbers."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = screen(app)
-        for words in (
-            "DEGRADED",
-            "About 1,200",
-            "peer-2 is dead",
-            "peer-3 is short",
-            "Start that peer",
-            "event 8",
-        ):
-            assert words in text, words
+        others = ("About 1,200", "peer-3 is short") if size[0] >= 80 else ("1 more: atoll status",)
+        for words in ("DEGRADED", "peer-2 is dead", "Start that peer", "event 8", *others):
+            assert words in text, text
         assert all(re.search(rf"^ {n} peer-{n}", text, re.M) or f" {n} peer-{n} " in text for n in (1, 2, 3))
         if size[0] >= 80:
             assert "2 of 3" in text and "hinted handoff" in text

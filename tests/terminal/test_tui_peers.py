@@ -319,10 +319,10 @@ def test_a_wide_table_shows_clock_skew_and_whether_a_peer_has_all_its_data() -> 
         await pilot.press("2")
         await tell(app, pilot)
         row = next(line for line in screen(app).splitlines() if "peer-2" in line)
-        assert "clock 7.5 s behind, lacks copies" in row
+        assert "clock 7.5 s behind, may lack copies" in row
         assert screen(app).count("clock 7.5 s") == 1 and "s ahead" not in screen(app)
 
-    play(healthy_events(cluster(nodes=nodes)), story, size=(140, 24))
+    play(healthy_events(cluster(nodes=nodes)), story, size=(150, 24))
 
 
 @given(st.dictionaries(st.text(max_size=8), JSON, max_size=6), st.integers(20, 200))
@@ -331,8 +331,6 @@ def test_an_arbitrary_answer_of_a_peer_is_shown_without_control_characters(
     told: dict[str, Any], width: int
 ) -> None:
     """Goal: any answer of a peer can be shown, without control characters."""
-    for line in page_of(
-        told, reading.workers({"workers": [told, told | {"worker": "x"}]})["workers"], told, width
-    ):
+    for line in page_of(told, reading.workers({"workers": [told, told | {"worker": "x"}]})["workers"], width):
         assert "\n" not in line.plain and "\x1b" not in line.plain
     assert all(isinstance(value, str) for _, value in flattened(told))

@@ -18,6 +18,7 @@ from tests.support.terminal.canned import (
     TERMINALS,
     cluster,
     finished,
+    healing_events,
     healthy_events,
     play,
     screen,
@@ -395,3 +396,17 @@ def test_the_app_stays_usable_while_a_command_runs() -> None:
         assert "hints paused on 2 peers" in screen(app)
 
     play(told(), story, client=Slow())
+
+
+def test_a_small_terminal_shows_and_selects_the_work_that_begins_after_a_death() -> None:
+    """Goal: at 80x24 the busy workers are seen, also if all were idle when the page was opened."""
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await pilot.press("5")
+        await tell(app, pilot, Event("repair", {"workers": [worker("other-0", 1)], "failed": []}))
+        await tell(app, pilot, *healing_events()[1:], Event("repair", workers(4, silent=(1,))))
+        text = screen(app).partition("Workers")[2]
+        assert "1 busy" in text and "1 failing" in text, screen(app)
+        assert "Enter lists them" not in text
+
+    play(healthy_events(), story)

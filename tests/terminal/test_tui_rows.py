@@ -33,3 +33,19 @@ def test_the_scrollbar_does_not_cover_the_last_column() -> None:
             assert all("END" in line for line in lines[1:]), lines
 
     asyncio.run(run())
+
+
+def test_the_selected_row_stays_in_sight_when_it_moves_or_the_table_shrinks() -> None:
+    async def run() -> None:
+        app = Table()
+        async with app.run_test(size=(40, 10)) as pilot:
+            rows = app.query_one(Rows)
+            rows.show(["chosen"])
+            rows.show([*(f"row-{number}" for number in range(30)), "chosen"])
+            await pilot.pause()
+            assert "chosen" in screen(app)  # type: ignore[arg-type]
+            await pilot.resize_terminal(40, 4)
+            await pilot.pause()
+            assert "chosen" in screen(app)  # type: ignore[arg-type]
+
+    asyncio.run(run())

@@ -140,12 +140,14 @@ def panel_lines(
             ("new", mail),
             ("", "page 6 keeps all mails; addresses and commands return here in a minute"),
         ]
-    return [
+    credentials, *commands = _key_lines(places, " (profile dev)")
+    return [  # a small terminal loses the last lines
         *dead,
         *browser_lines(layout, places, link, brief=True),
         ("API", f"{api}   S3 {' '.join(f':{place.port}' for place in places)}"),
+        *commands,
+        credentials,
         _seed_line(places),
-        *_key_lines(places, " (profile dev)"),
     ]
 
 

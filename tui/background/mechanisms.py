@@ -41,7 +41,7 @@ def mechanism_lines(state: State, size: Size, *, unicode: bool) -> list[Text]:
 
 
 def _figures(mechanism: Mechanism, width: int, *, unicode: bool) -> Text:
-    """What the mechanism does now, and its total. If only one of them fits, the total shows while nothing waits."""
+    """What the mechanism does now, and its total if that fits. At rest, the total says it all."""
     now = Text(printable(mechanism["now"]))
     mark = Text("○ " if unicode else "- ", style="bright_black")
     if mechanism.get("active"):
@@ -49,8 +49,10 @@ def _figures(mechanism: Mechanism, width: int, *, unicode: bool) -> Text:
         now.stylize(f"bold {colour}")
         mark = Text("● " if unicode else "* ", style=colour)
     total = Text(printable(mechanism["total"]) if mechanism["done"] else "")
-    parts = [part for part in (now, total) if part]
-    if len(parts) == 2 and TITLE_WIDTH + now.cell_len + len("; ") + total.cell_len > width:
-        parts = [now if mechanism["waiting"] else total]
+    parts = [now]
+    if total and not mechanism.get("active") and mechanism["look"] == "fine":
+        parts = [total]
+    elif total and TITLE_WIDTH + now.cell_len + len("; ") + total.cell_len <= width:
+        parts = [now, total]
     title = printable(mechanism["title"]).ljust(TITLE_WIDTH - 2)
     return Text.assemble(mark, (title, "bold"), Text("; ").join(parts))

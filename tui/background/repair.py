@@ -31,7 +31,8 @@ if TYPE_CHECKING:
 
 ROOMY_ROWS = 36
 """In a terminal of this height, the page also lists the idle workers and the latest repairs."""
-MECHANISM_ROWS = 8
+PURPOSE_ROWS = 30
+"""In a lower terminal, the workers need the rows that would explain the mechanisms."""
 MEANING = (
     'A line is a worker on all peers; Enter shows it peer by peer. "oldest" is how long the first item in the queue has'
     ' waited, "limit" the rate that was set, "left" the time until the queue is empty at this rate. A command applies to'
@@ -69,7 +70,9 @@ class Repair(Page):
             self._unfolded.add(IDLE)
         self.set_class(is_roomy, "-box")
         self.set_class(not is_roomy, "-rule")
-        room = Size(self.app.size.width - (4 if is_roomy else 2), MECHANISM_ROWS)
+        room = Size(
+            self.app.size.width - (4 if is_roomy else 2), 8 if self.app.size.height >= PURPOSE_ROWS else 4
+        )
         mechanisms = mechanism_lines(state, room, unicode=self.unicode)
         self.query_one("#mechanisms", Static).update(
             Text("\n", style="dim" if state.stale else "").join(mechanisms)
@@ -93,7 +96,11 @@ class Repair(Page):
             text.append(f"\n{silent}", style="yellow")
         self.query_one("#repair-sum", Static).update(text)
         lines = lines_of(self._repair, self._unfolded, self.filter, unicode=self.unicode)
-        self.query_one(Rows).show(lines, dim=state.stale)
+        table = self.query_one(Rows)
+        was_all_idle = self.line is not None and self.line.idle and self.line is table.rows[0]
+        table.show(lines, dim=state.stale)
+        if was_all_idle:  # select the work that has begun, instead of following the idle workers down
+            table.action_end(-1)
         self._show_detail()
 
     @property

@@ -191,7 +191,8 @@ def detail_lines(line: Line | None) -> list[tuple[str, str]]:
     if line is None:
         return []
     if line.idle:
-        return [(f"These have nothing to do. Enter {'hides' if line.unfolded else 'lists'} them.", "")]
+        verb = "hides" if line.unfolded else "lists"
+        return [(f"{counted(len(line.idle), 'worker is', 'workers are')} idle. Enter {verb} them.", "")]
     if (work := line.work) is None:
         return [(f"{line.peer}: {line.reason}", "yellow")]
     done = total(report.get("done") for report in line.reports)

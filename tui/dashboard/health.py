@@ -9,13 +9,14 @@ from textual.geometry import Size
 
 from tui.dashboard.answers import GAP, answer_rows, explained_rows
 from tui.dashboard.reasons import reason_lines
+from tui.dashboard.tiling import BRIEF_HEALTH_ROWS
 from tui.state import State
 
 MIN_COLUMN = 90
 
 
 def health_lines(state: State, size: Size, *, unicode: bool, is_large: bool) -> list[Text]:
-    """At most `size.height` lines. First the reasons are shortened, then the answers go; the remedy stays longest.
+    """The lines for this room. First some reasons are left out, then the answers; the remedy stays.
 
     On a large page, each answer is explained, and the reasons stand beside them if there is room.
     """
@@ -25,15 +26,10 @@ def health_lines(state: State, size: Size, *, unicode: bool, is_large: bool) -> 
     if is_large and rows and column + MIN_COLUMN <= size.width:
         reasons = _reasons(state, Size(size.width - column, size.height), unicode=unicode)
         pairs = zip_longest(rows, reasons, fillvalue=Text())
-        lines = [Text.assemble(row, " " * (column - row.cell_len), reason) for row, reason in pairs]
-        return lines[-size.height :]
-    # Reasons are given in full only if they are brief, since the other panels need the rows.
-    reasons = _reasons(
-        state, Size(size.width, min(size.height // 2, size.height - len(rows))), unicode=unicode
-    )
-    if len(rows) + len(reasons) <= size.height:
-        return rows + reasons
-    return reasons[max(0, len(reasons) - size.height) :]
+        return [Text.assemble(row, " " * (column - row.cell_len), reason) for row, reason in pairs]
+    room = max(size.height - len(rows), min(size.height, BRIEF_HEALTH_ROWS))
+    reasons = _reasons(state, Size(size.width, room), unicode=unicode)
+    return rows + reasons if len(rows) + len(reasons) <= size.height else reasons
 
 
 def _reasons(state: State, size: Size, *, unicode: bool) -> list[Text]:

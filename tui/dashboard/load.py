@@ -2,24 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Literal
 
 from peer.base.words import used_text
-from tui.members.peers import PEER_COLUMNS, PeerRow, machine_columns
-from tui.model import Peer, age_words, colour_of, figure_words
+from tui.members.peers import PEER_COLUMNS, PeerRow, figure, machine_columns, resource_columns
+from tui.members.rates import latency_text, requests_text, total
+from tui.model import Peer, age_words, colour_of
 from tui.state import PEER_HISTORY, State
 from tui.widgets.rows import Cell, Column
 from tui.widgets.spark import bar, sparkline
 
-if TYPE_CHECKING:
-    from peer.reports.records import NodeRates
-
 NAMING = ("#", "machine, disk", "peer", "state")
 """The titles of the columns that this table shares with that of the Peers page."""
 MAX_NAME_WIDTH = 20
-SPACIOUS_WIDTH = 120
+SPACIOUS_WIDTH = 160
 """From this width on, the figures stand further apart."""
 
 
@@ -31,15 +28,8 @@ def load_columns(
     if not by_machine:
         name_width = min(MAX_NAME_WIDTH, max((len(peer.name) + 2 for peer in peers), default=4))
         usual["peer"] = replace(usual["peer"], width=name_width, grows=False)
-    rates = {node["id"]: node for node in state.requests["nodes"]} if state.requests else {}
-    bar_width = max(6, width // 10)
-    spark_width = min(PEER_HISTORY, max(8, width // 6))
-
-    def figure(cell: Callable[[Sequence[NodeRates]], Cell]) -> Callable[[PeerRow], Cell]:
-        """A machine's figure comes from those of its peers."""
-        return lambda row: cell(
-            [rates[peer.id] for peer in row.peer.members or [row.peer] if peer.id in rates]
-        )
+    bar_width = max(6, width // 16)
+    spark_width = min(PEER_HISTORY, max(8, width // 10))
 
     def history(row: PeerRow) -> Cell:
         values = list(state.peer_history.get(row.peer.id, ()))
@@ -49,11 +39,12 @@ def load_columns(
     columns += [
         Column("disk", bar_width, 4, lambda row: _disk_bar(row, bar_width)),
         Column("used", 8, 2, lambda row: (used_text(row.peer.node.get("used_bytes"), ""), ""), right=True),
-        replace(usual["share"], keep=5),
+        replace(usual["share"], keep=8),
         Column("", spark_width, 6, history),
-        Column("req/s", 6, 1, figure(_requests), right=True),
-        Column("latency", 7, 3, figure(_latency), right=True),
-        Column("hints", 7, 0, figure(_hints), right=True),
+        figure("req/s", 6, 1, requests_text),
+        figure("latency", 7, 3, latency_text),
+        *resource_columns(state.requests["nodes"] if state.requests else (), keep=5),
+        Column("hints", 7, 0, _hints, right=True),
     ]
     spacing = width // SPACIOUS_WIDTH
     columns = [
@@ -71,25 +62,9 @@ def _disk_bar(row: PeerRow, width: int) -> Cell:
     return bar(part, width, unicode=row.unicode), colour_of(row.peer.standing["space"] or "fine")
 
 
-def _reported(nodes: Sequence[NodeRates], field: Literal["all", "latency_ms", "hints"]) -> list[float]:
-    return [value for node in nodes if (value := node.get(field)) is not None]
-
-
-def _requests(nodes: Sequence[NodeRates]) -> Cell:
-    rates = _reported(nodes, "all")
-    return figure_words(sum(rates)) if rates else "", ""
-
-
-def _latency(nodes: Sequence[NodeRates]) -> Cell:
-    """Of a machine, that of its slowest peer."""
-    if (median_ms := max(_reported(nodes, "latency_ms"), default=None)) is None:
-        return "", ""
-    return f"{figure_words(median_ms)} ms" if median_ms < 1000 else age_words(median_ms / 1000), ""
-
-
-def _hints(nodes: Sequence[NodeRates]) -> Cell:
-    hints = sum(_reported(nodes, "hints"))
-    return f"{hints:,.0f}" if hints else "", "bold yellow"
+def _hints(row: PeerRow) -> Cell:
+    hints = total(row.rates, "hints")
+    return (f"{hints:,.0f}", "bold yellow") if hints else ("", "")
 
 
 def _silence(row: PeerRow) -> Cell | None:

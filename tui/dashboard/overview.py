@@ -160,7 +160,7 @@ class Overview(ActsOnPeers):
             *(Text(line) for line, _ in reason_lines(state, COPY_WIDTH, unicode=self.unicode)),
             *mechanism_lines(state, Size(COPY_WIDTH, 4), unicode=self.unicode),
             *fact_lines(state, COPY_WIDTH, unicode=self.unicode).values(),
-            *traffic_lines(state, Size(COPY_WIDTH, 3), unicode=self.unicode),
+            *traffic_lines(state, Size(COPY_WIDTH, 4), unicode=self.unicode),
         ]
         parts = [headline(state.cluster)] if state.cluster is not None else []
         parts += [*(line.plain for line in lines), self._table.plain()]

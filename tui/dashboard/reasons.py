@@ -2,110 +2,111 @@
 
 from __future__ import annotations
 
-from itertools import chain
+from collections.abc import Sequence
 from textwrap import wrap
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from tui.clean import one_line
-from tui.model import colour_of
+from tui.model import Cluster, colour_of
 from tui.state import State
 
 if TYPE_CHECKING:
-    from peer.reports.records import Reason, Redundancy
+    from peer.reports.records import Reason
 
 MAX_REASONS = 4
-ROWS_PER_REASON = 2
-MAX_HINTS = 2
+MAX_REMEDIES = 2
 ROOM = 12
-INDENT = 2
+INDENT = "  "
 REDUNDANT_WARNING = "no_failures_tolerated"
 """This warning repeats the verdict's line, so it is left out unless it has a remedy of its own."""
 Line = tuple[str, str]
 """Text that fits one row, and its style."""
-Problem = tuple["Reason", str]
+Paragraph = list[Line]
+
+
+class Account(NamedTuple):
+    """The paragraphs to show, in the order of display. `hidden` is the number of reasons that were left out."""
+
+    copies: Sequence[Paragraph] = ()
+    reasons: Sequence[Paragraph] = ()
+    remedies: Sequence[Paragraph] = ()
+    hidden: int = 0
+
+    def lines(self) -> list[Line]:
+        more = [(f"{INDENT}and {self.hidden} more: atoll status", "bright_black")] if self.hidden else []
+        return [line for part in (*self.copies, *self.reasons, more, *self.remedies) for line in part]
+
+    def shorter(self) -> Account | None:
+        """The account without its least important paragraph; None if only the first remedy is left."""
+        if len(self.remedies) > 1:
+            return self._replace(remedies=self.remedies[:-1])
+        if len(self.copies) > 1 or (self.copies and len(self.reasons) <= 1):
+            return self._replace(copies=self.copies[:-1])
+        if self.reasons:
+            return self._replace(reasons=self.reasons[:-1], hidden=self.hidden + 1)
+        return None
 
 
 def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -> list[Line]:
     """Lines on what is wrong: the headline, redundancy, the first reasons and warnings, and the first remedies.
 
-    If they exceed `room` rows, each reason is cut to one row and only one remedy is shown, which may still be too much.
+    No sentence is cut: what does not fit into `room` rows is left out. The first remedy always stays.
 
     If no peer answers, the lines instead name the first endpoints that were tried, and why they failed. If no
     more events will come, they only say why.
     """
     if state.refused:
-        return _bounded([({"code": "", "message": state.refused}, "red")], width, rows=ROWS_PER_REASON)
+        return _paragraph(state.refused, "red", width, INDENT)
     if state.outage is not None:
-        failures: list[Problem] = [
-            ({"code": "", "message": f"{url}: {error}"}, "red") for url, error in state.outage.failures
+        failures = [
+            _paragraph(f"{url}: {error}", "red", width, INDENT) for url, error in state.outage.failures
         ]
-        return _bounded(failures, width, rows=1)
-    cluster = state.cluster
-    if cluster is None:
+        return _fitted(Account(reasons=failures), room)
+    if (cluster := state.cluster) is None:
         return []
-    problems = [(reason, cluster.look.colour) for reason in cluster.record["reasons"]]
-    problems += [
-        (warning, "yellow")
+    reasons = [_reason(reason, cluster.look.colour, width) for reason in cluster.record["reasons"]]
+    reasons += [
+        _reason(warning, "yellow", width)
         for warning in cluster.record["warnings"]
         if warning["code"] != REDUNDANT_WARNING or "remedy" in warning
     ]
     arrow = "\N{RIGHTWARDS ARROW}" if unicode else "->"
     later = {remedy["remedy"] for remedy in cluster.summary["remedies"][1:]}
     advice = sorted(cluster.summary["advice"], key=later.__contains__)  # a pause must not be crowded out
-    with_steps = {remedy["remedy"] for remedy in cluster.summary["remedies"] if "steps" in remedy}
-    hints = [_hint(f"{arrow} {one_line(hint)}", width, has_steps=hint in with_steps) for hint in advice]
-    copies = _redundancy(cluster.record["redundancy"], width)
-    if problems and "machines" in cluster.record:
-        headline = one_line("{title}. {told}".format_map(cluster.summary))
-        copies = [(piece, "bold") for piece in _rows(headline, width)] + copies
+    remedies = [_paragraph(remedy, "bold", width, f"{arrow} ") for remedy in advice[:MAX_REMEDIES]]
+    lines = _fitted(Account(_copies(cluster, width, has_fault=bool(reasons)), reasons, remedies), room)
+    coding = cluster.record.get("coding")
+    offer = _paragraph(coding.get("offer", ""), "bright_black", width) if coding else []
+    return lines + offer if len(lines) + len(offer) <= room else lines
+
+
+def _fitted(account: Account, room: int) -> list[Line]:
+    hidden = max(0, len(account.reasons) - MAX_REASONS)
+    account = account._replace(reasons=account.reasons[:MAX_REASONS], hidden=hidden)
+    while len(account.lines()) > room and (shorter := account.shorter()):
+        account = shorter
+    return account.lines()
+
+
+def _copies(cluster: Cluster, width: int, *, has_fault: bool) -> list[Paragraph]:
+    """The API's sentences on whether all copies and fragments exist, after the headline if a machine has a fault."""
+    sentences = []
+    if has_fault and "machines" in cluster.record:
+        sentences.append(("{title}. {told}".format_map(cluster.summary), "bold"))
+    redundancy = cluster.record["redundancy"]
+    sentences.append((redundancy["message"], "green" if redundancy.get("whole") else "yellow"))
     if coding := cluster.record.get("coding"):
-        copies += [(piece, colour_of(coding["look"])) for piece in _rows(one_line(coding["message"]), width)]
-    lines = [*copies, *_bounded(problems, width, rows=ROWS_PER_REASON), *chain(*hints[:MAX_HINTS])]
-    if len(lines) > room:
-        lines = [*copies, *_bounded(problems, width, rows=1), *chain(*hints[:1])]
-    offer = wrap(one_line(coding.get("offer", "")), width, break_on_hyphens=False) if coding else []
-    if len(lines) + len(offer) <= room:  # show the offer whole or not at all, since it names its costs
-        lines += [(piece, "bright_black") for piece in offer]
-    return lines
+        sentences.append((coding["message"], colour_of(coding["look"])))
+    return [_paragraph(text, style, width) for text, style in sentences]
 
 
-def _hint(text: str, width: int, *, has_steps: bool) -> list[Line]:
-    """A remedy on one row, unless it has a command or steps: these are never cut off."""
-    if "`" not in text and not has_steps:
-        return [(_cut(text, width), "bold")]
-    pieces = wrap(text, width, subsequent_indent=" " * INDENT, break_on_hyphens=False)
-    return [(piece, "bold") for piece in pieces]
+def _reason(reason: Reason, style: str, width: int) -> Paragraph:
+    code = f" ({reason['code']})" if reason["code"] else ""
+    return _paragraph((reason["message"] + code).strip() or "no reason given", style, width, INDENT)
 
 
-def _redundancy(redundancy: Redundancy, width: int) -> list[Line]:
-    """The API's sentence on whether all copies exist; nothing if it was not reported."""
-    return [
-        (piece, "green" if redundancy.get("whole") else "yellow")
-        for piece in _rows(redundancy["message"], width)
-    ]
-
-
-def _rows(text: str, width: int) -> list[str]:
-    pieces = wrap(text, width)
-    return [pieces[0], _cut(" ".join(pieces[1:]), width)] if len(pieces) > ROWS_PER_REASON else pieces
-
-
-def _bounded(problems: list[Problem], width: int, *, rows: int) -> list[Line]:
-    """The first reasons, each on at most `rows` rows, and how many more there are. Codes are never cut off."""
-    lines = []
-    for reason, style in problems[:MAX_REASONS]:
-        room = max(10, width - INDENT)
-        message, code = one_line(reason["message"]), one_line(reason["code"])
-        code = f" ({code})" if code else ""
-        pieces = wrap((message + code).strip() or "no reason given", room)
-        if len(pieces) > rows:
-            rest = _cut(" ".join(wrap(message, room)[rows - 1 :]), max(10, room - len(code)))
-            pieces = [*pieces[: rows - 1], rest + code]
-        lines += [(" " * INDENT + piece, style) for piece in pieces]
-    if len(problems) > MAX_REASONS:
-        lines.append((f"  and {len(problems) - MAX_REASONS} more: atoll status", "bright_black"))
-    return lines
-
-
-def _cut(text: str, width: int) -> str:
-    return text if len(text) <= width else text[: width - 3].rstrip() + "..."
+def _paragraph(text: str, style: str, width: int, mark: str = "") -> Paragraph:
+    """`mark` stands before the first row, and the others are indented as far."""
+    indent = " " * len(mark)
+    rows = wrap(one_line(text), width, initial_indent=mark, subsequent_indent=indent, break_on_hyphens=False)
+    return [(row, style) for row in rows]

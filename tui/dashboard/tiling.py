@@ -21,8 +21,10 @@ from textual.geometry import Region, Size
 MIN_PEER_ROWS = 4
 """The heading and three peers."""
 MORE_PEER_ROWS = 7
+BRIEF_HEALTH_ROWS = 5
+"""Enough for a fault, its effect and its remedy."""
 HEALING_ROWS = 4
-MIN_TRAFFIC_ROWS = 3
+MIN_TRAFFIC_ROWS, TRAFFIC_ROWS = 3, 4
 MAX_SMALL_TRAFFIC_ROWS = 11
 MIN_EVENT_ROWS = 3
 USUAL_ROWS = 8
@@ -127,12 +129,15 @@ def _heights(size: Size, frame: Frame, needs: Needs) -> dict[str, int]:
     grow("addresses", min(needs.addresses, 1))
     if size.height >= MIN_HEALING_HEIGHT:
         grow("healing", HEALING_ROWS, at_least=HEALING_ROWS)
+    grow("health", min(needs.health, BRIEF_HEALTH_ROWS))
+    grow("peers", min(needs.peers, MORE_PEER_ROWS))
     grow("health", needs.health)
+    if needs.addresses:
+        grow("peers", min(needs.peers, size.height // 2))
     grow("addresses", needs.addresses)
     grow("healing", HEALING_ROWS, at_least=HEALING_ROWS)
-    grow("peers", min(needs.peers, MORE_PEER_ROWS))
     if has_figures:
-        grow("traffic", MIN_TRAFFIC_ROWS, at_least=MIN_TRAFFIC_ROWS)
+        grow("traffic", TRAFFIC_ROWS, at_least=MIN_TRAFFIC_ROWS)
     grow("events", MIN_EVENT_ROWS)
     grow("peers", min(needs.peers, size.height // 2))
     if heights["traffic"]:

@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from rich.text import Text
 from textual.geometry import Size
 
-from tui.model import figure_words, size_words
+from tui.members.rates import operations_text
+from tui.model import DASH, figure_words, size_words
 from tui.state import State
 from tui.widgets.spark import graph, peak, sparkline
 
@@ -42,8 +43,8 @@ ERRORS = Series("errors/s", ("errors",), figure_words, "red")
 
 
 def traffic_lines(state: State, size: Size, *, unicode: bool) -> list[Text]:
-    """A line for each series. Requests and bytes share the other rows for their graphs."""
-    spare = max(0, size.height - 3)
+    """A line for each series. Spare rows go to the requests by operation, and then to graphs of requests and bytes."""
+    spare = max(0, size.height - 4)
     graph_rows = {REQUESTS: spare - spare // 2, BYTES: spare // 2, ERRORS: 0}
     lines = []
     for series, rows in graph_rows.items():
@@ -51,6 +52,9 @@ def traffic_lines(state: State, size: Size, *, unicode: bool) -> list[Text]:
             lines += _with_graph(state, series, Size(size.width, rows), unicode=unicode)
         else:
             lines.append(_with_sparkline(state, series, size.width, unicode=unicode))
+        if series is REQUESTS and size.height > len(graph_rows):
+            operations = operations_text(state.requests["nodes"] if state.requests else ())
+            lines.append(Text.assemble(("operations".ljust(LABEL_WIDTH), "bold"), operations or DASH))
     return lines
 
 

@@ -61,14 +61,10 @@ SHOWN_ELSEWHERE = frozenset(
 ).union(ADDRESSES.values())
 
 
-def page_of(fields: Fields, workers: Iterable[Worker], load: Fields, width: int) -> list[Text]:
-    """The lines of a peer's page, laid out for `width` columns.
-
-    `fields` is the API's record of the peer. `load` is its part of the `requests` event.
-    """
+def page_of(fields: Fields, workers: Iterable[Worker], width: int) -> list[Text]:
+    """The lines of a peer's page, laid out for `width` columns. `fields` is the API's record of the peer."""
     facts = [(label, _value_text(name, fields[name])) for name, label in FACTS.items() if name in fields]
     lines = _columns(facts, width, LABEL)
-    lines += _section("Requests a second, by kind", _load(load), width)
     lines += _workers(workers)
     for name, value in fields.items():
         if name in FACTS or name in SHOWN_ELSEWHERE:
@@ -117,13 +113,6 @@ def _label(name: str) -> str:
 
 def _title(name: str) -> str:
     return clean(name.replace("_", " ").capitalize())
-
-
-def _load(load: Fields) -> list[Fact]:
-    kinds = load.get("per_second")
-    if not isinstance(kinds, Mapping):
-        return []
-    return [(clean(str(kind)), _value_text("", count)) for kind, count in sorted(kinds.items()) if count]
 
 
 def _section(title: str, facts: Sequence[Fact], width: int) -> list[Text]:

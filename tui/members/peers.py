@@ -17,6 +17,15 @@ from peer.status.node_status import free_bytes
 from tui.commands.acting import ActsOnPeers
 from tui.members.machines import grouped
 from tui.members.peerview import PeerView
+from tui.members.rates import (
+    Rates,
+    cpu_text,
+    disk_text,
+    memory_text,
+    operations_text,
+    rates_of,
+    requests_text,
+)
 from tui.model import DASH, Peer, age_words, colour_of, share_words, size_words
 from tui.page import matches
 from tui.state import State
@@ -34,6 +43,7 @@ class PeerRow:
     peer: Peer
     unicode: bool
     since_s: float
+    rates: Rates = ()
 
     @property
     def id(self) -> str:
@@ -42,7 +52,7 @@ class PeerRow:
 
 def peer_rows(top: Top, peers: Iterable[Peer]) -> list[PeerRow]:
     since_s = top.state.age_s(top.clock()) or 0.0
-    return [PeerRow(peer, top.unicode, since_s) for peer in peers]
+    return [PeerRow(peer, top.unicode, since_s, rates_of(peer, top.state.requests)) for peer in peers]
 
 
 def _state(row: PeerRow) -> Cell:
@@ -68,6 +78,33 @@ def _plain(
     return lambda row: (text_of(row.peer), style(row.peer))
 
 
+def figure(title: str, width: int, keep: int, text_of: Callable[[Rates], str]) -> Column[PeerRow]:
+    return Column(title, width, keep, lambda row: (text_of(row.rates), ""), right=True)
+
+
+def resource_columns(rates: Rates, keep: int) -> list[Column[PeerRow]]:
+    """Empty if the peer that answers is too old to send these figures."""
+    if not memory_text(rates):
+        return []
+    return [
+        figure("cpu", 5, keep, cpu_text),
+        figure("memory", 8, keep, memory_text),
+        figure("disk/s", 8, keep, disk_text),
+    ]
+
+
+def _with_workload(columns: Sequence[Column[PeerRow]], rates: Rates) -> list[Column[PeerRow]]:
+    """Insert the columns of the workload before the notes, if it was reported."""
+    workload = resource_columns(rates, keep=1)
+    if requests_text(rates):
+        workload.append(figure("req/s", 6, 2, requests_text))
+        workload.append(
+            Column(" by operation", 28, 8, lambda row: (f" {operations_text(row.rates)}", ""), grows=True)
+        )
+    notes = [column for column in columns if column.title == "notes"]
+    return [*(column for column in columns if column not in notes), *workload, *notes]
+
+
 def _used(peer: Peer) -> str:
     return f"{used_text(peer.node.get('used_bytes'), DASH)}/{size_words(free_bytes(peer.node))}"
 
@@ -80,7 +117,7 @@ def _notes(row: PeerRow) -> Cell:
         notes.insert(0, f"clock {age_words(abs(skew_s))} {'ahead' if skew_s > 0 else 'behind'}")
         colour = colour_of(clock)
     if not peer.node.get("whole", True) and not peer.standing["down"]:
-        notes.append("lacks copies")
+        notes.append("may lack copies")
     if peer.behind:
         notes.append("old ring")
     return ", ".join(notes), colour if notes else ""
@@ -170,7 +207,8 @@ def with_sort_arrow(by: str, *, backwards: bool, unicode: bool) -> list[Column[P
 MEANING = (
     'Enter shows all about a peer. "<" marks the peer whose view this is, and "last seen" is its last contact with'
     ' the other. "share" is the part of all copies that a peer owns. On the row of a machine, the actions apply to all'
-    " its peers."
+    ' its peers.\n\n"cpu" is the use of one core. "disk/s" is the data that a peer reads and writes each second, also'
+    " for repair. Small objects are in the database, and count only as syncs."
 )
 
 
@@ -219,7 +257,7 @@ class Peers(ActsOnPeers):
         if is_default and state.cluster is not None and "machines" in state.cluster.record:
             peers = grouped(state.cluster)
             columns = machine_columns(peers)
-        table.replace_columns(columns)
+        table.replace_columns(_with_workload(columns, state.requests["nodes"] if state.requests else ()))
         table.show(peer_rows(self.top, peers), dim=state.stale)
         # The frame and the heading take three lines. The style sheet limits the height.
         self.query_one("#peer-list").styles.height = max(1, len(peers)) + 3

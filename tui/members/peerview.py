@@ -105,10 +105,8 @@ class PeerView(Container, ReportsWorkerErrors):
         fields, peer_id = self._fields, self._peer_id
         if peer is not None:  # its last contact is newer in the events
             fields, peer_id = {**peer.node, **fields, "last_heard_s": peer.node["last_heard_s"]}, peer.id
-        rates: Sequence[Fields] = state.requests["nodes"] if state.requests is not None else ()
-        load = next((rate for rate in rates if rate["id"] == peer_id), {})
         width = max(20, self.query_one("#peer-facts").size.width)
-        return [*lines, *page_of(fields, of_peer(state.repair, peer_id), load, width)]
+        return [*lines, *page_of(fields, of_peer(state.repair, peer_id), width)]
 
     def _title(self, peer: Peer | None) -> Text:
         if peer is None:

@@ -12,12 +12,13 @@ from peer.status.node_status import DOWN_WORDS, free_bytes
 from peer.status.verdict.opinions import sides
 from tui.clean import clean
 from tui.journal import Entry
+from tui.members.rates import Rates, operations_text, rates_of, total
 from tui.model import LOOKS, Peer, share_words, size_words
 from tui.state import State
 from tui.widgets.spark import bar
 
 if TYPE_CHECKING:
-    from peer.reports.records import RequestsEvent, Views
+    from peer.reports.records import Views
 
 LABEL = 11
 BAR = 10
@@ -26,12 +27,14 @@ ADDRESSES = {"S3": "s3_url", "API": "api_url", "peers": "peer_address"}
 
 def summary_of(peer: Peer, state: State, *, unicode: bool) -> list[Text]:
     """A line for each subject about which something is known. A machine has its sums, and then a line for each disk."""
-    members = peer.members or (peer,)
+    members, rates = peer.members or (peer,), rates_of(peer, state.requests)
     facts = {
         "problem": _problems(members),
         "addresses": Text(_addresses(peer)),
         "space": _space(peer, unicode=unicode),
-        "requests": Text(_requests(members, state.requests)),
+        "requests": Text(_requests(rates)),
+        "operations": Text(operations_text(rates)),
+        "disk": Text(_disk_activity(rates)),
         "gossip": _opinions(members, state.views),
     }
     if peer.kind == "disk":
@@ -76,17 +79,19 @@ def _problems(members: Sequence[Peer]) -> Text:
     return Text("; ").join(problems)
 
 
-def _requests(members: Sequence[Peer], requests: RequestsEvent | None) -> str:
-    """Empty unless one of the members has reported its rates (VIEW-1)."""
-    ids = {member.id for member in members}
-    rates = [rate for rate in (requests["nodes"] if requests else ()) if rate["id"] in ids]
-    if all(rate.get("all") is None for rate in rates):
+def _requests(rates: Rates) -> str:
+    if (served := total(rates, "all")) is None:
         return ""
-    served = rate_text(sum(rate.get("all") or 0 for rate in rates))
-    errors = rate_text(sum(rate.get("errors") or 0 for rate in rates))
-    bytes_in = size_words(round(sum(rate.get("bytes_in") or 0 for rate in rates)))
-    bytes_out = size_words(round(sum(rate.get("bytes_out") or 0 for rate in rates)))
-    return f"{served}/s, {errors} errors/s, {bytes_in}/s in, {bytes_out}/s out"
+    errors = rate_text(total(rates, "errors") or 0)
+    bytes_in, bytes_out = size_words(total(rates, "bytes_in")), size_words(total(rates, "bytes_out"))
+    return f"{rate_text(served)}/s, {errors} errors/s, {bytes_in}/s in, {bytes_out}/s out"
+
+
+def _disk_activity(rates: Rates) -> str:
+    if (syncs := total(rates, "syncs")) is None:
+        return ""
+    read, written = size_words(total(rates, "disk_read")), size_words(total(rates, "disk_written"))
+    return f"{read}/s read, {written}/s written, {rate_text(syncs)} syncs/s"
 
 
 def _opinions(members: Sequence[Peer], views: Views | None) -> Text:

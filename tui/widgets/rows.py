@@ -107,7 +107,7 @@ class Rows(ScrollView, Generic[T], can_focus=True):
 
     def show(self, rows: Sequence[T], *, dim: bool = False) -> None:
         """Replace the rows. The cursor stays on its key, or else at its position. Does not post `Moved`."""
-        before = self.current
+        before, position = self.current, self._cursor
         self._rows, self._dim = rows, dim
         self._widest = max(
             (len(column.cell(row)[0]) for column in self._columns if column.fits for row in rows), default=0
@@ -119,6 +119,8 @@ class Rows(ScrollView, Generic[T], can_focus=True):
             )
         self._cursor = max(0, min(self._cursor, len(rows) - 1))
         self._update_virtual_size()
+        if self._cursor != position:
+            self._scroll_to_cursor()
         self.refresh()
 
     def replace_columns(self, columns: Sequence[Column[T]]) -> None:
@@ -200,6 +202,7 @@ class Rows(ScrollView, Generic[T], can_focus=True):
 
     def on_resize(self) -> None:
         self._update_virtual_size()
+        self._scroll_to_cursor()
 
     def _update_virtual_size(self) -> None:
         size = Size(self.scrollable_content_region.width, len(self._rows) + 1)
@@ -232,11 +235,15 @@ class Rows(ScrollView, Generic[T], can_focus=True):
     def _move_to(self, number: int) -> None:
         number = max(0, min(number, len(self._rows) - 1))
         moved, self._cursor = number != self._cursor, number
-        top, visible = self.scroll_offset.y, max(1, self.size.height - 1)
-        if number < top:
-            self.scroll_to(y=number, animate=False, immediate=True)
-        elif number >= top + visible:
-            self.scroll_to(y=number - visible + 1, animate=False, immediate=True)
+        self._scroll_to_cursor()
         self.refresh()
         if moved:
             self.post_message(self.Moved())
+
+    def _scroll_to_cursor(self) -> None:
+        top, visible = self.scroll_offset.y, max(1, self.size.height - 1)
+        if not top <= self._cursor < top + visible:
+            y = self._cursor if self._cursor < top else self._cursor - visible + 1
+            self.scroll_to(
+                y=y, animate=False, immediate=True, force=True
+            )  # the scrollbar may not be there yet

@@ -33,7 +33,7 @@ class Rates:
     """Remembers each peer's last counters, and computes rates from the next ones. A peer's first rates are 0."""
 
     def __init__(self) -> None:
-        self._last_counters: dict[str, tuple[float, dict[str, int]]] = {}
+        self._last_counters: dict[str, tuple[float, dict[str, float]]] = {}
         """For each member, its uptime and its counters at the previous call."""
         self._histograms: dict[str, deque[tuple[float, list[int]]]] = {}
         """For each member, its uptime and its histogram of durations at the calls of the last LATENCY_OVER_S."""
@@ -79,6 +79,11 @@ class Rates:
             "bytes_in": rates.get("bytes_in"),
             "bytes_out": rates.get("bytes_out"),
             "latency_ms": self._latency_ms(node["id"], info) if info is not None else None,
+            "cpu_percent": rates.get("cpu_percent"),
+            "rss_bytes": info["process"]["rss_bytes"] if info is not None else None,
+            "disk_read": rates.get("disk_read"),
+            "disk_written": rates.get("disk_written"),
+            "syncs": rates.get("syncs"),
         }
 
     def _latency_ms(self, member: str, info: Report) -> float | None:
@@ -101,13 +106,24 @@ class Rates:
         """Store a peer's counters, and return their rates since the previous call, or since the peer's restart."""
         uptime_s = info["process"]["uptime_s"]
         requests = requests_in(info["requests"])
-        counts = requests | {"errors": errors_in(info["requests"])} | dict(info.get("traffic", {}))
+        counts = {**requests, "errors": errors_in(info["requests"]), **info.get("traffic", {}), **_work(info)}
         before_s, before = self._last_counters.get(member, (uptime_s, counts))
         if uptime_s < before_s:  # it was restarted
             before_s, before = 0.0, {}
         self._last_counters[member] = uptime_s, counts
         elapsed_s = max(uptime_s - before_s, 0.001)
         return {name: round((count - before.get(name, 0)) / elapsed_s, 1) for name, count in counts.items()}
+
+
+def _work(info: Report) -> dict[str, float]:
+    """The counters of a peer's processor and disk. "groups" are the database's commits, each of which is a sync."""
+    storage = info["storage"]
+    return {
+        "cpu_percent": 100 * info["process"]["cpu_s"],
+        "disk_read": storage["read_bytes"],
+        "disk_written": storage["append_bytes"],
+        "syncs": storage["syncs"] + storage["groups"],
+    }
 
 
 def _backlog(info: Report) -> int:

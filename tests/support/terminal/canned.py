@@ -13,6 +13,7 @@ from textual._context import visible_screen_stack
 from textual.pilot import Pilot
 
 from peer.client import Event
+from peer.status.self_healing import mechanisms
 from tests.support.terminal.headless import SKIPPED_S, run_quickly
 from tests.support.waiting import DEADLINE_S
 from tui.app import TopApp
@@ -136,6 +137,24 @@ def healthy_events(answer: Mapping[str, Any] | None = None) -> list[Event]:
         Event("cluster", answer or cluster()),
         Event("ring", ring()),
     ]
+
+
+def requests(nodes: list[dict[str, Any]], **figures: Any) -> Event:
+    """The event `requests`. Each value of `figures` has one item for each node."""
+    each = [
+        {"id": node["id"]} | dict(zip(figures, values, strict=True))
+        for node, *values in zip(nodes, *figures.values(), strict=True)
+    ]
+    return Event("requests", {"all": 79, "errors": 0, "bytes_in": 0, "bytes_out": 0, "nodes": each})
+
+
+def healing_events() -> list[Event]:
+    """peer-2 is dead, 110 hints wait for it, and reads have made 5 repairs."""
+    nodes = degraded()["nodes"]
+    report = {"hints": {nodes[1]["id"]: 110}, "read_repairs": {"count": 5, "last_us": 0}}
+    event = requests(nodes, all=[41, None, 38], latency_ms=[2.1, None, 1500], hints=[0, 110, 0])
+    event.data["self_healing"] = mechanisms(nodes, {nodes[0]["id"]: {"healing": report}}, 30_000_000)
+    return [*healthy_events(degraded()), event]
 
 
 Story = Callable[[TopApp, Pilot[None]], Awaitable[None]]

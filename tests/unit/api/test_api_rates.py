@@ -12,7 +12,12 @@ def node(name: str) -> dict[str, Any]:
 
 
 def info(uptime_s: float, got: int) -> dict[str, Any]:
-    return {"process": {"uptime_s": uptime_s}, "requests": {"GET": got}, "healing": {"workers": []}}
+    return {
+        "process": {"uptime_s": uptime_s, "cpu_s": got / 100, "rss_bytes": 5000},
+        "storage": {"read_bytes": 10 * got, "append_bytes": 20 * got, "syncs": got, "groups": 2 * got},
+        "requests": {"GET": got},
+        "healing": {"workers": []},
+    }
 
 
 def test_a_rate_covers_the_time_since_the_last_sample_or_restart() -> None:
@@ -21,6 +26,15 @@ def test_a_rate_covers_the_time_since_the_last_sample_or_restart() -> None:
     assert rates.event("", [node("a")], {"a": info(10.0, 100)})["all"] == 0
     assert rates.event("", [node("a")], {"a": info(12.0, 140)})["all"] == 20
     assert rates.event("", [node("a")], {"a": info(2.0, 10)})["all"] == 5
+
+
+def test_each_peer_has_its_use_of_processor_memory_and_disk_unless_it_is_silent() -> None:
+    rates, nodes = Rates(), [node("a"), node("silent")]
+    rates.event("", nodes, {"a": info(10.0, 100)})
+    busy, silent = rates.event("", nodes, {"a": info(12.0, 140)})["nodes"]
+    expected = {"cpu_percent": 20, "rss_bytes": 5000, "disk_read": 200, "disk_written": 400, "syncs": 60}
+    assert expected.items() <= busy.items() and busy["all"] == 20
+    assert dict.fromkeys(expected).items() <= silent.items()
 
 
 def test_counts_of_former_members_are_dropped() -> None:

@@ -21,7 +21,10 @@ def test_the_seed_is_named_and_takes_no_further_row_of_80_columns(tmp_path: Path
     for lines in (panel, heading_lines(layout, link)):
         assert dict(lines)["seed"].startswith("127.0.0.1:7402 ") and "--join" in dict(lines)["seed"]
     assert len(panel) == 8 and "p" * 12 in panel[1][1]
-    assert all(len(text) <= 65 for _, text in panel[:4])  # the others have paths of this machine
+    assert [heading for heading, _ in panel[-2:]] == ["credentials", "seed"], "these give way to the peers"
+    assert all(
+        len(text) <= 65 for _, text in (*panel[:3], panel[-1])
+    )  # the others have paths of this machine
 
 
 def test_commands_can_be_pasted_if_paths_have_spaces(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
