@@ -132,7 +132,9 @@ export function oneBucket(name, read, last = () => "") {
     read(known.value = found);
   };
   const load = () => (trouble.value = null, reload().catch((error) => (trouble.value = error)));
-  const again = () => void (document.querySelector("dialog[open]") || reload().catch(() => {}));
+  // After other errors, what was read last stays.
+  const vanish = (/** @type {Error} */ error) => isMissing(error) && ([known.value, trouble.value] = [null, error]);
+  const again = () => void (document.querySelector("dialog[open]") || reload().catch(vanish));
   load();
   addEventListener("focus", again);
   ended(() => removeEventListener("focus", again));
@@ -160,9 +162,12 @@ export function oneBucket(name, read, last = () => "") {
   });
 }
 
+/** @param {Error} error */
+const isMissing = (error) => error instanceof Problem && [400, 404].includes(error.status);
+
 /** @param {string} name @param {Error} error @param {() => void} again */
 function unreachable(name, error, again) {
-  const missing = error instanceof Problem && [400, 404].includes(error.status);
+  const missing = isMissing(error);
   return h(
     "div",
     { class: "empty" },

@@ -37,17 +37,17 @@ export function onePeer(name) {
     const all = everybody();
     return all.length ? all.find((one) => one.name === name) ?? null : undefined;
   });
-  const there = derived(() => (peer.value === undefined ? undefined : peer.value !== null));
-  return [
-    back,
-    show(h("div", { class: "one-peer" }), () => {
-      if (there.value === undefined) return h("p", { class: "soft" }, "Asking the peers…");
-      if (!there.value) {
-        return [h("h1", {}, name), h("p", {}, "It is not in the ring: it has left, or was never a member.")];
-      }
-      return untracked(() => inFull(/** @type {{value: Peer}} */ (peer)));
-    }),
-  ];
+  // A peer that replaces it may have its name.
+  const id = derived(() => peer.value && peer.value.id);
+  let was_there = false;
+  const page = () => {
+    if (id.value === undefined) return h("p", { class: "soft" }, "Asking the peers…");
+    was_there ||= id.value !== null;
+    if (id.value) return untracked(() => inFull(/** @type {{value: Peer}} */ (peer)));
+    const why = was_there ? "It has left the ring." : "It is not in the ring: it has left, or was never a member.";
+    return [h("h1", {}, name), h("p", { role: "status" }, why)];
+  };
+  return [back, show(h("div", { class: "one-peer" }), page)];
 }
 
 /** What a peer reports about itself, asked every 5 s. `told_ms`: when it answered last. `silent`: it does not answer now.
