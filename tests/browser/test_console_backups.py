@@ -305,3 +305,58 @@ def test_a_user_who_is_created_again_is_offered_her_drives(browser: Browser, tmp
         press(page, "Give the drives back")
         until(page, "Invitation for ann")
         assert client.user("ann").tenant == "ann"
+
+
+@pytest.mark.slow
+def test_a_check_waits_for_its_target_and_damage_a_rotation_and_a_delay_are_shown(
+    browser: Browser, tmp_path: Path
+) -> None:
+    def check() -> None:
+        card.get_by_role("button", name="Check…").click()
+        page.get_by_label("Read everything back").check()
+        press(page, "Check")
+
+    with (
+        site(tmp_path / "site") as world,
+        world.client() as client,
+        signed_in(browser, world, "operator") as page,
+    ):
+        client.create_bucket("photos")
+        client.put("photos", "a.jpg", b"a picture")
+        (disk := tmp_path / "usb").mkdir()
+        succeed(world, "backup", "add", "usb", "--to", str(disk), "--plain")
+        backed_up(world)
+        go(page, "backup")
+        card = page.get_by_role("region", name="Backup usb")
+        state = card.locator("h2 .state")
+
+        disk.rename(unplugged := tmp_path / "unplugged")
+        check()
+        expect(card).to_contain_text("Waits until the backup can use its target again")
+        expect(state).to_have_text("failing")
+        (spare := tmp_path / "spare").mkdir()
+        succeed(world, "backup", "add", "spare", "--to", str(spare), "--plain")
+        expect(state).to_have_text("away")
+        expect(card).to_contain_text("while spare is up to date")
+        unplugged.rename(disk)
+        expect(card).to_contain_text("nothing wrong")
+
+        (copy,) = disk.glob("photos/a.jpg@/*_content_*")
+        copy.write_bytes(b"A PICTURE")
+        check()
+        expect(state).to_have_text("damaged")
+        expect(card).to_contain_text("1 lost or damaged, 1 copied again")
+        assert not (wrong := violations(page)), wrong
+
+        # A real delay takes too long. The peers' judgement of it has unit tests.
+        answer = world.json_of("/v1/backups")
+        late = {
+            "state": "late",
+            "look": "act",
+            "told": "It does not keep up with the changes.",
+            "waiting": 12,
+        }
+        answer["backups"] = [one | late for one in answer["backups"]]
+        page.route("**/v1/backups", lambda route: route.fulfill(json=answer))
+        expect(state).to_have_text("late")
+        expect(card).to_contain_text(re.compile("does not keep up.*12 items to go"))

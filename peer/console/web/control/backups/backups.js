@@ -125,9 +125,10 @@ function copying({ state, comparison, waiting }) {
 }
 
 /** @param {Told} backup */
-function checked({ check }) {
+function checked({ check, problem }) {
   if (!check) return "Not yet";
   const done = `${counted(check.keys, "item")} compared, ${count(check.read_keys)} read back`;
+  if (!check.ended && problem) return `Waits until the backup can use its target again${check.keys ? `: ${done}` : ""}`;
   if (!check.ended) return `Under way: ${done}`;
   const wrong = [
     check.found && `${count(check.found)} lost or damaged, ${count(check.mended)} copied again`,
