@@ -91,9 +91,9 @@ DIGEST_LEVEL = _level(16, since="0.35.0", database=18, wire=18)
 """A digest in the history of a register (`peer.replication.value`). Earlier software mistakes it for an operation id, and
 then cannot tell the outcome of writes."""
 
-SHARE_IDS_LEVEL = _level(17, since="0.36.0", database=19, wire=19)
+SHARE_IDS_LEVEL = PAST_STATES_LEVEL = _level(17, since="0.36.0", database=19, wire=19)
 """Ids that tie links and shares to their files (`fields.SHARE_ID`). Earlier software passes them on to copies, and drops
-them at an overwrite."""
+them at an overwrite. Also the states of members in the history of epochs."""
 
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""

@@ -748,6 +748,12 @@ class PastEpoch(EpochEvent):
     replicas: Count
     code: NotRequired[str]
     """The erasure code; absent if the epoch has none."""
+    draining: NotRequired[list[str]]
+    """The members that are drained, or being drained. Like `leaving` and `aborted`, it is absent below format level 17."""
+    leaving: NotRequired[list[str]]
+    """The members that are being removed."""
+    aborted: NotRequired[bool]
+    """Present, and true, if this epoch has aborted the joint epoch before it."""
 
 
 class Epochs(TypedDict):

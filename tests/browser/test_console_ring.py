@@ -44,3 +44,37 @@ def test_a_join_among_peers_that_catch_up_is_drawn_as_a_move_unless_data_is_dama
         assert "People" not in until(page, f"Down: {dead['name']}.", ".changing")
         assert set(page.locator(".band.down").evaluate_all(COLOURS)) == {PEER_COLOURS[0]}
         assert set(page.locator(".band.held").evaluate_all(COLOURS)) == set(PEER_COLOURS[1:5])
+
+
+def test_epochs_tell_a_drain_a_removal_and_an_abort_apart() -> None:
+    steps = [
+        ("final", {}),
+        ("joint", {"draining": ["d"]}),
+        ("final", {"aborted": True}),
+        ("joint", {"draining": ["d"]}),
+        ("final", {"draining": ["d"]}),
+        ("joint", {}),
+        ("final", {}),
+        ("final", {}),
+        ("joint", {"leaving": ["d"]}),
+        ("final", {"leaving": ["d"]}),
+        ("final", {"members": list("abc")}),
+    ]
+    usual = {"generation": 0, "members": list("abcd"), "replicas": 3, "draining": [], "leaving": []}
+    epochs = [usual | {"number": number, "kind": kind} | more for number, (kind, more) in enumerate(steps)]
+    cluster, ring = busy_join()
+    cluster["nodes"] = [with_standing(node) for node in cluster["nodes"]]
+    with browsers() as browser:
+        page = page_without_peer(browser)
+        page.evaluate("epochs => { window.fetch = async () => Response.json({ epochs }) }", epochs)
+        page.evaluate(SHOW, json.dumps({"cluster": cluster, "ring": ring}))
+        until(page, "d left", ".epochs")
+        assert page.locator(".epochs td:last-child").all_inner_texts()[::-1] == [
+            "",
+            "aborted before d drained",
+            "d drained",
+            "d came back into use",
+            "a setting changed",
+            "d gave up all data, to be removed",
+            "d left",
+        ]

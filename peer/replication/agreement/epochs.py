@@ -28,7 +28,7 @@ from __future__ import annotations
 
 import contextlib
 import zlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, cast
 
@@ -44,6 +44,7 @@ from peer.replication.quorum import Round, Send
 from peer.reports.records import PastEpoch
 from ring import levels
 from ring.epoch import Epoch
+from ring.members import DRAINING, LEAVING
 
 HISTORY_KEPT = 1000
 MAX_ASKED = 8
@@ -71,16 +72,44 @@ def store(
     key = _HISTORY + tag_of(epoch).to_bytes(8, "big")
     # Only the keys are read, so that a damaged summary does not keep an epoch from being installed.
     earlier = [known for known, _ in rows.scan(meta.TABLE, _HISTORY, key, 2 * HISTORY_KEPT)]
-    names = [member.name for member in epoch.members]
-    code = () if epoch.code is None else (str(epoch.code),)
-    summary = msgpack.packb((epoch.generation, epoch.number, epoch.kind, names, epoch.replicas, *code))
     writes = [
         meta.write(_CURRENT, epoch.encode()),
-        meta.write(key, bytes(summary)),
+        meta.write(key, _summary(epoch)),
         *map(meta.remove, earlier[: 1 - HISTORY_KEPT]),
         *more,
     ]
     rows.commit(writes, done, levels.needs(epoch.format_level).database)
+
+
+def _summary(epoch: Epoch) -> bytes:
+    """An epoch's entry in the history."""
+    names = [member.name for member in epoch.members]
+    fields: list[object] = [epoch.generation, epoch.number, epoch.kind, names, epoch.replicas]
+    code = None if epoch.code is None else str(epoch.code)
+    if epoch.format_level >= levels.PAST_STATES_LEVEL:
+        states = [[one.name for one in epoch.members if one.state == state] for state in (DRAINING, LEAVING)]
+        fields += [code, *states, zlib.crc32(epoch.table.encode())]
+    elif code:
+        fields.append(code)
+    return bytes(msgpack.packb(fields))
+
+
+def _past(summaries: Iterable[bytes]) -> Iterator[PastEpoch]:
+    """Decode a history. A change was aborted if the epoch right after the joint one has another table."""
+    names = ("generation", "number", "kind", "members", "replicas", "code", "draining", "leaving", "table")
+    tables: dict[tuple[int, int], int] = {}  # checksums of the joint epochs' tables
+    for summary in summaries:
+        past = {
+            name: value
+            for name, value in zip(names, msgpack.unpackb(summary), strict=False)
+            if value is not None
+        }
+        table = past.pop("table", None)
+        if past["kind"] == "joint":
+            tables[past["generation"], past["number"]] = table
+        elif tables.get((past["generation"], past["number"] - 1)) not in (None, table):
+            past["aborted"] = True
+        yield cast(PastEpoch, past)
 
 
 def stored_in(rows: RowStore) -> Epoch | None:
@@ -299,8 +328,7 @@ class Epochs:
         """Summaries of the last HISTORY_KEPT epochs that this peer has used, oldest first. They are kept over restarts.
         Raises Corrupt if one is damaged."""
         rows = meta.scan(self._rows, _HISTORY, 2 * HISTORY_KEPT)[-HISTORY_KEPT:]
-        fields = ("generation", "number", "kind", "members", "replicas", "code")
-        return [cast(PastEpoch, dict(zip(fields, msgpack.unpackb(value), strict=False))) for value in rows]
+        return list(_past(rows))
 
     async def catch_up(self, tag: int, first: str = "") -> None:
         """Fetch and install the epoch `tag` or a newer one. Ask the member `first`, then the others until one

@@ -33,8 +33,9 @@ from peer.replication.messages import (
 )
 from peer.runtime.join import admit, enter
 from peer.runtime.settings import PeerConfig
-from ring.changes import aborted, joined, removed, with_replicas
+from ring.changes import aborted, completed, drained, joined, joint_of, removed, with_replicas
 from ring.epoch import Epoch
+from ring.levels import PAST_STATES_LEVEL
 from tests.support.replication.world import (
     KEY,
     POWER,
@@ -86,6 +87,24 @@ def test_peers_that_join_one_after_the_other_end_with_the_same_epoch() -> None:
         assert await peers[1].get() == b"v"
 
     simulate(scenario, peers=5, founded=False)
+
+
+def test_the_history_tells_a_drain_a_removal_and_an_abort_apart() -> None:
+    async def scenario(world: SimPeers, a: Peer, *others: Peer) -> None:
+        epochs = a.replica.epochs
+        last = a.replica.epoch.members[-1]
+        for end, leave in ((aborted, False), (completed, True)):
+            base = replace(a.replica.epoch, format_level=PAST_STATES_LEVEL)
+            await epochs.install(joint := joint_of(base, drained(base, last.id, leave=leave)))
+            await epochs.install(end(joint))
+        assert [(one["draining"], one["leaving"], "aborted" in one) for one in epochs.history()[-4:]] == [
+            ([last.name], [], False),
+            ([], [], True),
+            ([], [last.name], False),
+            ([], [last.name], False),
+        ]
+
+    simulate(scenario, peers=4)
 
 
 def test_the_history_has_the_last_epochs_also_after_gaps(monkeypatch: pytest.MonkeyPatch) -> None:

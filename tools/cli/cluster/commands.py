@@ -214,7 +214,13 @@ def ring_history() -> None:
         if last is None:
             return ""
         came, went = (set(row["members"]) - set(last["members"]), set(last["members"]) - set(row["members"]))
-        return " ".join([*(f"+{name}" for name in sorted(came)), *(f"-{name}" for name in sorted(went))])
+        words = [*(f"+{name}" for name in sorted(came)), *(f"-{name}" for name in sorted(went))]
+        if row.get("aborted"):
+            return " ".join([*words, "aborted"])
+        for state in ("draining", "leaving"):
+            if state in last:
+                words += [f"{name}:{state}" for name in row.get(state, ()) if name not in last[state]]
+        return " ".join(words)
 
     columns = [
         Column("EPOCH", epoch_text),

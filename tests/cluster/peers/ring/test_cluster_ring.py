@@ -66,6 +66,8 @@ def test_draining_undraining_and_removing_a_peer_under_load_loses_no_data(tmp_pa
             assert refused.returncode == 6 and "--confirm peer-2" in refused.stderr
             assert world.atoll("node", "remove", "peer-2", "--confirm", "peer-2").returncode == 0
             wait_until(lambda: not world.running(1), "the removed peer ends", CHANGE_S)
+            history = world.atoll("ring", "history").stdout
+            assert history.count("peer-2:draining") == history.count("peer-2:leaving") == 1
             assert world.stop(1) == 0  # so that systemd's Restart=on-failure does not start it again
             logged = world.place(1).log.read_text()
             assert "INFO atoll.peer this peer was removed from the ring" in logged and " ERROR " not in logged

@@ -143,14 +143,18 @@ function history() {
   const found = signal(/** @type {Told[]} */ ([]));
   const epoch = derived(() => JSON.stringify(states.value.cluster?.epoch ?? null));
   const load = () => ask("/v1/cluster/epochs").then((told) => (found.value = told.epochs), () => {});
-  const row = (/** @type {Told} */ one, /** @type {Told | undefined} */ before) =>
-    h(
+  const row = (/** @type {Told} */ one, /** @type {Told | undefined} */ before) => {
+    const last = found.value[found.value.indexOf(one) - 1];
+    const moves = one.kind === "joint" || one.number !== before?.number + 1;
+    const what = before ? changes(before, one.aborted && last ? last : one, moves).join("; ") : "";
+    return h(
       "tr",
       {},
       h("th", { scope: "row" }, `${one.generation}.${one.number}`),
       h("td", { class: "number" }, counted(one.members.length, "peer")),
-      h("td", {}, (before ? changes(before, one) : []).join("; "), one.kind === "joint" ? " (data still moves)" : ""),
+      h("td", {}, one.aborted && `aborted${what && " before "}`, what, one.kind === "joint" && " (data still moves)"),
     );
+  };
   return show(h("div", {}), () => {
     if (epoch.value) untracked(load);
     const all = found.value.filter((one, at) => one.kind !== "joint" || at === found.value.length - 1);
@@ -159,19 +163,30 @@ function history() {
   });
 }
 
-/** What changed between two epochs, in words. @param {Told} before @param {Told} after @returns {string[]} */
-function changes(before, after) {
-  const beyond = (/** @type {string[]} */ some, /** @type {string[]} */ others) =>
+/** What changed between two epochs, in words.
+ * @param {Told} before @param {Told} after @param {boolean} moves Whether data moved. @returns {string[]} */
+function changes(before, after, moves) {
+  const beyond = (/** @type {string[]} */ some = [], /** @type {string[]} */ others = []) =>
     some.filter((name) => !others.includes(name));
   const said = (/** @type {string[]} */ names, /** @type {string} */ verb) =>
     names.length ? [`${names.length > 3 ? counted(names.length, "peer") : names.join(", ")} ${verb}`] : [];
+  const active = (/** @type {Told} */ one) => beyond(beyond(one.members, one.draining), one.leaving);
+  const states = [
+    ...said(beyond(after.draining, before.draining), "drained"),
+    ...said(beyond(after.leaving, before.leaving), "gave up all data, to be removed"),
+    ...said(
+      beyond(active(after), active(before)).filter((name) => before.members.includes(name)),
+      "came back into use",
+    ),
+  ];
   const found = [
     ...said(beyond(after.members, before.members), "joined"),
     ...said(beyond(before.members, after.members), "left"),
-    ...(before.replicas === after.replicas ? [] : [`${after.replicas} copies instead of ${before.replicas}`]),
+    ...(before.draining ? states : []), // epochs below format level 17 do not have them
+    ...(before.replicas === after.replicas ? [] : [`the copies went from ${before.replicas} to ${after.replicas}`]),
   ];
   if (before.code !== after.code) found.push(after.code ? `the code ${after.code}` : "no code any more");
-  return found.length ? found : ["data was distributed again"];
+  return found.length ? found : [moves ? "data was distributed again" : "a setting changed"];
 }
 
 function ring() {
