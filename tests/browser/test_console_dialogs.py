@@ -164,3 +164,23 @@ def test_the_page_says_that_it_loads(cluster: ClusterWorld, page: Page, script: 
     with page.expect_request(f"**/{script}.js"):
         page.goto(f"{cluster.api_url()}/admin", wait_until="commit")
     expect(page.get_by_text("Loading Atoll…")).to_be_visible()
+
+
+def test_back_closes_a_dialog_unless_input_would_be_lost(cluster: ClusterWorld, page: Page) -> None:
+    def back() -> None:
+        """The browser's button. `Page.go_back` would wait for a navigation, which the page may refuse."""
+        session = page.context.new_cdp_session(page)
+        history = session.send("Page.getNavigationHistory")
+        before = history["entries"][history["currentIndex"] - 1]
+        session.send("Page.navigateToHistoryEntry", {"entryId": before["id"]})
+
+    Owner(cluster, page, "goes-back")
+    for name in ("", "Holidays"):
+        page.get_by_role("link", name="Recent").click()
+        press(page, "New drive")
+        page.get_by_label("Name", exact=True).fill(name)
+        back()
+        if name:
+            expect(page.locator(".unsaved")).to_contain_text("What you entered is not saved")
+            press(page, "Discard")
+        expect(page.locator("dialog")).to_have_count(0)

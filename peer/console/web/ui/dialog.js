@@ -28,7 +28,7 @@ function watchFields(box) {
   };
 }
 
-/** Holds back Escape, links to other pages and buttons with `data-leaves` while something is unsaved. Returns the
+/** Holds back Escape, Back, links to other pages and buttons with `data-leaves` while something is unsaved. Returns the
  * warning that is shown instead. @param {HTMLDialogElement} box @param {() => string} unsaved */
 function guardExits(box, unsaved) {
   const warning = signal("");
@@ -63,8 +63,18 @@ function guardExits(box, unsaved) {
   );
 }
 
+// The browser's Back and Forward close dialogs as Escape does. The viewer has its own entry in the history.
+globalThis.navigation?.addEventListener("navigate", (event) => {
+  if (event.navigationType !== "traverse" || !event.userInitiated) return;
+  for (const box of document.querySelectorAll("dialog")) {
+    if (box.matches(".viewer")) continue;
+    if (box.dispatchEvent(new Event("cancel", { cancelable: true }))) box.close();
+    else event.preventDefault();
+  }
+});
+
 /** Shows a dialog, and calls `run` when it is confirmed. The dialog stays open while `run` works, and shows its error.
- * Resolves to what `run` returned; undefined if the dialog was closed.
+ * Resolves to what `run` returned; undefined if the dialog was closed, or the session has ended.
  * @template T @param {string} title @param {Child[]} content @param {() => T | Promise<T>} run @param {Look} [look] @returns {Promise<T | undefined>} */
 export function dialog(
   title,
