@@ -37,3 +37,8 @@ def test_an_outage_has_another_colour_than_one_dead_peer_and_no_removal_is_offer
             assert "peer-2 (for " in said and "peer-3 (for " in said
             assert all(then != now for then, now in zip(before, colours(), strict=True))
             assert not (found := violations(page)), found
+
+            page.reload()
+            until(page, "Start the peers that are down")
+            world.restart(1)
+            until(page, "Working, with one peer down")

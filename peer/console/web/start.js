@@ -6,11 +6,13 @@ import { h, show } from "./core/dom.js";
 import { counted } from "./core/format.js";
 import { place } from "./core/route.js";
 import { soon } from "./core/soon.js";
-import { signal, untracked } from "./core/signal.js";
+import { derived, effect, signal, untracked } from "./core/signal.js";
 import { renewPass, uploading, user } from "./link/api.js";
 import "./ui/palette.js";
 import { home } from "./link/members.js";
+import { inControlRoom } from "./link/words.js";
 import { useTheme } from "./ui/shell.js";
+import { fail, toast } from "./ui/toast.js";
 import { isWaiting } from "./ui/waiting.js";
 import { linkResult, useLink } from "./you/link.js";
 import { mailed } from "./you/mailed.js";
@@ -20,8 +22,9 @@ const FIRST_VIEW_MS = 5_000;
 const AGAIN_MS = 2_000;
 /** `index.html` shows the same words before any script has arrived. */
 const LOADING = "Loading Atoll…";
+const BROKEN = "This page has had an error, so parts of it may be out of date. Reload it.";
 
-/** `rest` loads the modules that the first view does not need.
+/** The effects of `room` end when it is left, or the session ends. `rest` loads the modules that the first view does not need.
  * @typedef {{room: () => Element, rest?: () => Promise<unknown>}} Room */
 /** @type {Record<string, () => Promise<Room>>} */
 const ROOMS = {
@@ -31,7 +34,6 @@ const ROOMS = {
 
 const signing = () => import("./you/sign-in.js");
 
-const opened = signal(/** @type {{name: string, element: Element} | null} */ (null));
 const trouble = signal("");
 /** Whether a module could not be loaded: the peer that served the page died before it had sent all of it. */
 const unfinished = signal(false);
@@ -39,12 +41,19 @@ const unfinished = signal(false);
 let owner = "";
 
 /** The control room's addresses begin with `~control`, which cannot name a bucket; everything else is the drive. */
-const wanted = () => (place.value[0] === "~control" ? "control" : "drive");
+const wanted = derived(() => (place.value[0] === "~control" ? "control" : "drive"));
+/** Like `user`, but only the name: a room is not built again for other changes of the account. */
+const signedIn = derived(() => user.value && user.value.name);
 
-async function open() {
-  const name = wanted();
+/** Resolves to the function that builds a room. @param {string} name */
+async function open(name) {
   const { room, rest } = await /** @type {() => Promise<Room>} */ (ROOMS[name])();
-  if (wanted() === name) opened.value = { name, element: room() };
+  loadLater(rest);
+  return room;
+}
+
+/** @param {Room["rest"]} rest */
+async function loadLater(rest) {
   // The other modules would compete with the first list for the browser's few connections.
   const latest = Date.now() + FIRST_VIEW_MS;
   do await new Promise((go) => setTimeout(go, IDLE_MS)); while (isWaiting() && Date.now() < latest);
@@ -55,9 +64,29 @@ const lose = () => {
   unfinished.value = true;
 };
 
-/** A sentence for the sign-in page if uploads wait for a new session; "" if none do. */
-const waiting = () =>
-  uploading.value ? `The upload of ${counted(uploading.value, "file")} goes on when you have signed in again.` : "";
+/** Why the sign-in page has taken the place of a room, and whether uploads wait; "" if no session has ended. */
+function interruption() {
+  if (!owner || user.value) return "";
+  const files = counted(uploading.value, "file");
+  return `Your session has ended.${
+    uploading.value ? ` The upload of ${files} goes on when you have signed in again.` : ""
+  }`;
+}
+
+/** Shown until a peer has said who is signed in, for which it needs a majority. */
+const unchecked = () =>
+  h(
+    "p",
+    { class: "waiting", role: "status" },
+    trouble.value ? `${trouble.value} This page tries again by itself.` : LOADING,
+    trouble.value && inControlRoom() && h(
+      "span",
+      {},
+      "Start the peers that are down. On a peer's machine, ",
+      h("code", {}, "atoll status"),
+      " tells more.",
+    ),
+  );
 
 /** Shown in place of a module that has not arrived. */
 const elsewhere = () =>
@@ -70,28 +99,38 @@ const elsewhere = () =>
 
 function page() {
   const empty = () => show(h("p", { class: "waiting", role: "status" }), elsewhere);
-  if (user.value === undefined) return h("p", { class: "waiting" }, () => trouble.value || LOADING);
-  if (mailed.value || user.value === null) {
+  if (signedIn.value === undefined) return unchecked();
+  if (mailed.value || signedIn.value === null) {
     if (unfinished.value) return empty();
-    const begun = { told: untracked(waiting), ...linkResult.value };
+    const begun = { told: untracked(interruption), ...linkResult.value };
     const load = async () => {
       const { signIn } = await signing();
       return () => signIn(begun);
     };
     return soon(load, lose, empty());
   }
-  if (owner && owner !== user.value.name) {
+  if (owner && owner !== signedIn.value) {
     // The session had ended, and another user has signed in: reload, so that no data of the former user stays.
     history.replaceState(null, "", "#/");
     location.reload();
     return "";
   }
-  owner = user.value.name;
-  const name = wanted();
-  if (opened.value?.name === name) return opened.value.element;
-  open().catch(lose);
-  return empty();
+  owner = signedIn.value;
+  const name = wanted.value;
+  return soon(() => open(name), lose, empty());
 }
+
+// When a session ends, only the sign-in stays. Messages are hidden until their user is back: they may tell what failed.
+effect(() => {
+  const has_ended = signedIn.value === null && Boolean(owner);
+  document.body.classList.toggle("signed-out", has_ended);
+  if (!has_ended) return;
+  for (const one of document.querySelectorAll("dialog")) one.close();
+  linkResult.value = {};
+});
+
+addEventListener("error", (event) => event.error && toast(BROKEN, { error: true }));
+addEventListener("unhandledrejection", (event) => fail(event.reason));
 
 useTheme();
 if (location.pathname === "/admin" && !location.hash) location.hash = "#/~control";
@@ -103,7 +142,7 @@ async function begin() {
       await useLink();
       if (user.value === undefined) await renewPass();
     } catch (error) {
-      trouble.value = `${error instanceof Error ? error.message : String(error)} This page tries again by itself.`;
+      trouble.value = error instanceof Error ? error.message : String(error);
       await new Promise((go) => setTimeout(go, AGAIN_MS));
     }
   }

@@ -8,7 +8,7 @@ import { duration, time } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { shortcut } from "../core/keys.js";
 import { go, place, to } from "../core/route.js";
-import { derived, effect, scope, untracked } from "../core/signal.js";
+import { derived, effect, ended, untracked } from "../core/signal.js";
 import { renewPass, seesCluster, signOut, version } from "../link/api.js";
 import { eventSource, follow, heardAt, pause, paused, states } from "../link/events.js";
 import { home, lost, nameOf } from "../link/members.js";
@@ -140,26 +140,13 @@ function forOthers() {
   );
 }
 
-/** The whole page. It follows the events until the address leaves the control room. */
-export function room() {
-  const [built, end] = scope(build);
-  const ends = [
-    end,
-    follow(),
-    untracked(mayAct) ? watch() : () => {},
-    // The list behind `?` shows the shortcut first that was registered last.
-    shortcut("p", "Pause what is shown, or continue", pause),
-    shortcut("4", "Gossip: which peers consider each other alive", () => go("~control", "ring", "beliefs")),
-    ...PAGES.toReversed().flatMap(({ key, title, name }) =>
-      key ? [shortcut(key, title, () => go("~control", ...(name ? [name] : [])))] : []
-    ),
-  ];
-  addEventListener("hashchange", function gone() {
-    if (location.hash.startsWith("#/~control")) return;
-    removeEventListener("hashchange", gone);
-    for (const each of ends) each();
-  });
-  return built;
+/** Registers the keys of the control room until it ends. The list behind `?` shows the last one first. */
+function keys() {
+  ended(shortcut("p", "Pause what is shown, or continue", pause));
+  ended(shortcut("4", "Gossip: which peers consider each other alive", () => go("~control", "ring", "beliefs")));
+  for (const { key, title, name } of PAGES.toReversed()) {
+    if (key) ended(shortcut(key, title, () => go("~control", ...(name ? [name] : []))));
+  }
 }
 
 /** Asks for the page's own list of the peers whenever one joins, leaves, dies or returns. */
@@ -177,7 +164,11 @@ function followMembers() {
   });
 }
 
-function build() {
+/** The whole page. */
+export function room() {
+  ended(follow());
+  if (mayAct()) ended(watch());
+  keys();
   followMembers();
   // Derived, so that a page is built again only if it is another one.
   const name = derived(() => place.value[1] ?? "");

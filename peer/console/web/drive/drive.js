@@ -4,7 +4,7 @@ import { addCommands } from "../core/commands.js";
 import { h } from "../core/dom.js";
 import { icon } from "../core/icons.js";
 import { go, place, to } from "../core/route.js";
-import { derived, effect, scope, signal, untracked } from "../core/signal.js";
+import { derived, effect, signal, untracked } from "../core/signal.js";
 import { seesCluster, signOut, user } from "../link/api.js";
 import { lost, stranded } from "../link/members.js";
 import { dialog, field } from "../ui/dialog.js";
@@ -133,7 +133,6 @@ const rights = derived(() => {
 function sheet() {
   const [first = "", ...rest] = place.value;
   const known = builtWith.value && untracked(() => drives.value);
-  if (first === "~control") return ""; // the control room is shown instead
   if (!known) return untracked(() => waiting());
   const { bucket, prefix } = addressed();
   if (rights.value && !untracked(() => shareAt(bucket, prefix))) return untracked(() => outside(bucket, prefix));
@@ -174,11 +173,8 @@ export async function rest() {
   await others();
 }
 
-let endRoom = () => {};
-
 /** The whole page. */
 export function room() {
-  endRoom(); // the one from before a visit to the control room would also open each folder, and poll it
   loadDrives().catch(fail);
   learnUsage();
   stored.add(learnUsage);
@@ -247,7 +243,5 @@ export function room() {
     page("~you"),
   ];
   const line = () => (lost() || stranded.value ? elsewhere() : "");
-  const [element, end] = scope(() => shell({ groups, tabs, foot, sheet, home: to(), line }));
-  endRoom = end;
-  return element;
+  return shell({ groups, tabs, foot, sheet, home: to(), line });
 }

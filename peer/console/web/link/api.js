@@ -6,7 +6,7 @@
 import { random } from "../core/random.js";
 import { signal } from "../core/signal.js";
 import { answers } from "./health.js";
-import { addresses, home, setMembers, stranded, switchTo } from "./members.js";
+import { addresses, HERE, home, setMembers, stranded, switchTo } from "./members.js";
 import { sentence, silence } from "./words.js";
 import { noteRequest } from "./writes.js";
 
@@ -24,6 +24,10 @@ const SILENT_MS = [1_000, 5_000];
 const AGAIN_MS = 20_000;
 /** The header Date has whole seconds, and an answer takes time. */
 export const SKEW_MS = 5_000;
+/** A sign-in at another peer than the one that served the page sets no cookie, so the tab keeps its pass over reloads. */
+const KEPT = "atoll-pass";
+/** For a write. The user reads it after the next sign-in. */
+const INTERRUPTED = "Your session ended before the last step was finished.";
 const VIEWED = /^\/v1\/(cluster|events)/;
 /** Paths at which the message of an error helps a user, by code: a mail was not sent; a policy has an unknown part.
  * @type {Record<string, RegExp>} */
@@ -50,7 +54,7 @@ export const version = signal("");
 /** How many files are being uploaded. They wait if the session ends. */
 export const uploading = signal(0);
 /** A short-lived credential for the session, which every peer accepts; "" without a session. */
-let pass = "";
+let pass = sessionStorage.getItem(KEPT) ?? "";
 /** A credential with which operators can still see the cluster while no quorum can check their session. */
 let view = "";
 let renew_at = 0;
@@ -117,7 +121,7 @@ async function whole(answer, heard) {
 }
 
 /** Sends a request to one peer after the other until one handles it. A peer that is silent or answers 503 is skipped.
- * Throws Problem.
+ * Throws Problem. After a 401 the page shows the sign-in.
  * @param {string} path @param {Ask} [ask] @returns {Promise<Response>} */
 export async function request(
   path,
@@ -131,6 +135,7 @@ export async function request(
     if (Date.now() > ends_at) await renewing; // the page slept: requests with an expired pass would end the session here
   }
   const sent = new Headers(headers);
+  const sent_pass = pass;
   if (pass && !sent.has("authorization")) sent.set("authorization", `Bearer ${pass}`);
   if (method !== "GET") sent.set("x-atoll-operation", random(8));
   else if (view && VIEWED.test(path)) sent.set("x-atoll-view", view);
@@ -160,6 +165,9 @@ export async function request(
       if (silent || answer.status !== 503) switchTo(from, url, silent);
       if (answer.ok) return answer;
       last = await problem(answer, path);
+      // At /v1/console, 401 may only mean that the pass has expired. A late answer does not end a newer session.
+      if (answer.status === 401 && path !== "/v1/console" && pass === sent_pass) user.value = null;
+      if (last.code === "SessionEnded" && method !== "GET") last = new Problem(INTERRUPTED, "Interrupted", 401);
       if (answer.status !== 503) throw await refusals.explain(last, path, json, method);
     }
     if (round + 1 < SILENT_MS.length) await new Promise((go) => setTimeout(go, pause_ms));
@@ -168,7 +176,7 @@ export async function request(
   throw last;
 }
 
-/** The error for a refused request. After a 401 the page shows the sign-in. @param {Response} answer @param {string} path */
+/** The error for a refused request. @param {Response} answer @param {string} path */
 async function problem(answer, path) {
   const told = await answer.json().then(
     (body) => body.error ?? {},
@@ -177,7 +185,6 @@ async function problem(answer, path) {
   const code = String(told.code ?? "");
   const message = String(told.message || `the server answers ${answer.status}`);
   const text = sentence(message, TELLING[code]?.test(path) ? "" : code);
-  if (answer.status === 401 && path !== "/v1/console") user.value = null; // there, 401 may only mean that the pass has expired
   return new Problem(text, code, answer.status, told);
 }
 
@@ -200,6 +207,9 @@ export async function renewPass(token) {
     told = await ask("/v1/console", { method: "POST", json: {} });
   }
   pass = told.pass ?? "";
+  const lacks_cookie = token ? home.value !== HERE : sessionStorage.getItem(KEPT) !== null;
+  if (pass && lacks_cookie) sessionStorage.setItem(KEPT, pass);
+  else sessionStorage.removeItem(KEPT);
   view = told.view ?? "";
   ends_at = Date.now() + told.pass_for_s * 1000;
   renew_at = Date.now() + (told.pass_for_s * 1000) / 2;

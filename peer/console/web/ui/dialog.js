@@ -4,6 +4,7 @@
 import { h } from "../core/dom.js";
 import { icon } from "../core/icons.js";
 import { signal, untracked } from "../core/signal.js";
+import { user } from "../link/api.js";
 import { isFull, toStorage } from "./to-storage.js";
 import { fail } from "./toast.js";
 
@@ -82,6 +83,7 @@ export function dialog(
   run,
   { does = "OK", danger = false, ready = () => true, wide = false, told = false, stays = false, unsaved } = {},
 ) {
+  if (untracked(() => user.value) === null) return Promise.resolve(undefined);
   const busy = signal(false);
   const wrong = signal("");
   const full = signal(false);

@@ -48,6 +48,8 @@ export function toast(text, { undo, error = false, full = false } = {}) {
 /** Shows an error, unless it is an AbortError: then the user stopped the work. @param {unknown} error */
 export function fail(error) {
   if (error instanceof DOMException && error.name === "AbortError") return;
+  // The sign-in form says so, and the page is read again afterwards.
+  if (error instanceof Error && "code" in error && error.code === "SessionEnded") return;
   toast(error instanceof Error ? error.message : String(error), { error: true, full: isFull(error) });
 }
 

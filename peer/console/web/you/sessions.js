@@ -2,16 +2,19 @@
 
 import { h, show } from "../core/dom.js";
 import { when } from "../core/format.js";
-import { signal } from "../core/signal.js";
-import { ask, request } from "../link/api.js";
+import { ended, signal, untracked } from "../core/signal.js";
+import { ask, request, user } from "../link/api.js";
 import { fail, toast } from "../ui/toast.js";
 import { deviceOf } from "./device.js";
 
 /** This section of the account page. */
 export function sessions() {
   const found = signal(/** @type {any[]} */ ([]));
-  const load = () => ask("/v1/auth/sessions").then((told) => (found.value = told.sessions), fail);
-  load();
+  const load = () => user.value && ask("/v1/auth/sessions").then((told) => (found.value = told.sessions), fail);
+  untracked(load);
+  // Several dialogs of the page end sessions, such as those that change the password or revoke a key.
+  addEventListener("close", load, { capture: true });
+  ended(() => removeEventListener("close", load, { capture: true }));
   const end = (/** @type {string} */ id, /** @type {string} */ said) =>
     request(`/v1/auth/sessions${id}`, { method: "DELETE" }).then(() => toast(said)).catch(fail).then(load);
   const row = (/** @type {any} */ one) => {

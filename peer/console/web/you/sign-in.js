@@ -7,7 +7,7 @@ import { ask, domains, mails, needsOperator, Problem, registration, renewPass, u
 import { field } from "../ui/dialog.js";
 import { toast } from "../ui/toast.js";
 import { firstOperator } from "./first-operator.js";
-import { mailed } from "./mailed.js";
+import { forgetMailed, mailed } from "./mailed.js";
 import { providerButtons } from "./providers.js";
 import { newPasswordField, passwordField } from "./secret.js";
 
@@ -60,9 +60,11 @@ export function signIn({ wrong: first = "", refused: reason = "", challenge = ""
     if (next === "new" || next === "reset") password.value = "";
     spare.value = false;
     step.value = next;
+    forgetMailed();
   };
   const come = async (/** @type {string} */ token) => {
     await renewPass(token);
+    forgetMailed();
     mailed.value = null;
   };
   const login = async () => {
