@@ -39,6 +39,7 @@ test check: $(DEV)
 test-rest: test-deps compiled
 	$(call tests,$(VENV),rest,$(ONLY))
 	$(if $(ONLY),,@$(MAKE) --no-print-directory test-pythons PYTHONS=$(firstword $(TESTED)))
+	$(if $(ONLY),,@$(MAKE) --no-print-directory test-newest ONLY=tests/cluster/console/test_previews.py::test_a_thumbnail_is_made)
 
 # What each worker would otherwise do anew after a checkout.
 compiled: $(DEV)
@@ -83,7 +84,7 @@ test-full: $(DEV) $(FUZZ) lint types clients ceph containers processors windows
 # The suite with the newest and the oldest versions that pyproject.toml allows, instead of the locked ones.
 test-newest test-oldest: test-%: .venv-%/.installed
 	.venv-$*/bin/python -m pip list --format freeze --exclude-editable
-	$(call tests,.venv-$*,quick or rest)
+	$(call tests,.venv-$*,quick or rest,$(ONLY))
 
 # A short tour on conda-forge's Pythons and the system's, each installed as `make run` does it.
 PYTHONS ?= $(TESTED) system

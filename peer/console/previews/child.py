@@ -23,10 +23,10 @@ from peer.base.system import die_with_parent, file_in_memory
 from peer.console.previews.confinement import MEMORY_BYTES, confine
 from peer.console.previews.kinds import (
     ANSWER,
+    DECODER_FAILED,
     IS_HEIF,
     KINDS,
     MADE,
-    NOT_LOADED,
     REQUEST,
     SIZES,
     STOPPED,
@@ -40,7 +40,9 @@ from peer.console.previews.kinds import (
 )
 
 Make = Callable[[bytes, Size], bytes]
-_EXIT_CODES = (MADE, UNREADABLE, TOO_LARGE, UNSUPPORTED, IS_HEIF, NOT_LOADED)
+_EXIT_CODES = (MADE, UNREADABLE, TOO_LARGE, UNSUPPORTED, IS_HEIF, DECODER_FAILED)
+_OWN_FAILURES = (ImportError, ModuleNotFoundError, PermissionError, AttributeError, TypeError)
+"""What a decoder raises if it does not suit the confinement or our calls. Not subclasses: FFmpeg has its own for damage."""
 
 
 def main(spare_bytes: int = MEMORY_BYTES) -> None:
@@ -112,9 +114,10 @@ def _work(
             outcome = UNSUPPORTED
         except IsHeif:
             outcome = IS_HEIF
-        except ImportError as error:
-            os.write(made, str(error).encode())
-            outcome = NOT_LOADED
+        except Exception as error:  # noqa: BLE001 - decoders report damage with errors of many kinds
+            if type(error) in _OWN_FAILURES:
+                os.write(made, f"{type(error).__name__}: {error}".encode(errors="replace"))
+                outcome = DECODER_FAILED
     finally:
         os._exit(outcome)
 
@@ -127,7 +130,7 @@ def _unpacked(data: bytes, most_bytes: int) -> bytes:
 
 
 def _answer(outcome: int, made: int) -> None:
-    length = os.fstat(made).st_size if outcome in (MADE, NOT_LOADED) else 0
+    length = os.fstat(made).st_size if outcome in (MADE, DECODER_FAILED) else 0
     os.write(1, ANSWER.pack(outcome, length))
     sent = 0
     while sent < length:

@@ -17,9 +17,9 @@ PART: Final = struct.Struct("!QI")
 ANSWER: Final = struct.Struct("!BI")
 """From the child: the outcome, and the length of what follows: a line of facts, which may be empty, and the preview."""
 FACTS: Final = re.compile(rb"\d{1,9}x\d{1,9}( \d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)?")
-MADE, UNREADABLE, TOO_LARGE, STOPPED, UNSUPPORTED, IS_HEIF, NOT_LOADED = range(7)
-"""After STOPPED the child ends, because its worker may have left a part of the object unread. With NOT_LOADED
-comes the text of an ImportError in place of a preview."""
+MADE, UNREADABLE, TOO_LARGE, STOPPED, UNSUPPORTED, IS_HEIF, DECODER_FAILED = range(7)
+"""After STOPPED the child ends, because its worker may have left a part of the object unread. With DECODER_FAILED
+comes the text of the error in place of a preview."""
 PREVIEW_BYTES: Final = 8 << 20
 
 

@@ -58,6 +58,7 @@ def encoded(picture: Image.Image, size: Size) -> bytes:
     picture.info = {}
     made = io.BytesIO()
     kept = profile if profile and len(profile) <= PROFILE_BYTES else b""
+    picture = picture.copy()  # to save an opened picture, Pillow looks at files, which a worker may not
     picture.save(made, "WEBP" if mode == "RGBA" else "JPEG", quality=82, method=0, icc_profile=kept)
     return made.getvalue()
 

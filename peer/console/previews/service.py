@@ -25,12 +25,12 @@ from peer.console.previews.confinement import MEMORY_BYTES
 from peer.console.previews.excerpts import ReadRange, choose_parts, read_parts
 from peer.console.previews.kinds import (
     ANSWER,
+    DECODER_FAILED,
     FACTS,
     HEIF,
     IS_HEIF,
     KINDS,
     MADE,
-    NOT_LOADED,
     PART,
     REQUEST,
     SIZES,
@@ -65,10 +65,10 @@ WHY: Final = {
     TOO_LARGE: "it is too large",
     UNSUPPORTED: "Atoll cannot decode its format",
     STOPPED: "decoding it failed, or took too much time or memory",
-    NOT_LOADED: "its decoder cannot be loaded (the peer's log says why)",
+    DECODER_FAILED: "its decoder failed (the peer's log says why)",
 }
-_NOT_LOADED_WARNING: Final = (
-    "a decoder for previews lacks a module: %r. Install Atoll with its locked versions, or report this"
+_DECODER_FAILED_WARNING: Final = (
+    "a decoder for previews failed: %r. Install Atoll with its locked versions, or report this"
 )
 _NO_CHILD_WARNING: Final = (
     "the process that makes previews cannot start, or has ended: %r. Its own error is on the peer's standard error."
@@ -205,7 +205,7 @@ class Previews:
         content_type = next((told for start, told in kind.made.items() if content.startswith(start)), None)
         if outcome != MADE or content_type is None:
             why, spare = WHY.get(outcome, WHY[UNREADABLE]), self._budget.spare_bytes
-            if spare < MEMORY_BYTES and outcome not in (UNSUPPORTED, NOT_LOADED):
+            if spare < MEMORY_BYTES and outcome not in (UNSUPPORTED, DECODER_FAILED):
                 if outcome != TOO_LARGE:
                     why = WHY[STOPPED]  # some decoders report a lack of memory as damage
                 why += f" (this machine has only {spare // MB} MB of memory for previews)"
@@ -284,8 +284,8 @@ class Previews:
                     raise TooLarge
                 child = await self._child(idle)
                 made = await child.ask(source, kind, size)
-            if made[0] == NOT_LOADED:
-                self._warn_once(_NOT_LOADED_WARNING, made[1][:200].decode(errors="replace"))
+            if made[0] == DECODER_FAILED:
+                self._warn_once(_DECODER_FAILED_WARNING, made[1][:200].decode(errors="replace"))
             if made[0] != STOPPED:
                 idle.append(child)
                 child = None

@@ -72,6 +72,16 @@ def children(parent: int = 0) -> list[int]:
     return found
 
 
+def test_a_thumbnail_is_made() -> None:
+    """Goal: `make test-rest` runs this with the newest dependencies too, which may need more than a worker is allowed."""
+
+    async def scenario() -> None:
+        async with asking() as asker:
+            assert (await asker.get("a")).content_type == "image/jpeg"
+
+    uvloop.run(scenario())
+
+
 def test_tenants_take_turns_and_queue_and_cache_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "CHILDREN", 1)
     monkeypatch.setattr(service, "WAITING_OF_TENANT", 4)
@@ -167,12 +177,13 @@ def test_previews_go_on_after_a_fault(
     ("decoder", "error", "logged"),
     [
         ("import no_such_module", Unavailable, "cannot start, or has ended"),
-        ("def make(data, size):\n    import wave", Invalid, "lacks a module: \"No module named 'wave'"),
+        ("def make(data, size):\n    import wave", Invalid, "No module named 'wave'"),
+        ("import os\ndef make(data, size):\n    os.stat('/')", Invalid, "PermissionError"),
     ],
-    ids=["in the child", "in the confined worker"],
+    ids=["in the child", "in the confined worker", "a refused system call"],
 )
 @pytest.mark.skipif(os.uname().machine not in ("x86_64", "aarch64"), reason="no filter for this processor")
-def test_a_decoder_that_cannot_be_loaded_is_logged_once(
+def test_a_decoder_that_fails_by_itself_is_logged_once(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
@@ -188,7 +199,7 @@ def test_a_decoder_that_cannot_be_loaded_is_logged_once(
     async def scenario() -> None:
         async with asking() as asker:
             for name in "ab":
-                with pytest.raises(error, match=r"gave no answer|cannot be loaded"):
+                with pytest.raises(error, match=r"gave no answer|decoder failed"):
                     await asker.get(name)
 
     uvloop.run(scenario())
