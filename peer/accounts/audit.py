@@ -1,4 +1,4 @@
-"""The audit log: who changed what in accounts and in the cluster, from where, and with which result.
+"""The audit log: who changed what in accounts, buckets and the cluster, from where, and with which result.
 
 AUDIT-1  A change is answered after its row was written. If the row cannot be written, the peer's own log gets it, and the
     change is answered as usual: it was made, so an error would be wrong.
@@ -6,6 +6,8 @@ AUDIT-2  Failures cannot fill the log. For each network, a peer writes at most M
     MORE as its result.
 AUDIT-3  The log names no file of another tenant. A row of a kind `share.*` is about BUCKET/PATH or an id, and has no path in
     its detail. Only who made the row reads or finds its path; the operators' tenant also those of the root key.
+AUDIT-4  Each creation and deletion of a bucket, and each change of a setting, has a row. The code that makes the change
+    notes it (`peer.objects.callers.begin_change`), so no interface can leave it out. A row has no text of the setting.
 """
 
 from __future__ import annotations

@@ -21,6 +21,7 @@ PHRASES: Final = {
     "user.register": "make an account",
     "user.confirm": "confirm an e-mail address",
     "user.reset": "ask for a new password for {}",
+    "user.mail": "mail a code for a new password to {}",
     "user.password": "set a password for {}",
     "user.email": "ask for another e-mail address",
     "user.create": "create the user {}",
@@ -46,6 +47,8 @@ PHRASES: Final = {
     "share.change": "change the share {}",
     "share.move": "change a share by moving or deleting {}",
     "share.revoke": "end the share {}",
+    "bucket.create": "create the bucket {}",
+    "bucket.delete": "delete the bucket {}",
     "bucket.change": "change the bucket {}",
     "bucket.encrypt": "encrypt the bucket {}",
     "encryption.set": "switch on encryption of new buckets",
@@ -72,6 +75,10 @@ PHRASES: Final = {
     "cluster.resume": "resume {}",
     "cluster.start": "start {}",
     "cluster.throttle": "throttle {}",
+    "dev.break": "ask for a failure of {}",
+    "dev.add": "add a peer",
+    "dev.start": "bring back {}",
+    "dev.reset": "bring back all peers",
 }
 """A verb phrase for each kind of row, in the infinitive. `{}` stands for the target."""
 _SPECIAL_CASES: Final = {
@@ -81,7 +88,7 @@ _SPECIAL_CASES: Final = {
     ("user.password", ""): "set a new password",
     ("encryption.set", "no new buckets"): "switch off encryption of new buckets",
 }
-_PAST: Final = {"set": "set", "make": "made", "begin": "began", "stop": "stopped"}
+_PAST: Final = {"set": "set", "make": "made", "begin": "began", "stop": "stopped", "bring": "brought"}
 _FACTORS: Final = {"totp": "authenticator app", "email": "mail", "hook": "message"}
 _SIGN_INS: Final = {
     "InvalidCredentials": "gave a wrong password",
@@ -124,7 +131,9 @@ def _phrase(kind: str, about: str, detail: str) -> str:
         about = _files(about)
     elif kind.startswith("share.") and detail:  # a share with people; a link is named by its id
         about = f"of {_files(about)}"
-    if detail and kind.endswith(".change"):
+    elif kind == "bucket.encrypt":
+        detail = ""  # it only names the setting
+    if detail and kind.endswith((".change", ".break")):
         detail = f"({detail})"
     return f"{words.format(about, kind=kind).strip()} {detail}".strip()
 

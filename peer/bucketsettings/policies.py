@@ -39,6 +39,10 @@ async def check(wanted: BucketPolicy, change: Change) -> tuple[str, str]:
     return text, principals
 
 
+def summary(new: BucketPolicy, bucket: str) -> str:
+    return "set, with public access" if checked(new.policy, bucket).is_public else "set"
+
+
 def checked(text: str, bucket: str, principals: str | None = None, *, new: bool = True) -> Policy:
     """Return the policy, or raise Invalid. Without `principals`, every name counts as one."""
     policy = read_policy(text, bucket, principals or json.dumps({name: name for name in names_in(text)}))

@@ -11,6 +11,7 @@ from msgspec import Struct
 from peer.access.actions import Action
 from peer.accounts.service import Accounts
 from peer.notifications.targets import Targets
+from peer.objects.callers import begin_change
 from peer.objects.heads import Bucket
 from peer.objects.levels import need
 from peer.objects.store import Objects
@@ -80,6 +81,10 @@ class Setting(Generic[T]):
     json: OwnJson | None = None
     conflict: str = ""
     """When a change is refused with 409, for the description."""
+    audit: str = "bucket.change"
+    """The kind of its rows in the audit log."""
+    summary: Callable[[T, str], str] = lambda value, bucket: "set"
+    """What the audit log says of a checked value, after the name. Never text that a user wrote, which may be a secret."""
 
     async def read(self, objects: Objects, bucket: str) -> T | None:
         """Return the present value; None if it is not set."""
@@ -89,7 +94,10 @@ class Setting(Generic[T]):
     async def change(self, objects: Objects, parts: Parts, bucket: str, value: T | None) -> None:
         """Check and store a value; None removes the setting. After Unavailable the setting may have changed."""
         need(parts.replica.epoch, self.level)
+        audited = begin_change(self.audit, bucket, self.name)
         await objects.buckets.update(bucket, lambda known: self.store(Change(objects, parts, known), value))
+        audited.done = True
+        audited.detail += " removed" if value is None else f" {self.summary(value, bucket)}"
 
     async def store(self, change: Change, value: T | None) -> None:
         """As `change`, for a caller that has checked the format level, and made the value from `change.bucket`."""

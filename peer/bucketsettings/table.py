@@ -19,7 +19,7 @@ from peer.access.gate import need_grantable
 from peer.access.layers import opened_by_acl
 from peer.accounts.records import UNLIMITED, Limits
 from peer.base.shapes import NOT_NULL, Count, about
-from peer.base.words import is_one_line
+from peer.base.words import counted, is_one_line
 from peer.bucketsettings import cors, policies, rules, website
 from peer.bucketsettings.places import ForUpkeep, InField, InRecord, InRegister, InRights, InRightsWith
 from peer.bucketsettings.setting import Change, Missing, OwnJson, Setting
@@ -66,7 +66,7 @@ async def _versioning(wanted: Versioning, _: Change) -> int:
 
 VERSIONING: Final = Setting[Versioning](
     name="versioning", type=Versioning, level=VERSIONS_LEVEL, place=InField("versioning", Buckets.set_versioning),
-    check=_versioning, load=lambda state: Versioning(STATES[state]),
+    check=_versioning, load=lambda state: Versioning(STATES[state]), summary=lambda new, _: new.versioning,
     get=Action.GetBucketVersioning, put=Action.PutBucketVersioning,
     conflict="InvalidBucketState: a bucket with object lock must keep its versions.",
 )  # fmt: skip
@@ -99,9 +99,14 @@ async def _lock(wanted: Retention, change: Change) -> list[Any]:
     return list(default)
 
 
+def _lock_summary(new: Retention, _: str) -> str:
+    period = counted(new.years, "year") if new.years else counted(new.days, "day")
+    return f"set to {new.mode} for {period}" if new.mode else "set without retention"
+
+
 LOCK: Final = Setting[Retention](
     name="lock", type=Retention, level=LOCKS_LEVEL, place=InRecord(locks.LOCK),
-    check=_lock, load=lambda stored: Retention(*stored),
+    check=_lock, load=lambda stored: Retention(*stored), summary=_lock_summary,
     get=Action.GetBucketObjectLockConfiguration, put=Action.PutBucketObjectLockConfiguration,
     missing=Missing(code="ObjectLockConfigurationNotFoundError", what="object lock"),
     conflict="InvalidBucketState: the bucket does not keep versions.",
@@ -131,7 +136,7 @@ async def _encryption(wanted: Encrypted, _: Change) -> bool:
 ENCRYPTION: Final = Setting[Encrypted](
     name="encryption", type=Encrypted, level=ENCRYPTION_LEVEL,
     place=InField("key_number", lambda buckets, name, _: buckets.encrypt(name)),
-    check=_encryption, load=lambda key_number: Encrypted(key_number != 0),
+    check=_encryption, load=lambda key_number: Encrypted(key_number != 0), audit="bucket.encrypt",
     get=Action.GetEncryptionConfiguration, put=Action.PutEncryptionConfiguration,
     conflict=
         "EncryptionKeyMissing: a living peer lacks the newest master key. InvalidBucketState: only an unencrypted"
@@ -154,6 +159,7 @@ async def _blocked(wanted: CustomerKeys, _: Change) -> bool:
 
 SSE_C: Final = Setting[CustomerKeys](
     name="sse-c", type=CustomerKeys, level=CONTENT_LEVEL, place=InRecord(BLOCKED), check=_blocked, load=CustomerKeys,
+    summary=lambda new, _: "blocked" if new.blocked else "allowed",
     get=Action.GetEncryptionConfiguration, put=Action.PutEncryptionConfiguration,
     delete=Action.PutEncryptionConfiguration,
     missing=Missing(code="ServerSideEncryptionConfigurationNotFoundError", what="setting for SSE-C"),
@@ -179,6 +185,7 @@ async def _compression(wanted: Compressed, _: Change) -> bool | None:
 COMPRESSION: Final = Setting[Compressed](
     name="compression", type=Compressed, level=CONTENT_LEVEL, place=InRecord(heads.COMPRESS),
     check=_compression, load=lambda stored: Compressed(stored is not None),
+    summary=lambda new, _: "on" if new.compressed else "off",
     get=Action.GetEncryptionConfiguration, put=Action.PutEncryptionConfiguration,
 )  # fmt: skip
 
@@ -217,7 +224,7 @@ NOTIFICATIONS: Final = Setting[Sequence[notifications.Rule]](
 POLICY: Final = Setting[policies.BucketPolicy](
     name="policy", type=policies.BucketPolicy, level=RIGHTS_LEVEL,
     place=InRightsWith(rights.POLICY, rights.PRINCIPALS),
-    check=policies.check, load=policies.BucketPolicy,
+    check=policies.check, load=policies.BucketPolicy, summary=policies.summary,
     get=Action.GetBucketPolicy, put=Action.PutBucketPolicy, delete=Action.DeleteBucketPolicy,
     missing=Missing(code="NoSuchBucketPolicy", what="policy"),
 )  # fmt: skip
@@ -260,13 +267,18 @@ SWITCHES: Final = (rights.BLOCK_ACLS, rights.IGNORE_ACLS, rights.BLOCK_POLICY, r
 """S3's names for the fields of PublicAccessBlock, in their order."""
 
 
+def _switched_on(block: PublicAccessBlock) -> str:
+    return " ".join(name for name, on in zip(SWITCHES, astuple(block), strict=True) if on)
+
+
 async def _block(wanted: PublicAccessBlock, _: Change) -> str:
-    return " ".join(name for name, on in zip(SWITCHES, astuple(wanted), strict=True) if on)
+    return _switched_on(wanted)
 
 
 BLOCK: Final = Setting[PublicAccessBlock](
     name="public-access-block", type=PublicAccessBlock, level=RIGHTS_LEVEL, place=InRights(rights.BLOCK),
     check=_block, load=lambda on: PublicAccessBlock(*(name in on.split() for name in SWITCHES)),
+    summary=lambda new, _: f"set to {_switched_on(new) or 'block nothing'}",
     get=Action.GetBucketPublicAccessBlock, put=Action.PutBucketPublicAccessBlock,
     delete=Action.PutBucketPublicAccessBlock,
     missing=Missing(code="NoSuchPublicAccessBlockConfiguration", what="public access block"),
@@ -306,7 +318,7 @@ async def _acl(wanted: str, change: Change) -> str:
 ACL: Final = Setting[str](
     name="acl", type=None, level=RIGHTS_LEVEL, place=InRights(heads.ACL),
     check=_acl, load=lambda acl: acl or "private",  # `peer.s3.subresources.acls` checks it like that of an object
-    get=Action.GetBucketAcl, put=Action.PutBucketAcl,
+    get=Action.GetBucketAcl, put=Action.PutBucketAcl, summary=lambda acl, _: f"set to {acl}",
 )  # fmt: skip
 
 
@@ -321,6 +333,7 @@ async def _ownership(wanted: str, change: Change) -> str:
 
 OWNERSHIP: Final = Setting[str](
     name="ownership", type=None, level=RIGHTS_LEVEL, place=InRights(rights.OWNERSHIP), check=_ownership, load=str,
+    summary=lambda ownership, _: f"set to {ownership}",
     get=Action.GetBucketOwnershipControls, put=Action.PutBucketOwnershipControls,
     delete=Action.PutBucketOwnershipControls,
     missing=Missing(code="OwnershipControlsNotFoundError", what="object ownership"),

@@ -12,6 +12,7 @@ from peer.access.actions import Action
 from peer.access.facts import HIDDEN, NO_PARAMS, Params
 from peer.access.gate import Gate, Permit
 from peer.access.received import gate_with_shares
+from peer.accounts.audit import OK
 from peer.accounts.networks import Origin, network_of
 from peer.accounts.principal import ANONYMOUS, Principal
 from peer.accounts.service import Accounts
@@ -177,6 +178,14 @@ class Call(Generic[ContextT_co]):
         cancelled or raises ConnectionError, or for failures beyond the limit of `Audit.note`.
         """
         self.audited = kind, about
+
+    async def write_audit_row(self, kind: str, about: str, detail: str = "", result: str = OK) -> None:
+        """Write a row now, in the sender's name. `result` is OK or an error code."""
+        who = self.principal
+        await self.context.accounts.audit.note(
+            kind, who.name, about, user=who.caller.user, network=self.origin.network, result=result,
+            access_key=who.access_key, detail=detail,
+        )  # fmt: skip
 
     @property
     def origin(self) -> Origin:

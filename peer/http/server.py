@@ -38,7 +38,7 @@ from peer.http.protocol import HttpServer, encoded, inflow_of
 from peer.http.sharing import SharedPort
 from peer.http.urls import without_secrets
 from peer.jobs.loops import supervised
-from peer.objects.callers import ADDRESS
+from peer.objects.callers import ADDRESS, BUCKET_CHANGES, BucketChange
 from peer.tls.certificates import Certificates
 from peer.tls.listener import TlsListener
 
@@ -204,6 +204,8 @@ class Server(ABC, Generic[ContextT]):
         request_id = client_id if client_id is not None and is_sane(client_id) else self._next_id()
         # Every task that this request starts inherits the id.
         CURRENT.set(request_id)
+        changes: list[BucketChange] = []
+        BUCKET_CHANGES.set(changes)
         call = self.call_type(request, self.context, request_id, request.method, {})
         if hdrs.X_FORWARDED_FOR in request.headers or hdrs.X_FORWARDED_PROTO in request.headers:
             call.request = self.context.proxies.seen_through(request)
@@ -256,8 +258,8 @@ class Server(ABC, Generic[ContextT]):
                     code,
                     took_s * 1000,
                 )
-        if call.audited is not None:
-            await self._audit(call, call.audited, result)
+        if call.audited is not None or changes:
+            await self._audit(call, changes, result)
         if not response.prepared:
             headers = response.headers
             for name in self.id_headers:
@@ -270,15 +272,15 @@ class Server(ABC, Generic[ContextT]):
                 await _skip_short_body(request)
         return response
 
-    async def _audit(self, call: Call[ContextT], audited: tuple[str, str], result: str) -> None:
-        """Write the audit row that the handler asked for. `result` is OK or an error code."""
-        kind, about = audited
-        principal, audit = call.principal, self.context.accounts.audit
-        network = call.origin.network
-        await audit.note(
-            kind, principal.name, about, user=principal.caller.user, network=network, result=result,
-            access_key=principal.access_key, detail=call.audit_detail,
-        )  # fmt: skip
+    async def _audit(self, call: Call[ContextT], changes: list[BucketChange], result: str) -> None:
+        """Write the rows of what was done to buckets (AUDIT-4), and the row that the handler asked for, unless one of those
+        has its kind."""
+        if call.audited is not None and all(call.audited[0] != change.kind for change in changes):
+            await call.write_audit_row(*call.audited, call.audit_detail, result)
+        for change in changes:
+            if change.done or result != OK:
+                outcome = OK if change.done else result
+                await call.write_audit_row(change.kind, change.bucket, change.detail, outcome)
 
     def _failed(self, call: Call[ContextT], error: Exception) -> web.Response:
         """Render a handler's exception. An unexpected one is logged, and becomes a 500 with an unknown outcome."""

@@ -205,6 +205,7 @@ class Buckets:
 
     async def _add(self, bucket: Bucket, operation: bytes) -> tuple[Bucket, bool]:
         name = bucket.name
+        creation = callers.begin_change("bucket.create", name)
         await self._index(bucket)
         await self._set_gates(bucket, OPEN, bucket.generation)
 
@@ -212,6 +213,7 @@ class Buckets:
             return Keep if current.payload is not None else Assign(bucket.encode())
 
         result = await self._registers.change(self._row(name), judge, operation=operation)
+        creation.done = result.done
         if result.payload is None:  # the operation was done before, and the bucket was deleted afterwards
             return bucket, True
         winner = Bucket.decode(result.payload)
@@ -237,7 +239,9 @@ class Buckets:
 
         After Unavailable it may stay marked DELETING. `find` or `create` finishes the deletion after STALE_DELETING_US.
         """
+        deletion = callers.begin_change("bucket.delete", name)
         await self.update(name, self._delete)
+        deletion.done = True
 
     async def _delete(self, bucket: Bucket) -> None:
         name = bucket.name

@@ -92,6 +92,28 @@ def depend_on(name: str, check: Callable[[Bucket], None]) -> None:
     judged.confirm = confirm
 
 
+@dataclass(slots=True)
+class BucketChange:
+    """A creation, a deletion or a change of a setting, as a row of the audit log names it (AUDIT-4)."""
+
+    kind: str
+    bucket: str
+    detail: str = ""
+    done: bool = False
+
+
+BUCKET_CHANGES: Final[ContextVar[list[BucketChange] | None]] = ContextVar("bucket changes", default=None)
+"""What this request has begun to do to buckets. The server writes it to the audit log. None outside of requests."""
+
+
+def begin_change(kind: str, bucket: str, detail: str = "") -> BucketChange:
+    """Note a change before it is tried, because one that fails may still take effect. The caller sets `done`."""
+    change = BucketChange(kind, bucket, detail)
+    if (changes := BUCKET_CHANGES.get()) is not None:
+        changes.append(change)
+    return change
+
+
 def user() -> bytes:
     """Return the user who sends this request; b"" for the root key, for unsigned requests and for this peer itself."""
     return CALLER.get().user

@@ -9,11 +9,21 @@ from aiohttp import web
 from peer.access.actions import Action
 from peer.access.gate import need_grantable
 from peer.access.layers import opened_by_acl
-from peer.access.rules import ENFORCED, OWNERSHIP
+from peer.access.rules import ENFORCED
 from peer.base.tasks import paced
-from peer.bucketsettings.table import LOCK, TAGGING, TAGS_MOST, VERSIONING, BucketTags, Retention, Versioning
+from peer.bucketsettings.table import (
+    ACL,
+    LOCK,
+    OWNERSHIP,
+    TAGGING,
+    TAGS_MOST,
+    VERSIONING,
+    BucketTags,
+    Retention,
+    Versioning,
+)
 from peer.objects.buckets import MAX_LISTED
-from peer.objects.heads import ACL, Bucket
+from peer.objects.heads import Bucket
 from peer.objects.levels import need
 from peer.s3.answers import NO_CONTENT, owner, position_of, time_of, token_of, xml_answer
 from peer.s3.context import REGION, S3Call
@@ -98,7 +108,7 @@ async def create(call: S3Call) -> web.StreamResponse:
         if not _REGION.fullmatch(region):
             raise S3Error("InvalidLocationConstraint", LocationConstraint=region[:80])
     acl, ownership = canned_acl(call), call.headers.get(OWNERSHIP_HEADER)
-    rights = {ACL: acl or None, OWNERSHIP: ownership and checked_ownership(ownership)}
+    ownership = ownership and checked_ownership(ownership)
     if acl and ownership == ENFORCED:
         raise S3Error("InvalidBucketAclWithObjectOwnership")
     with_locks = wants_object_lock(call)
@@ -122,8 +132,10 @@ async def create(call: S3Call) -> web.StreamResponse:
     if with_locks and await LOCK.read(call.objects, call.bucket) is None:  # a retry resets nothing
         await VERSIONING.change(call.objects, call.context, call.bucket, Versioning("enabled"))
         await LOCK.change(call.objects, call.context, call.bucket, Retention())
-    if any(rights.values()):
-        await call.objects.rights.change(call.bucket, rights)
+    if ownership:
+        await OWNERSHIP.change(call.objects, call.context, call.bucket, ownership)
+    if acl:
+        await ACL.change(call.objects, call.context, call.bucket, acl)
     if tags:
         await TAGGING.change(call.objects, call.context, call.bucket, BucketTags(tags))
     return web.Response(headers={"Location": f"/{call.bucket}"})

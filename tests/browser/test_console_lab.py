@@ -59,6 +59,10 @@ def test_the_link_of_dev_signs_in_once_and_lets_an_operator_break_and_restore_pe
             assert not (found := violations(page)), found
             page.get_by_role("button", name=f"Bring {own} back").click()
             page.locator(".aftermath li:not(.next):not(.coming)", has_text="whole again").wait_for()
+            page.get_by_role("link", name="People").first.click()
+            told = until(page, f"brought back {own}", ".audit")
+            assert f"asked for a failure of {own} (freeze)" in told and "an operator " not in told
+            page.get_by_role("link", name="Break something").first.click()
             for peer in ("peer-1", "peer-2"):
                 page.get_by_role("button", name=f"Kill {peer}").click()
                 page.get_by_role("button", name=f"Bring {peer} back").wait_for()

@@ -171,7 +171,6 @@ async def change_bucket(call: Call, bucket: str, body: BucketChange) -> Bucket:
     the `limits` and the `tenant` of any bucket. These are separate writes, so after an error the limits may have changed.
     """
     if body.title is not UNSET and body == BucketChange(title=body.title):
-        call.audit_detail = "another title"
         call.permit = await call.need(TITLE.put, bucket)
         await TITLE.change(call.objects, call.context, bucket, body.title)
         return await entry_of(call, await call.objects.buckets.find(bucket))

@@ -37,7 +37,6 @@ def _declare(setting: Setting[Any]) -> None:
             call.audit("bucket.encrypt", bucket)
             await encrypt_bucket(call.context, call.objects, bucket, may_end_backup=call.principal.operator)
         else:
-            call.audit_detail = f"{setting.name} set"
             await setting.change(call.objects, call.context, bucket, value)
         if setting in RETURNS_BUCKET:
             return await buckets.entry_of(call, await call.objects.buckets.find(bucket))
@@ -47,7 +46,6 @@ def _declare(setting: Setting[Any]) -> None:
         return await put(call, bucket)
 
     async def delete(call: Call, bucket: str) -> None:
-        call.audit_detail = f"{setting.name} removed"
         await setting.change(call.objects, call.context, bucket, None)
 
     path, name = f"/v1/buckets/{{bucket}}/{setting.name}", setting.name.title().replace("-", "")

@@ -1,4 +1,4 @@
-"""/v1/audit: who changed what in accounts and in the cluster. For operators."""
+"""/v1/audit: who changed what in accounts, buckets and the cluster. For operators."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ async def search_audit(
     after: After = "",
     limit: Limit = MAX_PAGE_SIZE,
 ) -> AuditEvents:
-    """Search the audit log of sign-ins, failures, and changes to accounts and to the cluster.
+    """Search the audit log of sign-ins, failures, and changes to accounts, buckets and the cluster.
 
     Entries are kept for 400 days.
     """

@@ -6,6 +6,7 @@ DEV-1  Operators can bring peers back after they have stopped a majority, althou
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Annotated, Any, Final
 
 from msgspec import Struct
@@ -17,13 +18,14 @@ from peer.api.declare import Header, Later, route
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.console.lab import VERBS
-from peer.errors import Conflict, Denied, NotFound, UnknownArgument, invalid_argument
+from peer.errors import Conflict, Corrupt, Denied, NotFound, UnknownArgument, invalid_argument
 from peer.objects.callers import NOBODY
 from peer.status.timeline.journal import ADMIN, WARNING
 
 TICKET: Final = "x-atoll-dev"
 """The header for the ticket, which is sent instead of credentials. It is valid only for these routes."""
 _TICKET: Final = [Header(TICKET, "The ticket from GET /v1/dev, in place of credentials.")]
+_HOLDER: Final = b"holder of a ticket"
 
 
 class DevPeer(Struct):
@@ -56,12 +58,17 @@ class Said(Struct):
 
 
 async def check_ticket(call: Call, ticket: str) -> Principal:
-    """Return an anonymous operator. Raises Denied, NotFound outside of `atoll dev`, or Unavailable."""
+    """Return an operator with the name of the ticket's holder. Raises Denied, NotFound outside of `atoll dev`, or
+    Unavailable."""
+    secret, _, holder = ticket.partition(".")
     try:
-        await call.context.lab.ask({"verb": "check", "ticket": ticket})
+        await call.context.lab.ask({"verb": "check", "ticket": secret})
     except Conflict as error:
         raise Denied(str(error), code="InvalidCredentials") from None
-    return Principal(NOBODY, "an operator", operator=True)
+    name = "an operator"
+    with suppress(ValueError, Corrupt):  # a new cluster key makes the name unreadable
+        name = call.context.accounts.sealer.open_token(bytes.fromhex(holder), _HOLDER).decode()
+    return Principal(NOBODY, name, operator=True)
 
 
 @route(
@@ -73,7 +80,9 @@ async def show_dev(call: Call) -> Dev:
     lab = call.context.lab
     reply: dict[str, Any] = await lab.ask({"verb": "show"}) if lab.exists else {"peers": [], "ticket": ""}
     peers = [DevPeer(peer["name"], peer["state"], peer["since"]) for peer in reply["peers"]]
-    return Dev(lab.exists, iso_time(call.context.replica.env.wall_us()), peers, reply["ticket"])
+    holder = call.context.accounts.sealer.seal(call.principal.name.encode(), _HOLDER).hex()
+    ticket = f"{reply['ticket']}.{holder}" if lab.exists else ""
+    return Dev(lab.exists, iso_time(call.context.replica.env.wall_us()), peers, ticket)
 
 
 @route(
@@ -95,6 +104,10 @@ async def break_peer(
         raise UnknownArgument(f"the body: {verb} takes no peer", argument="peer")
     if verb not in ("add", "reset") and peer is None:
         raise invalid_argument("the body: peer is missing")
+    if verb in ("add", "start", "reset"):
+        call.audit(f"dev.{verb}", peer or "")
+    else:  # beforehand, because afterwards this peer or the majority may be gone
+        await call.write_audit_row("dev.break", peer or "", verb)
     operation = call.request.headers.get("x-atoll-operation", "")[:64]
     reply = await call.context.lab.ask({"verb": verb, "peer": peer or "", "operation": operation})
     message = f"{reply['said']}, at the request of {call.principal.name}"

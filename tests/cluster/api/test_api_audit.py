@@ -7,6 +7,7 @@ import secrets
 from typing import Any
 
 from tests.support.cluster.world import ClusterWorld
+from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
 
@@ -95,3 +96,48 @@ def test_operators_neither_read_nor_find_the_paths_that_others_share(
         ] == f"{ann} shared files in the bucket {ann} by a link" and "divorce" not in str(found)
         assert not rows(cluster, f"user={ann}/divorce/", reader)
         assert rows(cluster, f"user={bucket}/ours/", reader)
+
+
+def texts(cluster: ClusterWorld, bucket: str) -> list[str]:
+    return [row["text"].replace(bucket, "B") for row in rows(cluster, f"kind=bucket&user={bucket}")]
+
+
+def test_both_ports_record_what_is_done_to_a_bucket_without_its_secrets(cluster: ClusterWorld) -> None:
+    """Goal: AUDIT-4. A creation that finds the bucket has no row, and a refused change is not recorded as done."""
+    ann, by = user_with_key(cluster)
+    name, s3 = f"b-{secrets.token_hex(4)}", boto(cluster)
+    path = f"/v1/buckets/{name}"
+    statement = {
+        "Effect": "Allow",
+        "Principal": "*",
+        "Action": "s3:GetObject",
+        "Resource": f"arn:aws:s3:::{name}/*",
+    }
+    policy = json.dumps({"Statement": [statement | {"Condition": {"StringEquals": {"aws:Referer": "hush"}}}]})
+    for _ in range(2):
+        send(cluster, "PUT", path, {"shards": 1}, by)
+    send(cluster, "PUT", f"{path}/policy", {"policy": policy}, by)
+    send(cluster, "PATCH", path, {"title": "hush"}, by)
+    assert cluster.call("PUT", f"{path}/versioning", b'{"versioning": "hush"}', by).status == 400
+    send(cluster, "PUT", f"{path}/versioning?tenant={ann}", {"versioning": "enabled"})
+    assert cluster.call("DELETE", f"{path}/policy", None, by).status == 204
+    assert cluster.call("DELETE", path, None, by).status == 204
+    s3.create_bucket(Bucket=name, ACL="public-read", ObjectOwnership="ObjectWriter")
+    s3.put_bucket_tagging(Bucket=name, Tagging={"TagSet": [{"Key": "hush", "Value": "hush"}]})
+    s3.put_public_access_block(Bucket=name, PublicAccessBlockConfiguration={"BlockPublicAcls": True})
+    s3.delete_bucket(Bucket=name)
+    assert texts(cluster, name) == [
+        f"{ann} created the bucket B",
+        f"{ann} changed the bucket B (policy set, with public access)",
+        f"{ann} changed the bucket B (title set)",
+        f"{ann} tried to change the bucket B (versioning), but it failed: invalid argument",
+        "root changed the bucket B (versioning enabled)",
+        f"{ann} changed the bucket B (policy removed)",
+        f"{ann} deleted the bucket B",
+        "root created the bucket B",
+        "root changed the bucket B (ownership set to ObjectWriter)",
+        "root changed the bucket B (acl set to public-read)",
+        "root changed the bucket B (tagging set)",
+        "root changed the bucket B (public-access-block set to BlockPublicAcls)",
+        "root deleted the bucket B",
+    ]

@@ -46,6 +46,8 @@ def test_commands_use_the_session_in_the_profile_from_login_to_logout(
         ("user.register", "ok"),
         ("session.begin", "InvalidCredentials"),
         ("session.begin", "ok"),
+        ("bucket.create", "ok"),
+        ("bucket.delete", "ok"),
         ("session.end", "ok"),
     ]
     assert not atoll("audit", "--user", name, "--until", "2020-01-01", "-o", "name").out

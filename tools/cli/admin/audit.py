@@ -1,4 +1,4 @@
-"""`atoll audit`: shows who changed accounts and the cluster, and who signed in."""
+"""`atoll audit`: shows who changed accounts, buckets and the cluster, and who signed in."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class Moment(click.ParamType):  # type: ignore[type-arg]  # generic only in newe
 @lists
 @connects
 def audit(since: datetime, until: datetime | None, user: str | None, kind: str | None) -> None:
-    """Show sign-ins, failures, and changes of accounts and of the cluster, the oldest first. For operators.
+    """Show sign-ins, failures, and changes of accounts, buckets and the cluster, the oldest first. For operators.
 
     Failures from one network are recorded only up to a limit for each hour.
 

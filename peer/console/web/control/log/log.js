@@ -4,8 +4,9 @@ import { h } from "../../core/dom.js";
 import { each } from "../../core/each.js";
 import { count, exactly, time, when } from "../../core/format.js";
 import { shortcut } from "../../core/keys.js";
+import { to } from "../../core/route.js";
 import { derived, ended, signal } from "../../core/signal.js";
-import { ask } from "../../link/api.js";
+import { ask, user } from "../../link/api.js";
 import { addOlder, journal, states } from "../../link/events.js";
 import { folded, isWanted, LOOKS, sentence, told } from "./folding.js";
 
@@ -63,6 +64,13 @@ export function log() {
     "section",
     { class: "log long" },
     h("h1", {}, "Log"),
+    h(
+      "p",
+      { class: "soft", hidden: () => !user.value?.operator },
+      "This is what the peers report. Who changed accounts, buckets or the cluster is in the ",
+      h("a", { href: to("~control", "people", "audit") }, h("u", {}, "audit log")),
+      ".",
+    ),
     h(
       "div",
       { class: "filters" },
