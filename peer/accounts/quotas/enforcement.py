@@ -33,6 +33,7 @@ from peer.accounts.records import UNLIMITED, Limits, Tenant, User, limits_of
 from peer.accounts.tenants import Tenants
 from peer.accounts.users import Users
 from peer.base.caches import remember
+from peer.base.words import size_text
 from peer.errors import AtollError, Denied, NotFound, Unavailable, UnknownOutcome
 from peer.objects.allowance import COPIES_VERSION
 from peer.objects.buckets import Buckets
@@ -423,7 +424,7 @@ def exceeded(quota: LimitedAccount, held: Amount, wanted: Amount) -> Denied:
         )
     limit = quota.limits
     if limit.bytes and held.bytes + wanted.bytes > quota.ceiling.bytes:
-        used = f"holds {held.bytes:,} of {limit.bytes:,} bytes, and this needs {wanted.bytes:,}"
+        used = f"holds {size_text(held.bytes)} of {size_text(limit.bytes)}, and this needs {size_text(wanted.bytes)}"
     elif limit.objects and held.objects + wanted.objects > quota.ceiling.objects:
         used = f"holds {held.objects:,} of {limit.objects:,} objects"
     else:

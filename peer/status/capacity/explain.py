@@ -19,8 +19,8 @@ ROWS = {
     "current": ("Current files", "Delete some: `atoll rm -r BUCKET/FOLDER`."),
     "old": (
         "Old versions",
-        "Remove one: `atoll rm BUCKET/KEY --version ID`. Or replace the bucket's rules, adding expire_old:"
-        " `atoll bucket lifecycle BUCKET --set FILE`.",
+        "Remove one: `atoll rm BUCKET/KEY --version ID`. Or replace the bucket's rules, adding one that"
+        " deletes old versions: `atoll bucket lifecycle BUCKET --set FILE`.",
     ),
     "unfinished": (
         "Unfinished uploads",

@@ -83,7 +83,7 @@ def test_objects_fit_up_to_the_exact_limit_and_one_byte_more_is_refused() -> Non
         await b.put(b"b", b"x" * 400)
         refused = await error_of(c.put(b"c", b"x"))
         assert isinstance(refused, Denied) and (refused.code, refused.status) == ("QuotaExceeded", 403)
-        assert "1,000 of 1,000 bytes" in str(refused) and "delete" in str(refused)
+        assert "holds 1.0 KiB of 1.0 KiB" in str(refused) and "delete" in str(refused)
         await c.put(b"empty", b"")
         await c.objects.delete("bucket", b"b")
         await c.put(b"c", b"x" * 400)

@@ -88,9 +88,10 @@ async function edit(shown, old) {
   /** @returns {Rule | {wrong: string}} */
   const typed = () => {
     const [after, replaced, aborted, spared] = [files, versions, uploads, keep].map((one) => numberIn(one.value));
-    if ([after, replaced, aborted].some((one) => one !== undefined && !(one >= 1)) || Number.isNaN(spared)) {
-      return { wrong: "Type whole numbers; days begin at 1." };
+    if ([after, replaced, aborted].some((one) => one !== undefined && !(one >= 1 && one <= 100_000))) {
+      return { wrong: "Type whole numbers of days, from 1 to 100000." };
     }
+    if (!((spared ?? 0) <= 100)) return { wrong: "Type how many old versions to keep, up to 100." };
     if (spared && !replaced) return { wrong: "Say after how many days the other old versions are deleted." };
     const expire = after ? { days: after } : date.value ? { date: date.value } : undefined;
     if (expire && markers.value) {

@@ -14,7 +14,7 @@ const PLAIN = {
   InsufficientStorage: "The server's disks are full. Tell an operator.",
   Corrupt: "The stored data cannot be read. If this lasts, tell an operator.",
   EncryptionKeyMissing: "The server lacks the master key for encrypted drives. Tell an operator.",
-  NotImplemented: "An operator must first finish the upgrade of Atoll, with “atoll ring upgrade”.",
+  NotImplemented: "An operator must first finish the upgrade of Atoll.",
   InternalError: "The server had an internal error. If this lasts, tell an operator.",
 };
 
@@ -22,6 +22,12 @@ export const inControlRoom = () => /^#\/?~control/.test(globalThis.location?.has
 
 /** What to say if no request is answered. */
 export const silence = () => (inControlRoom() ? "No peer answers." : "The server does not answer.");
+
+/** Drops advice that needs a shell. The control room keeps it, unless it only shows what the page shows. @param {string} text */
+const withoutCommands = (text) =>
+  inControlRoom()
+    ? text.replace(/; (see `atoll [^`]+`|`atoll [^`]+` shows \w+)$/, "")
+    : text.replace(/ \(`atoll [^`]+`\)|, or (use|with) `atoll [^`]+`/g, "").replace(/; [^;]*`atoll [^;]*/g, "");
 
 /** The message as a sentence, with quotes for backticks, and without details that only operators need.
  * @param {string} text @param {string} [code] The error's code. */
@@ -34,6 +40,6 @@ export function sentence(text, code = "") {
       ? `Too few peers answer: ${names.format(missing)} cannot be reached.`
       : "Too few peers answer.";
   }
-  const quoted = text.replace(/(?<=^|[ (])`([^`]+)`(?!\w)/g, "“$1”");
+  const quoted = withoutCommands(text).replace(/(?<=^|[ (])`([^`]+)`(?!\w)/g, "“$1”");
   return (quoted.charAt(0).toUpperCase() + quoted.slice(1)).replace(/[^.!?]$/, "$&.");
 }

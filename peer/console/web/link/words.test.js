@@ -20,6 +20,28 @@ Deno.test("the drive does not speak of peers", () => {
   if (sentence("the name is taken", "Conflict") !== "The name is taken.") throw new Error("a message was lost");
 });
 
+Deno.test("the page gives no advice that needs a shell, unless an operator has no other way", () => {
+  at("home/");
+  const seen = [
+    sentence("the policy denies this; see `atoll bucket policy b`"),
+    sentence("it is full; ask for more, or go back in time (`atoll rewind`), which may use more"),
+    sentence("these are too many; select fewer, or use `atoll get -r`"),
+  ];
+  at("~control");
+  seen.push(
+    sentence("there is no tenant 'x'; `atoll tenant list` shows all"),
+    sentence("no; run `atoll ring upgrade`"),
+  );
+  const wanted = [
+    "The policy denies this.",
+    "It is full; ask for more, or go back in time, which may use more.",
+    "These are too many; select fewer.",
+    "There is no tenant 'x'.",
+    "No; run “atoll ring upgrade”.",
+  ];
+  if (JSON.stringify(seen) !== JSON.stringify(wanted)) throw new Error(JSON.stringify(seen));
+});
+
 Deno.test("in the control room a quorum error names the unreachable peers, without their addresses", () => {
   at("~control");
   const told =
