@@ -95,6 +95,8 @@ class User(Struct):
     factors: Factors
     used: Used | UnsetType = UNSET
     """The user's usage. Only in lists, and absent while it cannot be counted."""
+    invited: bool | UnsetType = UNSET
+    """Present, and true, while an invitation waits for the user to choose a password. Only in lists."""
     policies: list[str] | UnsetType = UNSET
     """The user's policies; absent if there are none. A user with `policies`, `groups` or `confined` may only do what a
     policy allows."""

@@ -120,6 +120,14 @@ class SignIn:
             await self._outbox.mail_now(user.email, self._mails.invitation(user.name, code, INVITED_S))
         return code
 
+    async def is_invited(self, user: User) -> bool:
+        """Whether a user without a password has a valid code for choosing one."""
+        return not user.password and not user.sso and bool(await self._proofs.pending(user, RESET))
+
+    async def withdraw_codes(self, user: User) -> None:
+        """Void the user's invitations and codes for a new password."""
+        await self._proofs.withdraw(user, RESET)
+
     async def hand_over(self, user: User, challenge: str) -> str:
         """Return a ticket for `by_link` that works only with the verifier whose SHA-256 is `challenge`."""
         await self._check_usable(user)
@@ -200,6 +208,16 @@ class SignIn:
         await self._audit.note("user.reset", who, user=id, network=origin.network)
         if user is not None and user.email and user.state == ACTIVE and not user.sso:
             self._outbox.begin("a mail for a new password", partial(self._mail_reset, user))
+
+    async def mail_reset_now(self, user: User, issuer: Issuer | None) -> str:
+        """Like `ask_reset`, for an operator. Waits for the mail server, and returns the code or raises Conflict."""
+        need_local(user)
+        if user.state != ACTIVE or not user.email:
+            why = "has no e-mail address" if user.state == ACTIVE else "is disabled or not confirmed"
+            raise Conflict(f"no mail was sent, because {user.name} {why}", code="NotMailed", status=409)
+        code = await self._proofs.begin(user, RESET, RESET_S, issuer=issuer)
+        await self._outbox.mail_now(user.email, self._mails.reset(user.name, code, RESET_S))
+        return code
 
     async def _mail_reset(self, user: User) -> None:
         await self._throttles.take("resets", user.id, MAX_RESET_MAILS)

@@ -32,6 +32,7 @@ APP, RECOVERY = "app", "recovery"
 MARKING: Final = "marking"
 """In `Proof.more` of codes that were restored, or made under a later cluster key: the key of their HMACs, sealed."""
 TICKET_BYTES: Final = 20
+MAX_PENDING: Final = 1000
 TRIES: Final = 5
 """Codes that may be tried for one row."""
 
@@ -108,6 +109,16 @@ class Proofs:
         ):
             raise expired()
         return user
+
+    async def pending(self, user: User, kind: str) -> list[Proof]:
+        """Return the user's rows of an expiring kind that are still valid."""
+        rows = await self._table.all(Proof(user.id, kind, b"").key, MAX_PENDING)
+        now_us = self._env.wall_us()
+        return [row for row in rows if now_us < row.until_us and row.generation == user.generation]
+
+    async def withdraw(self, user: User, kind: str) -> None:
+        for proof in await self.pending(user, kind):
+            await self._table.delete(proof.key)
 
     async def change_code(self, proof: Proof, code: str) -> None:
         """Replace the stored row's codes by this one. Its tries and its expiry stay."""

@@ -12,7 +12,7 @@ from peer.access.actions import Action
 from peer.accounts import records
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.mail.texts import invitation_place
-from peer.accounts.names import check_email
+from peer.accounts.names import check_email, folded
 from peer.accounts.records import (
     ACTIVE,
     DISABLED,
@@ -37,7 +37,7 @@ from peer.accounts.schema import (
     requested,
     shown,
 )
-from peer.accounts.signin.flow import INVITED_S, LINK_S
+from peer.accounts.signin.flow import INVITED_S, LINK_S, RESET_S
 from peer.accounts.signin.throttles import signed_in_us
 from peer.accounts.tables import in_batches
 from peer.accounts.users import NewUser, check_role, with_limits
@@ -75,7 +75,8 @@ class LinkWanted(Struct):
     invite: bool = False
     """Make an invitation instead, with which a user who has no password can choose one within 7 days."""
     mail: bool = False
-    """Also mail the invitation to the user. The answer waits until the mail server has accepted it."""
+    """Also mail the invitation to the user. Without `invite`, make and mail a link for choosing a new password. The answer
+    waits until the mail server has accepted the mail."""
 
 
 class SignInLink(Struct):
@@ -179,9 +180,9 @@ async def get_user(call: Call, name: UserName) -> User:
 async def change_user(call: Call, name: UserName, body: UserChange) -> User:
     """Change the given fields of a user.
 
-    Disabling a user ends all their sessions within 5 s. An operator who loses that role moves from the tenant of the
-    operators to a new one, unless the body names a tenant. The request takes several writes, so after an error some changes
-    may have been made.
+    Disabling a user ends all their sessions within 5 s. Replacing the e-mail address withdraws the user's invitations
+    and codes for a new password. An operator who loses that role moves from the tenant of the operators to a new one,
+    unless the body names a tenant. The request takes several writes, so after an error some changes may have been made.
     """
     accounts = call.context.accounts
     user = await accounts.users.find(name)
@@ -205,6 +206,8 @@ async def change_user(call: Call, name: UserName, body: UserChange) -> User:
         user = await accounts.users.change(user.id, overruled)
     if email is not None:
         user = await accounts.users.set_email(user, email)
+        if old.email and folded(old.email) != folded(email):  # they may have been mailed to somebody else
+            await accounts.signin.withdraw_codes(user)
     if state == DISABLED and (state != user.state or user.sso):  # before the user gains any right
         user = await accounts.users.set_state(user.id, state)
     if demoted:
@@ -309,7 +312,8 @@ async def make_link(call: Call, name: UserName, body: LinkWanted) -> SignInLink:
         code = await accounts.signin.invite(user, call.principal.issuer, mail=body.mail)
         place, life_s = invitation_place(user.name, code), INVITED_S
     elif body.mail:
-        raise invalid_argument("only an invitation can be mailed; give invite, too")
+        call.audit("user.mail", user.name)
+        place, life_s = f"~reset/{await accounts.signin.mail_reset_now(user, call.principal.issuer)}", RESET_S
     else:
         place, life_s = f"~in/{await accounts.signin.make_link(user, call.principal.issuer)}", LINK_S
     until_us = call.context.replica.env.wall_us() + life_s * SECOND_US
@@ -352,6 +356,9 @@ async def _entries_with_usage(call: Call, users: Sequence[records.User]) -> list
         amounts, complete = await call.context.accounts.usage.of([user_label(user.id) for user in users])
         for entry, amount in zip(entries, amounts, strict=True):
             entry.used = Used(amount.bytes, amount.objects) if complete else UNSET
+    invited = await in_batches(call.context.accounts.signin.is_invited, users)
+    for entry, is_invited in zip(entries, invited, strict=True):
+        entry.invited = is_invited or UNSET
     return entries
 
 

@@ -7,12 +7,14 @@ import email
 import email.policy
 import json
 import re
+import socket
 import ssl
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from aiohttp import web
@@ -20,11 +22,12 @@ from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword, Session
 
 from peer.accounts.mail.hook import CodeHook
+from peer.accounts.mail.outbox import Outbox
 from peer.accounts.mail.smtp import PORTS, Smtp
 from peer.accounts.mail.texts import Mail
 from peer.accounts.names import check_email
 from peer.accounts.records import USER, User
-from peer.errors import Invalid, Unavailable
+from peer.errors import Conflict, Invalid, Unavailable
 from peer.runtime.mail import carrier_of
 from peer.runtime.settings import PeerConfig
 from peer.status.timeline.journal import Journal
@@ -374,3 +377,35 @@ def test_mail_arrives_on_both_ports_with_what_people_paste(
     finally:
         provider.stop()
     assert [sender[1:] for sender in box.senders] == [(ANN, ANN)] * 3
+
+
+class Refusing(Receiver):
+    async def handle_DATA(self, server: Any, session: Any, envelope: Any) -> str:  # noqa: N802
+        return "452 mailbox full"
+
+
+def test_an_operator_learns_that_the_mail_server_refuses(tmp_path: Path) -> None:
+    """Goal: strangers get the usual answer, which reveals nothing."""
+    server = serving(Refusing())
+    environment = {"ATOLL_SMTP": f"smtp://127.0.0.1:{server.port}"}
+    try:
+        with ClusterWorld(tmp_path, 1, replicas=1, environment=environment) as world:
+            ann = json.dumps({"name": "ann", "email": ANN}).encode()
+            assert world.call("POST", "/v1/users", ann).status == 201
+            for body in (b'{"invite": true, "mail": true}', b'{"mail": true}'):
+                refused = world.call("POST", "/v1/users/ann/link", body)
+                assert refused.code == "NotMailed" and "mailbox full" in refused.message
+            assert post(world, "/v1/auth/reset", {"user": "ann"}).status == 204
+    finally:
+        server.stop()
+
+
+def test_a_mail_server_that_hangs_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        smtp = Smtp(f"smtp://127.0.0.1:{silent.getsockname()[1]}", "", "")
+        monkeypatch.setattr("peer.accounts.mail.outbox.MAIL_NOW_TIMEOUT_S", 0.05)
+        with pytest.raises(Conflict, match="did not answer within"):
+            asyncio.run(Outbox(Mock(), smtp, None).mail_now(ANN, UTF8))
+        monkeypatch.setattr("peer.accounts.mail.smtp.DEADLINE_S", 0.05)
+        with pytest.raises(Unavailable, match="Timed out"):  # which the queue tries again
+            asyncio.run(smtp.send(ANN, UTF8))

@@ -165,8 +165,20 @@ function userActs(one, changed) {
     toast(`${one.name} has a new password`);
   };
   const mailCode = async () => {
-    await ask("/v1/auth/reset", { method: "POST", json: { user: one.name } });
+    await ask(`${path}/link`, { method: "POST", json: { mail: true } });
+    changed(one);
     toast(`A mail to ${one.email} lets ${one.name} choose a new password`);
+  };
+  const address = async () => {
+    const email = signal(one.email);
+    const hint = one.email && "Invitations and codes for a new password that are still open stop working.";
+    const now = await dialog(
+      `E-mail address of ${one.name}`,
+      [field("E-mail", email, { ...PLAIN, type: "email", autofocus: true }, hint)],
+      () => change({ email: email.value.trim() }),
+      { does: "Save", ready: () => email.value.trim() !== one.email },
+    );
+    if (now) changed(now);
   };
   const link = async () => {
     const made = await ask(`${path}/link`, { method: "POST", json: {} });
@@ -251,6 +263,7 @@ function userActs(one, changed) {
     ["Access keys…", "key", () => keysOf(one.name, one.tenant, () => changed(one))],
     ...(one.sso ? [] : [
       ...(one.password ? [] : [["Invite by link", "link", () => invite(one).finally(() => changed(one))]]),
+      ["E-mail address…", "person", address],
       ["New password…", "key", newPassword],
       ...(one.email && mails.value ? [["Mail a code for a new password", "link", mailCode]] : []),
       ["Link that signs in once", "link", link],
@@ -287,7 +300,8 @@ function userActs(one, changed) {
         "close",
         asked(
           `Disable ${one.name}?`,
-          "Sessions and access keys stop working within 5 seconds, until you enable this user again. Drives stay.",
+          "Sessions, access keys, and the links and shares that this user made stop working within 5 seconds, until " +
+            "you enable this user again. Drives stay.",
           { state: "disabled" },
           "Disable",
           `${one.name} is disabled`,
@@ -318,6 +332,7 @@ export function users(who, changed) {
     const put = (/** @type {One | null} */ now) => {
       // An answer leaves out the limits that the user no longer has.
       list.put(one.name, now && { policies: [], groups: [], confined: false, ...now });
+      if (!one.password && !one.sso) list.load(); // only lists tell whether an invitation is open
       changed();
     };
     return h(
@@ -363,7 +378,7 @@ export function users(who, changed) {
     changed();
     await list.load();
     if (made.password) toast(`${made.name} can sign in`);
-    else await invite(made).finally(changed);
+    else await invite(made).finally(() => (changed(), list.load()));
   };
   return { list, make, name: "New user", hint: "Find by name or e-mail", table: table(list, "user", heads, row) };
 }
