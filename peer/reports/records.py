@@ -797,7 +797,7 @@ class Outlook(TypedDict):
     costs of more replicas."""
     before: NotRequired[Terms]
     """The space and fault tolerance before the change. Present, like `after` and `stored_bytes`, if the ring has an erasure
-    code, or the change is about one."""
+    code, or the change is about one or about the number of copies."""
     after: NotRequired[Terms]
     stored_bytes: NotRequired[Count]
     """About how much data is stored, with each byte counted once."""

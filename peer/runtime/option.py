@@ -129,9 +129,14 @@ _UNITS = {"": 1, "K": 10**3, "M": 10**6, "G": 10**9, "T": 10**12, "P": 10**15} |
 }
 
 
+NO_COMMA = "a comma can mean thousands or decimals; write the size without one, as in 2000GB or 2.5GB"
+
+
 def parse_size(text: str | int, what: str = "the size") -> int:
     """The bytes in `500GB`, `4 mib`, `1.5T`, `4096` or `4096 bytes`. KB is 1,000 and KiB 1,024; a fraction of a byte is
     dropped. Raises Invalid for other text. `what` names the value in its message."""
+    if "," in str(text):
+        raise Invalid(f"{what} {text!r}: {NO_COMMA}")
     cleaned = re.sub("(B|BYTES?)$", "", str(text).strip().upper()).strip()
     number = cleaned.rstrip("KMGTPI")
     unit = cleaned[len(number) :]

@@ -130,12 +130,13 @@ def test_a_user_gets_an_invitation_a_bucket_and_a_key(browser: Browser, tmp_path
             press(page, "New bucket")
             for name, tenant, words in (
                 ("his", "bem", "no tenant"),
-                ("mine", "ben", "mine already"),
+                ("mine", "ben", "mine exists already"),
                 ("his", "ben", "Quota"),
             ):
                 page.get_by_label("Name", exact=True).fill(name)
                 page.get_by_label("Tenant", exact=True).fill(tenant)
-                press(page, "Create")
+                if name != "mine":  # which is refused while it is typed
+                    press(page, "Create")
                 shows(page, words)
             page.goto(f"{machine.url}/#/~control/people")
             press(page, "What to do with ben")

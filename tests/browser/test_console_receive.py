@@ -24,7 +24,7 @@ def test_a_guest_sends_files_and_the_owner_sees_how_much_has_arrived(
         page.locator(".row", has_text="Party").click()
         page.get_by_role("button", name="Share").first.click()
         page.get_by_role("button", name="Receive files…").click()
-        page.get_by_label("Size in GiB").fill("0.001")
+        page.get_by_role("textbox", name="Size").fill("0.001 GiB")
         page.get_by_label("Password").fill("correct horse")
         page.get_by_role("button", name="Make a link").click()
         until(page, "0 B of 1.0 MiB received", "dialog")

@@ -58,6 +58,7 @@ def test_an_operator_can_change_the_ring_and_a_viewer_can_only_look(
         page.keyboard.press("3")
         page.get_by_role("button", name="Number of copies").click()
         page.get_by_role("spinbutton", name="Copies").fill("2")
+        page.get_by_label("Type 2 to confirm").fill("2")
         page.get_by_role("button", name="Apply").click()
         assert "All data gets 2 copies" in until(page, "All data gets", ".toasts")
         with page_of(browser, f"{cluster.api_url(1)}/admin") as other:

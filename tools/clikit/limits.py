@@ -22,14 +22,15 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # not generic in all ver
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """Parse a size such as 500GB into bytes. NONE gives 0, which means no limit."""
-        from peer.runtime.option import parse_size  # imported here, as few commands get a size
+        from peer.runtime.option import NO_COMMA, parse_size  # imported here, as few commands get a size
 
         if value == NONE:
             return 0
         try:
             return parse_size(value)
         except Invalid:
-            self.fail(f"{value!r}: give bytes, or a number with a unit as in 500GB, or {NONE}", param, ctx)
+            advice = f"give bytes, or a number with a unit as in 500GB, or {NONE}"
+            self.fail(f"{value!r}: {NO_COMMA if ',' in value else advice}", param, ctx)
 
 
 class Count(click.ParamType):  # type: ignore[type-arg]  # not generic in all versions of click

@@ -36,6 +36,10 @@ REFUSED = (
 MOVES = Answer(200, "What moves, and the epoch in force. The answer does not wait for data to move.")
 
 
+MIN_CAPACITY_BYTES = 100_000
+"""Less is a number whose unit was forgotten."""
+
+
 def ring_route(request: str, *errors: int, id: str = "") -> Callable[[HandlerT], HandlerT]:
     return route(request, "change_cluster", Action.Operate, id=id, answers=[MOVES], errors=[REFUSED, *errors])
 
@@ -47,6 +51,10 @@ class NodeChange(Struct):
     def __post_init__(self) -> None:
         if self.capacity_bytes is None and self.zone is None:
             raise invalid_argument("give capacity_bytes, zone or both")
+        if self.capacity_bytes is not None and self.capacity_bytes < MIN_CAPACITY_BYTES:
+            raise invalid_argument(
+                f"a capacity of {size_text(self.capacity_bytes)} is too small; give a unit, as in 500GB"
+            )
         if self.zone is not None and not 1 <= len(self.zone.encode()) <= MAX_TEXT_BYTES:
             raise invalid_argument(f"a zone is text of 1 to {MAX_TEXT_BYTES} bytes")
 

@@ -233,11 +233,11 @@ class RingAdmin:
         origin = _ring_before_change(base)
         data = self._estimate_stored(origin)
         planned = _plan(title, base, wanted, data)
-        if about_code or base.has_fragments:  # fragments of a former code count, too
-            planned = self._with_coded_outlook(planned, nodes, origin, wanted, data, about_code)
+        # Fragments of a former code count, too.
+        if about_code or base.has_fragments or wanted.replicas != base.replicas:
+            planned = self._with_comparison(planned, nodes, origin, wanted, data, about_code)
         else:
-            differs = (wanted.members, wanted.replicas) != (base.members, base.replicas)
-            afterwards = self._view.describe_tolerance_after(wanted) if differs else ""
+            afterwards = self._view.describe_tolerance_after(wanted) if wanted.members != base.members else ""
             planned = plans.with_assessment(planned, nodes, wanted.replicas, leaving, afterwards=afterwards)
         outlook, warnings = planned["outlook"], self._backup_warnings(base, wanted)
         outlook["afterwards"] = " ".join([outlook["afterwards"], *warnings]).strip()
@@ -345,7 +345,7 @@ class RingAdmin:
             base, {member.id: snapshot.info(member.id) for member in snapshot.answering}
         )
 
-    def _with_coded_outlook(
+    def _with_comparison(
         self,
         planned: RingChange,
         nodes: Sequence[Node],
@@ -354,7 +354,7 @@ class RingAdmin:
         per_partition: Stored,
         about_code: bool,
     ) -> RingChange:
-        """Add the outlook for a ring that has, had or is to get an erasure code: space and safety before and after."""
+        """Add an outlook that has the space and the safety before and after the change."""
         # The members that `atoll serve` runs. Only under it can one of two disks continue alone.
         supervised = self._view.snapshot().disks.served
         before = forecast.space_and_safety(base, per_partition, supervised)

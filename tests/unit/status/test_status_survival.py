@@ -215,7 +215,7 @@ def test_without_a_code_plan_and_status_say_what_every_loss_shows(
     world = world_of(counts)
     world.epoch = with_replicas(world.epoch, 4)
     planned = asyncio.run(admin_of(world).set_replicas(replicas, plan=True))["outlook"]["afterwards"]
-    assert planned.endswith(f". {may_fail}")
+    assert f". {may_fail}" in planned and ("can then destroy" in planned) == (replicas < 4)
     world.epoch = with_replicas(world.epoch, replicas)
     told, (disks, _) = world.told(), tried(world.epoch)
     limited = disks < told["tolerates"]

@@ -1,6 +1,7 @@
 """`atoll node drain, undrain, remove, set` and `atoll ring set-replicas, set-code, upgrade, abort`: changes of the ring.
 
-A command that moves data first shows how much, and asks. To remove a peer, its name must be typed.
+A command that moves data first shows how much, and asks. To remove a peer, its name must be typed, and to
+keep fewer copies, their number.
 """
 
 from __future__ import annotations
@@ -74,7 +75,7 @@ def remove(name: str, typed: str | None, plan: bool) -> None:
         lambda client, dry: client.change_node(name, "remove", plan=dry),
         "",
         plan,
-        lambda: _confirm_name(name, typed),
+        lambda _: _confirm_name(name, typed),
     )
 
 
@@ -100,10 +101,22 @@ def set_node(name: str, capacity: str | None, zone: str | None, plan: bool) -> N
 def set_replicas(replicas: int, plan: bool) -> None:
     """Change how many copies of each object are kept. You cannot raise it above the number of active peers that are up.
 
-    Afterwards the number no longer rises by itself when disks are added.
+    Afterwards the number no longer rises by itself when disks are added. The command shows the losses that the data
+    survives, before and after. To keep fewer copies, you must type their number again, or give --yes.
     """
     send: Send = lambda client, dry: client.set_replicas(replicas, plan=dry)  # noqa: E731
-    _change(send, f"Keep {replicas} copies of everything?", plan)
+    question = f"Keep {counted(replicas, 'copy', 'copies')} of everything?"
+
+    def ask_user(planned: Answer) -> None:
+        is_fewer = _has_comparison(planned) and replicas < planned["outlook"]["before"]["replicas"]
+        if not is_fewer or current().yes or not can_ask():
+            confirm(question)
+            return
+        prompt = f"{question} Type {replicas} to delete the other copies"
+        if click.prompt(prompt, default="", show_default=False, err=True) != str(replicas):
+            raise UnsafeRefusal("not confirmed, so nothing was done")
+
+    _change(send, question, plan, ask_user)
 
 
 @click.command("set-code")
@@ -122,7 +135,7 @@ def set_code(code: tuple[str, ...], plan: bool) -> None:
     def send(client: Client, dry: bool) -> Answer:
         nonlocal wanted
         answer = client.set_code(wanted, plan=dry)
-        if _has_code(answer):  # apply the code that the plan for `auto` showed
+        if _has_comparison(answer):  # apply the code that the plan for `auto` showed
             wanted = answer["outlook"]["after"]["code"] or "off"
         return answer
 
@@ -191,15 +204,15 @@ def _describe_change(ring: Answer) -> str:
     return ", ".join(words) or f"giving {counted(moved, 'partition')} other owners"
 
 
-def _change(send: Send, question: str, plan: bool, ask_user: Callable[[], None] | None = None) -> None:
+def _change(send: Send, question: str, plan: bool, ask_user: Callable[[Answer], None] | None = None) -> None:
     """Show what a change of the ring would move. Unless `plan` is set, confirm it and apply it.
 
     `send(client, dry)` sends the request, which with `dry` changes nothing.
-    `ask_user`, if given, replaces the `question`.
+    `ask_user`, if given, gets the plan and replaces the `question`.
     """
 
     def apply(client: Client) -> Answer:
-        ask_user() if ask_user is not None else confirm(question)
+        ask_user(planned) if ask_user is not None else confirm(question)
         return send(client, False)
 
     with connect() as client:
@@ -218,7 +231,7 @@ def _change(send: Send, question: str, plan: bool, ask_user: Callable[[], None] 
 
 
 def _note_outlook(planned: Answer) -> None:
-    if _has_code(planned):
+    if _has_comparison(planned):
         note("\n".join(_comparison(planned["outlook"])))
     for warning in filter(None, map(planned.get("outlook", {}).get, ("overfull", "afterwards"))):
         note(warning)
@@ -252,8 +265,12 @@ def _sentence(answer: Answer, *, with_figures: bool) -> str:
     )
 
 
-def _has_code(answer: Answer) -> bool:
+def _has_comparison(answer: Answer) -> bool:
     return "after" in answer.get("outlook", {})
+
+
+def _has_code(answer: Answer) -> bool:
+    return _has_comparison(answer) and any(answer["outlook"][when]["code"] for when in ("before", "after"))
 
 
 def _comparison(outlook: Answer) -> list[str]:

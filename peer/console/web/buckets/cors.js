@@ -56,23 +56,22 @@ function edit(shown, old) {
     pair(field("Seconds for which browsers remember it", age, { ...PLAIN, inputmode: "numeric" })),
   ];
   return change(shown, "cors", { title: old ? "Change a CORS rule" : "New CORS rule", form }, (known) => {
-    const some = (/** @type {string[]} */ lines) => (lines.length ? lines : undefined);
+    const names = (/** @type {string} */ text) => text.match(/[^\s,]+/g) ?? undefined;
     const site = (/** @type {string} */ one) => (old?.origins.includes(one) ? one : one.replace(/(?<=[^/])\/$/, ""));
     const rule = {
       ...old,
       origins: linesOf(origins.value, old?.origins).map(site),
       methods: methods.value,
-      headers: some(linesOf(headers.value, old?.headers)),
-      exposed: some(linesOf(exposed.value, old?.exposed)),
+      headers: names(headers.value),
+      exposed: names(exposed.value),
       max_age_s: numberIn(age.value),
     };
     if (!rule.origins.length || !rule.methods.length) return { wrong: "Name a site, and choose a method." };
     const odd = rule.origins.find((one) =>
-      !old?.origins.includes(one) && !/^(\S+:\/\/[^\s/]+|\*[^\s/]*|null)$/.test(one)
+      !old?.origins.includes(one) && !/^([^\s,]+:\/\/[^\s/,]+|\*[^\s/,]*|null)$/.test(one)
     );
-    if (odd) {
-      return { wrong: `“${odd}” is not a site. Write it as “${asBrowsersSend(odd)}”.` };
-    }
+    if (odd?.includes(",")) return { wrong: "Write each site on a line of its own, without commas." };
+    if (odd) return { wrong: `“${odd}” is not a site. Write it as “${asBrowsersSend(odd)}”.` };
     if (Number.isNaN(rule.max_age_s)) return { wrong: "The seconds are a whole number." };
     return plan(known, old, rule);
   });

@@ -27,19 +27,20 @@ const ORDERS = {
   Used: (a, b) => (b.held?.bytes ?? 0) - (a.held?.bytes ?? 0),
 };
 
-/** Makes a bucket, and gives it to a tenant. One that exists is never given away. @param {string} name @param {string} tenant */
-async function createFor(name, tenant) {
-  await ask(`/v1/buckets${query({ tenant, limit: 1 })}`); // fails if there is no such tenant
-  const { status } = await request(at(name), { method: "PUT", json: {} });
-  if (status !== 201) throw new Error(`You have a bucket ${name} already. Choose another name.`);
+/** Makes a bucket, and gives it to the tenant, if one is named. One that exists is refused. @param {string} name @param {string} tenant */
+async function create(name, tenant) {
+  if (tenant) await ask(`/v1/buckets${query({ tenant, limit: 1 })}`); // fails if there is no such tenant
+  const answer = await request(at(name), { method: "PUT", json: {} });
+  if (answer.status !== 201) throw new Error(`You have a bucket ${name} already. Choose another name.`);
+  if (!tenant) return answer.json();
   return ask(at(name), { method: "PATCH", json: { tenant } }).catch((error) => {
     throw new Error(`${name} is made, but may still be yours. ${error.message}`);
   });
 }
 
 /** Makes a bucket with exactly the name that is typed, as programs need it. Resolves to it.
- * @param {boolean} all For any tenant. */
-function newBucket(all) {
+ * @param {boolean} all For any tenant. @param {() => Bucket[]} listed */
+function newBucket(all, listed) {
   const [typed, owner] = [signal(""), signal("")];
   const rule = "3 to 63 small letters, digits, dots and hyphens. No other tenant can have the same name.";
   const form = [
@@ -50,13 +51,12 @@ function newBucket(all) {
   const plan = () => {
     const name = typed.value.trim();
     if (!/^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/.test(name)) return { wrong: "Type a name such as backups-2027." };
+    if (listed().some((one) => one.name === name)) return { wrong: `The bucket ${name} exists already.` };
     const says = [`The bucket ${name} is made, private and empty. It keeps no old versions until you turn that on.`];
     const give = tenant() && ` && atoll bucket set ${name} --tenant ${quoted(tenant())}`;
     return { says, json: {}, command: `atoll mb ${name}${give}` };
   };
-  const create = () =>
-    tenant() ? createFor(typed.value.trim(), tenant()) : ask(at(typed.value.trim()), { method: "PUT", json: {} });
-  return planned({ title: "New bucket", form, does: "Create" }, plan, create);
+  return planned({ title: "New bucket", form, does: "Create" }, plan, () => create(typed.value.trim(), tenant()));
 }
 
 /** @param {boolean} all Of all tenants. @param {(name: string) => string} href The address of a bucket's settings. */
@@ -149,7 +149,8 @@ export function bucketList(all, href) {
   ];
   const hint = all ? "Find by name, tenant or mark" : "Find by name or mark";
   const oninput = (/** @type {Event} */ event) => (words.value = /** @type {HTMLInputElement} */ (event.target).value);
-  const make = () => newBucket(all).then((made) => made && location.assign(href(made.name)), fail);
+  const make = () =>
+    newBucket(all, () => state.value?.buckets ?? []).then((made) => made && location.assign(href(made.name)), fail);
   const empty = (/** @type {string} */ title, /** @type {import("../core/dom.js").Child[]} */ ...more) =>
     h("div", { class: "empty" }, icon("drive"), h("h2", {}, title), ...more);
   return h(

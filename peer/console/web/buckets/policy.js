@@ -78,7 +78,7 @@ const policyChange = (document, bucket, says) => ({
 export function planPublic(known, typed, s3) {
   const { name, acl } = known.bucket;
   const before = publicPrefixes(known);
-  const folder = (/** @type {string} */ one) => one.replace(/^\/+(?=[^/])/, "").replace(/([^/])$/, "$1/");
+  const folder = (/** @type {string} */ one) => one.replace(/^(\.?\/)+(?=[^/])/, "").replace(/([^/])$/, "$1/");
   const wanted = [...new Set(typed.map((one) => (before.includes(one) ? one : folder(one))))];
   const added = wanted.filter((one) => !before.includes(one));
   const gone = before.filter((one) => !wanted.includes(one));
@@ -95,6 +95,9 @@ export function planPublic(known, typed, s3) {
   if (added.length && storedRepeat(known)) return { wrong: `${storedRepeat(known)} Do that first, under “Policy”.` };
   if (added.some((one) => /[*?]|\$\{/.test(one))) {
     return { wrong: "In a policy *, ? and ${ stand for other characters. Write such a pattern under “Policy”." };
+  }
+  if (added.some((one) => /^[./]+$/.test(one))) {
+    return { wrong: "That is no folder. To open all files, choose “Everybody, in the whole bucket”." };
   }
   if (wanted.length && block.block_public_policy) {
     return { wrong: "“Block public access” refuses public policies for this bucket. Change that first." };

@@ -5,12 +5,11 @@ import { h, show } from "../../core/dom.js";
 import { counted, size } from "../../core/format.js";
 import { quoted } from "../../core/shell.js";
 import { signal } from "../../core/signal.js";
+import { bytesIn, countIn, understood } from "../../core/typed.js";
 import { ask } from "../../link/api.js";
 import { field } from "../../ui/dialog.js";
-import { pair } from "../../ui/fields.js";
 import { fail } from "../../ui/toast.js";
 import { waiting } from "../../ui/waiting.js";
-import { bytesIn, countIn } from "./quota.js";
 
 /** @typedef {Record<string, any>} One */
 
@@ -77,10 +76,8 @@ export function setQuota(kind, one, held) {
   const before = bytes.value;
   const none = { placeholder: "no limit", autocomplete: "off" };
   const form = [
-    pair(
-      field("Space", bytes, { ...none, autofocus: true }),
-      field("Number of objects", objects, { ...none, inputmode: "numeric" }),
-    ),
+    field("Space", bytes, { ...none, autofocus: true }, () => understood(bytes.value)),
+    field("Number of objects", objects, { ...none, inputmode: "numeric" }),
   ];
   const plan = () => {
     const [space, number] = [bytes.value === before ? one.limits.bytes : bytesIn(bytes.value), countIn(objects.value)];
@@ -147,10 +144,12 @@ const STATES = /** @type {Record<string, [string, string]>} */ ({
   disabled: ["disabled", "act"],
   deleting: ["being deleted", "mind"],
   lapsed: ["lapsed", "mind"],
+  invited: ["invited", "mind"],
 });
 
 /** A mark for accounts that are not active. @param {One} one */
 export const stateOf = (one) => {
-  const [word, look] = STATES[one.lapsed && one.state === "active" ? "lapsed" : one.state] ?? ["", ""];
+  const mark = one.state === "active" && ["lapsed", "invited"].find((name) => one[name]);
+  const [word, look] = STATES[mark || one.state] ?? ["", ""];
   return word ? h("b", { class: look }, word) : "";
 };

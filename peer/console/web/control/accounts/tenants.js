@@ -4,12 +4,12 @@ import { h } from "../../core/dom.js";
 import { count, size, when } from "../../core/format.js";
 import { go } from "../../core/route.js";
 import { signal } from "../../core/signal.js";
+import { bytesIn, understood } from "../../core/typed.js";
 import { ask, user as me } from "../../link/api.js";
 import { dialog, field } from "../../ui/dialog.js";
 import { menuButton } from "../../ui/menu.js";
 import { fail, toast } from "../../ui/toast.js";
 import { paged, setQuota, stateOf, table } from "./accounts.js";
-import { bytesIn } from "./quota.js";
 
 /** @typedef {import("./accounts.js").One} One */
 
@@ -20,7 +20,7 @@ async function newTenant() {
     [
       h("p", {}, "Its users share its drives."),
       field("Name", name, { required: true, autofocus: true, autocomplete: "off", autocapitalize: "none" }),
-      field("Space", space, { placeholder: "no limit", autocomplete: "off" }, "Like 500 GiB."),
+      field("Space", space, { placeholder: "no limit", autocomplete: "off" }, () => understood(space.value)),
     ],
     () =>
       ask("/v1/tenants", {
@@ -53,7 +53,11 @@ export function tenants(changed) {
     const disable = () =>
       dialog(
         `Disable ${one.name}?`,
-        [h("p", {}, "None of its users can sign in or use a key until you enable it again. Its drives stay.")],
+        [h(
+          "p",
+          {},
+          "Its users' sessions, keys, links and shares stop working until you enable it again. Its drives stay.",
+        )],
         () => turn("disabled").then(() => true),
         { does: "Disable", danger: true },
       );

@@ -5,21 +5,22 @@ import { h, show } from "../../core/dom.js";
 import { count, counted, size } from "../../core/format.js";
 import { quoted } from "../../core/shell.js";
 import { effect, ended, scope, signal, untracked } from "../../core/signal.js";
+import { bytesIn, understood } from "../../core/typed.js";
 import { ask, user } from "../../link/api.js";
 import { states } from "../../link/events.js";
 import { copyable, dialog, field } from "../../ui/dialog.js";
+import { PLAIN } from "../../ui/fields.js";
 import { toast } from "../../ui/toast.js";
 import { choice } from "../../you/choice.js";
 import { codes } from "./coding.js";
 import { isDown } from "../health/judged.js";
-import { bytesIn } from "../accounts/quota.js";
 import { withCommands } from "../health/standing.js";
 
 /** @typedef {Record<string, any>} Told */
 /** @typedef {import("../../core/dom.js").Child} Child */
 /** A change of the ring. `json`: the request, null while the input is incomplete. `command`: does the same in a shell.
- * `typed`: what the user must type first. `back`: undoes the change. `final`: the request that follows from the plan.
- * @typedef {{title: string, says: string, path: string, json: () => Told | null, command: () => string, does: string, content?: Child[], typed?: string, danger?: boolean, done: string, back?: () => Promise<unknown>, final?: (plan: Told) => Told}} Change */
+ * `typed`: what the user must type first, if anything. `back`: undoes the change. `final`: the request that follows from the plan.
+ * @typedef {{title: string, says: string, path: string, json: () => Told | null, command: () => string, does: string, content?: Child[], typed?: () => string, danger?: boolean, done: string, back?: () => Promise<unknown>, final?: (plan: Told) => Told}} Change */
 
 const NAMED_MOST = 6;
 const TYPING_MS = 300;
@@ -79,7 +80,7 @@ export function remove(peer) {
     command: () => `atoll node remove ${quoted(peer.typed ?? peer.name)}`,
     does: "Remove",
     danger: true,
-    typed: peer.name,
+    typed: () => peer.name,
     done: down ? `${peer.name} is removed` : `${peer.name} leaves once its data has moved`,
     back: down ? undefined : () => ask(`${path(peer)}/undrain`, { method: "POST", json: {} }),
   });
@@ -99,12 +100,15 @@ export function setCapacity(peer) {
       return wanted && wanted !== peer.capacity_bytes ? { capacity_bytes: wanted } : null;
     },
     content: [
-      field("Capacity", asked, { autofocus: true, autocomplete: "off", onfocus: choose }, "Such as 500 GiB or 4 TiB."),
+      field(
+        "Capacity",
+        asked,
+        { autofocus: true, autocomplete: "off", onfocus: choose },
+        () => understood(asked.value),
+      ),
     ],
     command: () =>
-      `atoll node set ${quoted(peer.name)} --capacity ${
-        bytes() ? asked.value.replace(/\s/g, "").replace(",", ".") : "SIZE"
-      }`,
+      `atoll node set ${quoted(peer.name)} --capacity ${bytes() ? asked.value.replace(/\s/g, "") : "SIZE"}`,
     does: "Apply",
     done: `${peer.name} has another capacity`,
     back: () => ask(`${path(peer)}/set`, { method: "POST", json: { capacity_bytes: peer.capacity_bytes } }),
@@ -149,6 +153,7 @@ export function setReplicas() {
     content: [field("Copies", wanted, { type: "number", min: 1, max: 16, autofocus: true, onfocus: choose })],
     command: () => `atoll ring set-replicas ${number() || "NUMBER"}`,
     does: "Apply",
+    typed: () => (number() && number() < before ? String(number()) : ""),
     get done() {
       return `${states.value.cluster?.coding?.code ? "All that is not coded" : "All data"} gets ${copies(number())}`;
     },
@@ -194,6 +199,7 @@ export async function giveUp() {
 /** Shows what a change would move, asks whether to make it, and makes it. @param {Change} one */
 async function change(one) {
   const typed = signal("");
+  const toType = one.typed ?? (() => "");
   const plan = signal(/** @type {{told?: Told, wrong?: string} | null} */ (null));
   const [content, end] = scope(() => {
     planned(one, plan);
@@ -201,14 +207,10 @@ async function change(one) {
       h("p", {}, one.says),
       ...(one.content ?? []),
       show(h("div", { class: "impact", "aria-live": "polite" }), () => impact(one, plan.value)),
-      one.typed
-        ? field(`Type ${one.typed}`, typed, {
-          autofocus: true,
-          autocomplete: "off",
-          autocapitalize: "none",
-          spellcheck: "false",
-        })
-        : "",
+      show(
+        h("div", { hidden: () => !toType() }),
+        () => toType() && field(`Type ${toType()} to confirm`, typed, { ...PLAIN, autofocus: true }),
+      ),
       show(h("div", {}), () => copyable("The same in a shell", one.command())),
     ];
   });
@@ -219,7 +221,7 @@ async function change(one) {
       danger: one.danger ?? false,
       ready: () =>
         Boolean(plan.value?.told && !plan.value.told.outlook?.overfull) &&
-        (!one.typed || typed.value.trim() === one.typed),
+        (!toType() || typed.value.trim() === toType()),
     });
     if (!done) return;
     const moves = moving(done) ? `; about ${size(done.bytes)} move` : "";
@@ -267,7 +269,7 @@ function refusal(error) {
 }
 
 /** Whether a change writes anything. @param {Told} told */
-const moving = (told) => Boolean(told.outlook?.after ? told.bytes : told.copies);
+const moving = (told) => Boolean(told.outlook?.before?.code || told.outlook?.after?.code ? told.bytes : told.copies);
 
 /** What a planned change moves, what may fail meanwhile, and why it cannot be made.
  * @param {Change} one @param {{told?: Told, wrong?: string} | null} plan @returns {Child[]} */
@@ -291,6 +293,7 @@ function impact(one, plan) {
       {},
       h("b", {}, moving(told) ? `${size(told.bytes)} move` : "No data moves"),
       moving(told) ? `: ${made.filter(Boolean).join(" and ")} of ${counted(told.partitions, "partition")}.` : ".",
+      told.outlook?.after?.replicas < told.outlook?.before?.replicas ? " The other copies are deleted." : "",
     ),
     moving(told) ? (one.final ? fullest(told) : targets(told)) : "",
     moving(told) && !one.final ? h("p", {}, question.replace("?", " meanwhile? "), h("b", {}, answer), ".") : "",

@@ -2,19 +2,22 @@
 
 import { size } from "../../core/format.js";
 import { signal } from "../../core/signal.js";
+import { bytesIn, understood } from "../../core/typed.js";
 import { Problem } from "../../link/api.js";
 import { isOlder } from "../../link/older.js";
 import { field } from "../../ui/dialog.js";
 
-const GIB = 2 ** 30;
-
 /** The field for the size of a new link, and a function that returns its bytes. */
 export function room() {
-  const gigabytes = signal("2");
-  const bounds = { type: "number", inputmode: "decimal", min: 0.001, max: 1e6, step: "any", required: true };
+  const typed = signal("2 GiB");
+  const hint = () => `${understood(typed.value)} It is for all files together, which count towards your storage.`;
   return {
-    field: field("Size in GiB", gigabytes, bounds, "For all files together. They count towards your storage."),
-    bytes: () => Math.round(Number(gigabytes.value) * GIB),
+    field: field("Size", typed, { required: true, autocomplete: "off" }, hint),
+    bytes() {
+      const bytes = bytesIn(typed.value);
+      if (!bytes) throw new Error(`The link needs a size. ${understood(typed.value)}`);
+      return bytes;
+    },
   };
 }
 

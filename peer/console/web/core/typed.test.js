@@ -1,4 +1,4 @@
-import { bytesIn, countIn } from "./quota.js";
+import { bytesIn, countIn } from "./typed.js";
 
 /** @param {(text: string) => number | null} read @param {Record<string, number | null>} known */
 function check(read, known) {
@@ -11,7 +11,9 @@ Deno.test("a quota in bytes is parsed with its unit, and nonsense is refused", (
   check(bytesIn, {
     "500 GB": 5e11,
     "1.5tb": 1.5e12,
-    "1,5 TB": 1.5e12,
+    "1,5 TB": null,
+    "2,000 GB": null,
+    "0.4": null,
     "20GiB": 20 * 1024 ** 3,
     "10k": 10_000,
     "7": 7,
