@@ -20,7 +20,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # tests of upgrades run earlier commits
+          fetch-depth: 0 # tests of upgrades run the last release
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v3
       - run: git config --global --add safe.directory "$PWD"

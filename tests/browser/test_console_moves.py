@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -13,21 +12,11 @@ from tests.support.cluster.held_moves import held, world_with_held_moves
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import load_rest, page_of, until, violations
 from tests.support.console.steps import Owner, choose, submit_sign_in
-from tests.support.released.earlier import BEFORE_MOVES, earlier_code, replace_code
 from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
 OBJECTS = "/v1/buckets/<drive>/objects"
 PHOTOS = [f"IMG_{number:02}.txt" for number in range(20)]
-
-
-@pytest.fixture(scope="module")
-def level_12(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterWorld]:
-    """A cluster in which the page moves the files itself. Only the first peer runs this version."""
-    home = tmp_path_factory.mktemp("moves")
-    with ClusterWorld(home / "peers", code=earlier_code(home / "earlier", BEFORE_MOVES)) as world:
-        replace_code(world, 0, None)
-        yield world
 
 
 def store(owner: Owner, page: Page, *keys: str, body: bytes = b"x") -> None:
@@ -100,57 +89,6 @@ def test_a_renamed_folder_keeps_times_versions_and_its_link_in_a_full_drive(
         assert owner.call("GET", f"{OBJECTS}/Albums/return.txt").body == b"first"
         page.get_by_role("link", name="Deleted").click()
         until(page, "no deleted files", "main")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("hours", [0, -2, 2])
-def test_an_interrupted_move_is_finished_at_the_next_visit_and_leaves_newer_files(
-    level_12: ClusterWorld, browser: Browser, hours: int
-) -> None:
-    """Goal: also if the browser's clock is wrong by so many hours."""
-    with page_of(browser, level_12.api_url()) as page:
-        page.add_init_script(f"{{ const now = Date.now; Date.now = () => now() + {hours} * 3600e3; }}")
-        owner = Owner(level_12, page, f"moves-bob{hours}")
-        store(owner, page, *(f"Photos/{name}" for name in PHOTOS))
-        cut_off(page, after=7)
-        rename(page, "Photos", "Albums")
-        until(page, "continues as soon as it can", ".toasts")
-        page.goto("about:blank")
-        page.unroute("**/move")
-        assert {key.partition("/")[0] for key in listed(owner)} == {"Photos", "Albums"}
-        assert owner.call("PUT", f"{OBJECTS}/Photos/new.txt", b"x").status == 200
-        page.goto(level_12.api_url())
-        until(page, "“Photos/new.txt” was stored", ".toasts")
-        assert list(listed(owner)) == [*(f"Albums/{name}" for name in PHOTOS), "Photos/new.txt"]
-        assert not [name for name in page.evaluate("Object.keys(localStorage)") if "mov" in name]
-
-
-@pytest.mark.slow
-def test_a_move_goes_on_by_itself_after_an_outage_and_can_be_taken_back_if_it_is_refused_half_way(
-    level_12: ClusterWorld, browser: Browser
-) -> None:
-    with page_of(browser, level_12.api_url()) as page:
-        owner = Owner(level_12, page, "moves-cid")
-        store(owner, page, *(f"Photos/{name}" for name in PHOTOS))
-        cut_off(page, after=7)
-        rename(page, "Photos", "Albums")
-        until(page, "continues as soon as it can", ".toasts")
-        page.unroute("**/move")
-        assert " moved now" in until(page, "The interrupted move of “Photos” is finished", ".toasts")
-        assert list(listed(owner)) == [f"Albums/{name}" for name in PHOTOS]
-
-        deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject"}
-        policy = {"Statement": [deny | {"Resource": f"arn:aws:s3:::{owner.drive}/Albums/{PHOTOS[-1]}"}]}
-        setting = json.dumps({"policy": json.dumps(policy)}).encode()
-        assert owner.call("PUT", "/v1/buckets/<drive>/policy", setting).status == 200
-        rename(page, "Albums", "Films")
-        until(page, "Only a part of “Albums” has moved", "body")
-        assert not violations(page)
-        until(page, "Albums", "virtual-list")
-        page.get_by_role("button", name="Continue").click()
-        until(page, "moved back", ".toasts")
-        page.locator("virtual-list").get_by_text("Films").wait_for(state="detached")
-        assert list(listed(owner)) == [f"Albums/{name}" for name in PHOTOS]
 
 
 @pytest.mark.slow

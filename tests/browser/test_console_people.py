@@ -13,8 +13,7 @@ from playwright.sync_api import Browser, Page, Route, expect
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import load_rest, page_of, until, violations
 from tests.support.console.photos import photo
-from tests.support.console.steps import PASSWORD, Owner, choose, upload
-from tests.support.released.earlier import BEFORE_ROTATION, earlier_code, replace_code
+from tests.support.console.steps import Owner, choose, upload
 from tests.support.waiting import wait_until
 
 LIST = "virtual-list"
@@ -365,28 +364,3 @@ def test_a_group_sees_pictures_on_a_phone_while_a_peer_dies(browser: Browser, tm
         hers.get_by_role("button", name="Stop sharing with Group bob/family").click()
         until(his, "“Trip” is no longer shared with you", "main")
         expect(his.locator(".viewer")).to_have_count(0)
-
-
-@pytest.mark.slow
-def test_with_earlier_peers_the_page_says_why_it_cannot_share_and_makes_no_link(
-    browser: Browser, tmp_path: Path
-) -> None:
-    with ClusterWorld(tmp_path / "peers", code=earlier_code(tmp_path / "earlier", BEFORE_ROTATION)) as world:
-        replace_code(world, 0, None)
-        with page_of(browser, world.api_url()) as page:
-            ann = Owner(world, page, "ann")
-            other = json.dumps({"name": "bob", "password": PASSWORD}).encode()
-            assert world.call("POST", "/v1/users", other).status < 300
-            ann.store("Trip/a.txt")
-            show(page, f"{ann.drive}/", "Trip")
-            act(page, "Trip", "Share")
-            add(page, "bob")
-            until(page, "upgrade", "dialog")
-            world.kill(0)
-            press(page, "Add")
-            until(page, "earlier version, which cannot share with people", "dialog")
-            assert ann.call("GET", "/v1/shares").json["shares"] == []
-            press(page, "Done")
-            press(page, "Discard")
-            page.get_by_role("link", name="Shared with me").click()
-            until(page, "cannot show what is shared with you")

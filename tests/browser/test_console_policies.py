@@ -14,7 +14,6 @@ from playwright.sync_api import Browser, Page
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import load_rest, page_of, until, violations
 from tests.support.console.steps import choose, submit_sign_in, upload
-from tests.support.released.earlier import BEFORE_RENAMES, earlier_code, replace_code
 from tests.support.screens.content import PASSWORD, Content, home_policy
 
 FILES = ("top.txt", "home/ben/secret.txt")
@@ -245,26 +244,3 @@ def test_a_user_whom_nothing_is_allowed_gets_a_page_that_says_so(browser: Browse
     with team.page(browser, "kim") as page:
         until(page, "Create one if your policy allows it")
         tour(page, {"~recent": "Nothing is stored", "~you": "Access keys"})
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("upgraded", [False, True], ids=["at an earlier peer", "below format level 6"])
-def test_a_cluster_that_cannot_have_policies_says_so(
-    browser: Browser, tmp_path: Path, upgraded: bool
-) -> None:
-    earlier = earlier_code(tmp_path / "earlier", BEFORE_RENAMES)
-    with ClusterWorld(tmp_path / "peers", code=earlier) as world:
-        for index in range(3 if upgraded else 1):
-            replace_code(world, index, None)
-        team = Team(world)
-        team.account("olga", "operator")
-        with team.page(browser, "olga", "~control/people") as page:
-            until(page, team.tenant)
-            if not upgraded:
-                world.kill(0)
-            page.get_by_role("link", name="Policies").click()
-            if upgraded:
-                press(page, "New policy")
-                page.get_by_label("Name", exact=True).fill("home")
-                press(page, "Create")
-            until(page, "atoll ring upgrade" if upgraded else "earlier version, which cannot use policies")

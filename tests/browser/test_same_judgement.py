@@ -7,7 +7,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -25,12 +25,7 @@ from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import browsers, page_of, until
 from tests.support.console.steps import PASSWORD, submit_sign_in
 from tests.support.released.earlier import (
-    BEFORE_RELEASE,
-    BEFORE_SERVE,
-    RELEASED,
-    WITH_ACCOUNTS,
     earlier_code,
-    replace_code,
 )
 from tests.support.status.machines import Machines
 from tests.support.terminal.canned import cluster as canned
@@ -232,66 +227,9 @@ def healthy(world: ClusterWorld) -> bool:
 
 @pytest.mark.slow
 @needs_tmux
-@pytest.mark.parametrize(
-    "commit",
-    [BEFORE_RELEASE, RELEASED, WITH_ACCOUNTS, BEFORE_SERVE],
-    ids=["unreleased", "0.2.0", "0.7.0", "0.8.0"],
-)
-def test_status_and_top_of_either_version_work_with_peers_of_the_other(tmp_path: Path, commit: str) -> None:
-    earlier = earlier_code(tmp_path / "earlier", commit)
-    with ClusterWorld(tmp_path / "peers", code=earlier) as world, ExitStack() as stack:
-        replace_code(world, 0, None)
-        wait_until(lambda: healthy(world), "all peers call the cluster healthy")
-        assert ("standing" in world.json_of("/v1/cluster", peer=1)["nodes"][0]) == (commit == BEFORE_SERVE)
-        pairs = [(None, 1)] if commit == BEFORE_RELEASE else [(None, 1), (earlier, 0)]
-        tops = [stack.enter_context(Terminal(tmp_path, *command(world, *pair, "top"))) for pair in pairs]
-        for pair, top in zip(pairs, tops, strict=True):
-            top.wait_for(
-                "HEALTHY", "3 of 3", "1 more failure" if pair[0] and commit != BEFORE_SERVE else "1 failure"
-            )  # as each words it
-            assert "healthy: tolerates 1 failure now" in printed(world, *pair, "status")
-
-        world.kill(2)
-        for pair, top in zip(pairs, tops, strict=True):
-            top.wait_for("DEGRADED", "tolerates no further failure", "✗ dead", "peer_down")
-            shown = printed(world, *pair, "status")
-            assert "degraded: tolerates no further failure now" in shown and "peer-3 dead" in shown
-            top.press("5")
-            top.wait_for("on 2 peers", "did not answer", "peer-3")
-        assert "May another peer fail? Not now" in printed(world, None, 1, "status")
-        if commit != BEFORE_RELEASE:
-            for top in tops:
-                top.press("4")
-                top.wait_for("agree: 2 alive, 1 dead (peer-3)")
-
-
-@pytest.mark.slow
-def test_the_page_goes_on_at_a_released_peer_and_calls_nothing_fine_by_itself(tmp_path: Path) -> None:
-    with ClusterWorld(tmp_path / "peers", code=earlier_code(tmp_path / "earlier", WITH_ACCOUNTS)) as world:
-        replace_code(world, 0, None)
-        with control_room(world) as page:
-            submit_sign_in(page, "judging")
-            until(page, "All is well")
-            assert standings(page) == [("alive", "fine")] * 3
-            world.kill(0)
-            assert "May another peer fail? Not now" in flat(until(page, "Working, with one peer down"))
-            assert standings(page) == [("dead", "act"), ("alive", "rest"), ("alive", "rest")]
-            for place, words in (
-                ("peers/peer-1", "peer-1 does not answer"),
-                ("ring", "with 2 of 3 copies"),
-                ("ring/beliefs", "does not compare the views"),
-                ("repair", "Checking disks"),
-            ):
-                page.evaluate(f"location.hash = '#/~control/{place}'")
-                until(page, words)
-            assert page.locator(".page .fine").count() == 0
-
-
-@pytest.mark.slow
-@needs_tmux
 def test_status_and_top_of_either_version_agree_on_real_machines(tmp_path: Path) -> None:
-    """Goal: the death and the removal of a machine under `atoll serve` are told truly, also by the clients of 0.8.0."""
-    earlier = earlier_code(tmp_path / "earlier", BEFORE_SERVE)
+    """Goal: the death and the removal of a machine are told truly, also by the clients of the last release."""
+    earlier = earlier_code(tmp_path / "earlier")
     with MachineWorld(tmp_path, machines=3, disks=2) as world:
         first = world.machines[0]
         seen: Any = SimpleNamespace(

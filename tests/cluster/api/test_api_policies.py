@@ -5,15 +5,13 @@ from __future__ import annotations
 import json
 import secrets
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from peer.client import AtollError, Client, Conflict, Invalid, KeyInfo, NotFound
+from peer.client import Client, Conflict, Invalid, KeyInfo, NotFound
 from tests.support.api.steps import Api
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_IDENTITY, earlier_code
 from tests.support.waiting import wait_until
 
 POLICY, GROUP, USER = "/v1/policies/{policy}", "/v1/groups/{group}", "/v1/users/{user}"
@@ -183,21 +181,3 @@ def test_a_given_key_keeps_its_policies_unless_they_are_named(root: Client, team
     with pytest.raises(Invalid, match="policy readwrite"):
         give(policy="", replace=True)
     assert give(policy="", policies=["readwrite"], replace=True).changed == ("policies", "policy")
-
-
-@pytest.mark.slow
-def test_an_earlier_peer_makes_no_unlimited_user_or_key(tmp_path: Path) -> None:
-    code = earlier_code(tmp_path / "earlier", BEFORE_IDENTITY)
-    with ClusterWorld(tmp_path / "peers", 1, replicas=1, code=code) as world, world.client() as client:
-        client.create_user("ann", policies=[])
-        for attempt in (
-            lambda: client.create_user("bob", policies=["readonly"]),
-            lambda: client.create_user("bob", confined=True),
-            lambda: client.change_user("ann", groups=["g"]),
-            lambda: client.create_access_key(user="ann", policies=["readonly"]),
-            lambda: client.give_access_key("loki", "a long secret", user="ann", policy=allowing("*")),
-            lambda: client.set_policy("a", allowing("*")),
-        ):
-            with pytest.raises(AtollError):
-                attempt()
-        assert "bob" not in [one.name for one in client.users()] and not client.access_keys(user="ann")

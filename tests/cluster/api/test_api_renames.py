@@ -13,7 +13,6 @@ from peer.client import Denied, Grant
 from peer.recovery.audit import audit
 from tests.support.api.openapi_check import check
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_RENAMES, earlier_code, replace_code
 from tests.support.waiting import wait_until
 from tools.cli.data.share import links_following
 
@@ -107,18 +106,13 @@ def test_a_command_that_gives_up_with_links_under_way_ends_without_a_traceback(
 
 
 @pytest.mark.slow
-def test_peers_of_an_earlier_version_keep_renamed_files_and_refuse_to_rename(tmp_path: Path) -> None:
-    """Goal: also with a dead peer. Their copies do not pass for renamed files, and the disks can be audited and exported."""
+def test_renamed_files_are_audited_and_exported(tmp_path: Path) -> None:
+    """Goal: also with a dead peer. Their copies do not pass for renamed files."""
     body, home = bytes(range(256)) * 1000, "/v1/buckets/box"
-    with ClusterWorld(tmp_path / "peers", code=earlier_code(tmp_path / "earlier", BEFORE_RENAMES)) as world:
+    with ClusterWorld(tmp_path / "peers") as world:
         assert world.call("PUT", home).status == 201
         keep_versions(world, "box")
         world.call("PUT", f"{home}/objects/a", body)
-        replace_code(world, 0, None)
-        refused = world.atoll("mv", "--rename", "box/a", "box/b", peer=1)
-        assert (
-            refused.returncode and "upgrade all peers" in refused.stderr and len(versions(world, "box")) == 1
-        )
         assert rename(world, "box", "a", "b").json["removed"]
         assert world.call("GET", f"{home}/objects/b", peer=1).body == body
         listed = world.call("GET", f"{home}/versions", peer=2).json["versions"]
@@ -136,13 +130,3 @@ def test_peers_of_an_earlier_version_keep_renamed_files_and_refuse_to_rename(tmp
         )
         assert exported.returncode == 0, exported.stderr
         assert {file.name: file.read_bytes() for file in out.glob("box/*")} == {"c": body, "copy": body}
-
-
-@pytest.mark.slow
-def test_at_the_first_format_level_a_rename_is_a_move_that_keeps_the_time(tmp_path: Path) -> None:
-    with ClusterWorld(tmp_path / "peers", 2, replicas=2, code=earlier_code(tmp_path / "earlier")) as world:
-        assert world.call("PUT", "/v1/buckets/box", b'{"shards": 4}').status == 201
-        world.call("PUT", "/v1/buckets/box/objects/a", b"1")
-        replace_code(world, 0, None)
-        assert rename(world, "box", "a", "b").json["removed"]
-        assert "x-atoll-meta-mtime" in world.call("GET", "/v1/buckets/box/objects/b", peer=1).headers

@@ -15,7 +15,6 @@ from peer.client.sync import Client
 from peer.errors import AtollError
 from tests.support.backup.drills import PASSWORD, Target, claimed_at_target, s3_of, site, succeed
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_IDENTITY, BEFORE_SHARES, earlier_code, replace_code
 from tests.support.s3.comparison import Account
 
 
@@ -89,50 +88,6 @@ def test_factors_policies_and_links_work_after_the_first_operator_has_restored(t
         assert kinds == ["key", "link", "proof", "user"], (
             "only the first operator, its key, and what was used"
         )
-
-
-@pytest.mark.slow
-def test_a_ring_that_is_too_old_for_the_accounts_is_refused_at_the_start(tmp_path: Path) -> None:
-    target = Target.folder(tmp_path / "target")
-    with site(tmp_path / "old") as old, old.client() as client:
-        client.create_user("ann")
-        client.create_user("ben", policies=["readonly"])
-        succeed(old, *target.add)
-        claimed_at_target(old, target)
-    code = earlier_code(tmp_path / "code", BEFORE_IDENTITY)
-    with ClusterWorld(tmp_path / "new", 1, replicas=1, code=code) as new:
-        replace_code(new, 0, None)
-        done = new.atoll(*target.restore)
-        assert done.returncode and "needs format level 6" in done.stderr, done.stderr
-        with new.client() as client:
-            assert not {"ann", "ben"} & {one.name for one in (*client.users(), *client.tenants())}
-
-
-@pytest.mark.slow
-def test_level_8_restores_no_share_as_a_link_and_says_to_upgrade(tmp_path: Path) -> None:
-    target = Target.folder(tmp_path / "target")
-    with site(tmp_path / "old") as old, old.client() as client:
-        client.create_user("ann")
-        client.create_bucket("photos")
-        client.put("photos", "a/b", b"kept")
-        link, share = client.share("photos", "a/b"), client.share_with("photos", prefix="a/", user="ann")
-        succeed(old, *target.add)
-        claimed_at_target(old, target)
-    code = earlier_code(tmp_path / "code", BEFORE_SHARES)
-    with ClusterWorld(tmp_path / "new", 1, replicas=1, code=code) as new:
-        done = new.atoll(*target.restore)
-        assert done.returncode and "upgrade this cluster" in done.stderr, done.stderr
-        with new.client() as client:
-            assert [one.id for one in client.shares()] == [link.id] and client.get(
-                "photos", "a/b"
-            ).read() == b"kept"
-        assert link.id in succeed(new, "share", "list")
-        assert "upgrade all peers" in new.atoll("share", "photos/a/", "--with", "ann").stderr
-        replace_code(new, 0, None)
-        assert "needs format level 9" in new.atoll(*target.restore).stderr
-    with site(tmp_path / "today") as new, new.client() as client:
-        succeed(new, *target.restore)
-        assert {one.id for one in client.shares(people=True)} == {link.id, share.id}
 
 
 def test_a_plain_backup_has_no_secret_and_the_restore_says_what_users_need(tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ import asyncio
 import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +17,6 @@ from peer.backup.target.folders import folders_in
 from peer.backup.target.names import key_of
 from tests.support.cluster.steps import command
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_RENAMES, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 
@@ -191,34 +190,6 @@ def test_a_journal_that_overflows_is_made_up_for_by_a_comparison(alone: Backed) 
     command(alone.world, "backup/resume")
     alone.verify()
     assert alone.gaps() == 1
-
-
-@pytest.mark.slow
-def test_an_older_peer_in_the_place_of_the_leader_does_no_harm(tmp_path: Path) -> None:
-    earlier = earlier_code(tmp_path / "earlier", BEFORE_RENAMES)
-    with ClusterWorld(tmp_path / "data", code=earlier) as world, ExitStack() as stack:
-        for peer in range(3):
-            replace_code(world, peer, None)  # the format level stays, so a peer can go back
-        world.wait_all_alive()
-        backed = stack.enter_context(closing(Backed(world, tmp_path / "usb")))
-        backed.settle()
-        old = backed.leader()
-        backed.close()
-        backed.client = world.client((old + 1) % 3, pin=True)
-        replace_code(world, old, earlier)
-        with world.client(old, pin=True) as client:
-            client.put("one", "through the old", b"old")
-        backed.model["through the old"] = b"old"
-        backed.change()
-        backed.verify()
-        world.kill((old + 2) % 3)
-        claimed = backed.wait_for("it lacks peers", lambda state: "waits for" in state["problem"])[
-            "copied_up_to"
-        ]
-        backed.change()
-        assert backed.state()["copied_up_to"] == claimed
-        replace_code(world, old, None)
-        backed.verify()
 
 
 def test_without_its_marker_nothing_is_written_or_claimed(alone: Backed) -> None:

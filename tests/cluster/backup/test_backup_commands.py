@@ -16,7 +16,6 @@ from pyrage import x25519
 from tests.support.api.openapi_check import check
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_RENAMES, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 IDENTITY = x25519.Identity.generate()
@@ -312,24 +311,6 @@ def test_an_unplugged_disk_ends_a_wait_and_becomes_a_warning(
     wait_until(lambda: state() == "complete", "it catches up", 180)
     backup("status", "--wait")
     assert files(disk / "photos" / "later.txt@")
-
-
-@pytest.mark.slow
-def test_members_that_are_too_old_are_named(tmp_path: Path, disk: Path) -> None:
-    with ClusterWorld(
-        tmp_path / "peers", 2, replicas=2, code=earlier_code(tmp_path / "old", BEFORE_RENAMES)
-    ) as world:
-        add = ("backup", "add", "usb", "--to", str(disk), *SEALED)
-        assert "upgrade all peers" in world.atoll(*add).stderr
-        replace_code(world, 0, None)
-        world.wait_all_alive()
-        refused = world.atoll(*add)
-        assert (
-            refused.returncode == 6 and "peer-2 (version 0.10" in refused.stderr and not list(disk.iterdir())
-        )
-        replace_code(world, 1, None)
-        world.wait_all_alive()
-        assert world.atoll(*add).returncode == 0
 
 
 @pytest.mark.slow

@@ -17,7 +17,6 @@ from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import ClusterWorld
 from tests.support.documents import fences
 from tests.support.faults.rot import rot_records
-from tests.support.released.earlier import BEFORE_CONTENT, earlier_code, replace_code
 from tests.support.s3.customer_keys import KEY, OBJECTS, SSE_C, put_objects, seen
 from tests.support.s3.programs import Program, aws, rclone, same
 from tests.support.s3.world import boto
@@ -67,47 +66,6 @@ def test_a_backup_mends_them_and_restores_them_into_a_cluster_with_other_chunks(
         assert all_seen(new) == before
         assert client.bucket_setting("plain", "sse-c") == {"blocked": True}
         assert "restored nothing" in succeed(new, *target.restore)
-
-
-def test_neither_0_16_nor_its_format_level_restores_them(tmp_path: Path) -> None:
-    """Goal: both restore the other objects. After the upgrade of the ring, the same command brings the rest."""
-    target, earlier = Target.folder(tmp_path / "target"), earlier_code(tmp_path / "earlier", BEFORE_CONTENT)
-    with site(tmp_path / "old") as old:
-        s3 = boto(old)
-        s3.create_bucket(Bucket="plain")
-        put_objects(s3, "plain")
-        s3.put_object(Bucket="plain", Key="open", Body=b"for all")
-        before = seen(s3, "plain")
-        succeed(old, *target.add)
-        backed_up(old)
-    with ClusterWorld(tmp_path / "new", 1, replicas=1, code=earlier) as new:
-        for code, advice in ((earlier, "upgrade this peer"), (None, "atoll ring upgrade")):
-            if code is None:
-                replace_code(new, 0, None)
-            ran = new.atoll(*target.restore, code=code)
-            assert ran.returncode == 7 and ran.stderr.count(advice) >= len(OBJECTS), ran.stderr
-            assert [one["Key"] for one in boto(new).list_objects_v2(Bucket="plain")["Contents"]] == ["open"]
-        succeed(new, "ring", "upgrade", "--yes")
-        wait_until(lambda: new.json_of("/v1/cluster/ring")["format_level"] > 9, "the ring is upgraded")
-        succeed(new, *target.restore)
-        assert seen(boto(new), "plain") == before
-
-
-def test_a_redirect_is_restored_only_after_the_upgrade_of_the_ring(tmp_path: Path) -> None:
-    target, earlier = Target.folder(tmp_path / "target"), earlier_code(tmp_path / "earlier", BEFORE_CONTENT)
-    with site(tmp_path / "old") as old:
-        boto(old).create_bucket(Bucket="blog")
-        boto(old).put_object(Bucket="blog", Key="old", WebsiteRedirectLocation="/new")
-        succeed(old, *target.add)
-        backed_up(old)
-    with ClusterWorld(tmp_path / "new", 1, replicas=1, code=earlier) as new:
-        replace_code(new, 0, None)
-        ran = new.atoll(*target.restore)
-        assert ran.returncode == 7 and "a redirect of a website; upgrade" in ran.stderr, ran.stderr
-        succeed(new, "ring", "upgrade", "--yes")
-        wait_until(lambda: new.json_of("/v1/cluster/ring")["format_level"] > 9, "the ring is upgraded")
-        succeed(new, *target.restore)
-        assert boto(new).head_object(Bucket="blog", Key="old")["WebsiteRedirectLocation"] == "/new"
 
 
 def test_an_export_writes_ciphertext_apart_and_the_manual_opens_it(tmp_path: Path) -> None:

@@ -17,7 +17,6 @@ from tests.support.backup import drills
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
 from tests.support.faults.loop_disks import Shelf
-from tests.support.released.earlier import BEFORE_IDENTITY_OF_TARGETS, earlier_code, replace_code
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
 
@@ -132,7 +131,7 @@ def test_a_file_that_no_inventory_has_is_in_doubt_until_the_former_disk_is_back(
     site.exchange(other)
     assert site.backup()["state"] == "copying" or "may lack files" in site.backup()["message"]
     site.assert_complete("--at", before, warns=True)
-    replace_code(site.world, 0, None)
+    site.world.restart(0)
     assert "may lack files" in site.run("backup", "status", "--wait")
     site.exchange(other)
     site.objects[key] = data
@@ -269,50 +268,9 @@ def test_a_bucket_that_was_copied_half_is_filled_up(tmp_path: Path, monkeypatch:
             wait_until(lambda: "may lack files" in site.atoll("status").out, "status has the target checked")
             site.assert_complete()
             compared = site.backup()["compared"]
-            replace_code(site.world, 0, None)
+            site.world.restart(0)
             site.assert_complete()
             assert site.backup()["compared"] == compared
-
-
-@slow
-def test_what_an_earlier_version_has_overlooked_is_copied(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Goal: after a downgrade, the stored identity is that of the former disk, or no longer vouches for it."""
-    earlier = earlier_code(tmp_path / "earlier", BEFORE_IDENTITY_OF_TARGETS)
-    with drills.site(tmp_path / "site", code=earlier) as world:
-        replace_code(world, 0, None)
-        site = Site(world, drills.Target.folder(tmp_path), monkeypatch)
-        replace_code(site.world, 0, earlier)
-        site.exchange(other := site.half_copy())
-        site.run("backup", "status", "--wait")
-        assert len(list((site.disk / "docs").iterdir())) < 41
-        replace_code(site.world, 0, None)
-        site.assert_complete()
-
-        replace_code(site.world, 0, earlier)
-        site.exchange(other)
-        site.put(3)
-        site.run("backup", "status", "--wait")
-        assert site.world.stop(0) == 0
-        site.exchange(other)
-        site.world.code = None
-        site.world.restart(0)
-        site.assert_complete()
-
-
-@slow
-def test_the_upgrade_compares_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    earlier = earlier_code(tmp_path / "earlier", BEFORE_IDENTITY_OF_TARGETS)
-    with ClusterWorld(tmp_path / "peers", 1, replicas=1, code=earlier) as world:
-        site = Site(world, drills.Target.folder(tmp_path), monkeypatch)
-        site.exchange(site.half_copy())
-        replace_code(world, 0, None)
-        site.assert_complete()
-        compared = site.backup()["compared"]
-        replace_code(world, 0, None)
-        site.assert_complete()
-        assert site.backup()["compared"] == compared
 
 
 @pytest.mark.outside

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import http.client
 import shutil
-import subprocess
-import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -22,13 +20,12 @@ from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.names import time_to_name
 from peer.backup.target.store import TargetError
 from tests import ROOT
-from tests.support.backup.drills import Target, backed_up, claimed_at_target, s3_of, site, succeed
+from tests.support.backup.drills import Target, backed_up, claimed_at_target, site, succeed
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import only
 from tests.support.faults.wrong_clock import WrongClock
 from tests.support.importing import other_stores
-from tests.support.released.earlier import BEFORE_INVENTORIES, earlier_code, replace_code
 from tests.support.waiting import wait_until
 from tools.restoring.formatting import datetime_to_us
 from tools.restoring.offline.verifying import CheckCommand
@@ -297,47 +294,6 @@ def test_wrong_lines_and_keys_are_refused(made: Made, atoll: Atoll, tmp_path: Pa
         3,
     ]
     assert atoll(*line[:-1], str(Target.folder(tmp_path / "other").home / "identity.txt")).code == 4
-
-
-@pytest.mark.slow
-def test_version_0_12_shares_a_target_with_inventories(tmp_path: Path) -> None:
-    """Its backup gets an inventory after an upgrade. It then still copies, checks and restores there."""
-    target, earlier = Target.folder(tmp_path), earlier_code(tmp_path / "earlier", BEFORE_INVENTORIES)
-    with ClusterWorld(tmp_path / "data", 1, replicas=1, code=earlier) as world:
-
-        def put(key: str) -> None:
-            s3_of(world).put_object(Bucket="photos", Key=key, Body=b"data")
-
-        s3_of(world).create_bucket(Bucket="photos")
-        put("first")
-        succeed(world, *target.add)
-        backed_up(world)
-        assert world.atoll(*checking(target)).returncode == 7
-        replace_code(world, 0, None)
-        backed_up(world)
-        succeed(world, *checking(target))
-        replace_code(world, 0, earlier)
-        put("second")
-        s3_of(world).delete_object(Bucket="photos", Key="first")
-        claimed_at_target(world, target)
-        succeed(world, "backup", "check", "offsite", "--all")
-        succeed(world, *checking(target), "--all")
-        access, secret = world.credentials
-        told = {"ATOLL_ENDPOINT": world.api_url(), "ATOLL_ACCESS_KEY": access, "ATOLL_SECRET_KEY": secret}
-        line = [sys.executable, "-m", "tools.cli", *target.restore, "photos", "--into", "back"]
-        ran = subprocess.run(
-            line,
-            cwd=earlier,
-            env=told | {"PYTHONPATH": str(earlier)},
-            capture_output=True,
-            timeout=120,
-            check=False,
-        )
-        assert (
-            ran.returncode == 0
-            and b"restored 1 version" in ran.stderr
-            and b"inventory" not in ran.stderr.replace(bytes(tmp_path), b"")
-        ), ran
 
 
 @pytest.mark.slow

@@ -4,28 +4,19 @@ from __future__ import annotations
 
 import itertools
 import secrets
-import shutil
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from http.client import HTTPException
 from pathlib import Path
 
-import msgpack
 import pytest
 
-from peer.runtime.summary import JOURNAL_FILE, save
+from peer.runtime.summary import JOURNAL_FILE
 from tests.support.backup import drills
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import (
-    BEFORE_SAVED_JOURNALS,
-    BEFORE_SPARSE,
-    earlier_code,
-    found_with,
-    replace_code,
-)
 from tests.support.waiting import wait_until
 from tools.cli.backup.text import details
 
@@ -81,7 +72,8 @@ def test_a_clean_restart_copies_what_was_waiting_and_compares_nothing(
         before = bucket.inventories()
         bucket.run("repair", "pause", "backup")
         bucket.change()
-        replace_code(world, 0, None)
+        assert world.stop(0) == 0
+        world.restart(0)
         bucket.change()
         bucket.run("repair", "resume", "backup")
         bucket.assert_copied()
@@ -92,13 +84,11 @@ def test_a_clean_restart_copies_what_was_waiting_and_compares_nothing(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("between", ["a crash", "an earlier version", "another program", "a failed start"])
+@pytest.mark.parametrize("between", ["a crash", "another program", "a failed start"])
 def test_a_saved_journal_counts_only_if_nothing_was_committed_without_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, between: str
 ) -> None:
-    with closing(ClusterWorld(tmp_path / "peers", 1, replicas=1)) as world:
-        earlier = earlier_code(tmp_path / "earlier", BEFORE_SPARSE)
-        found_with(world, earlier)
+    with ClusterWorld(tmp_path / "peers", 1, replicas=1) as world:
         bucket = BackedUpBucket(world, tmp_path, monkeypatch)
         before = bucket.inventories()
         assert world.stop(0) == 0
@@ -109,12 +99,6 @@ def test_a_saved_journal_counts_only_if_nothing_was_committed_without_it(
             bucket.change()
             world.kill(0)
             file.write_bytes(saved)  # its removal was not durable
-        elif between == "an earlier version":
-            world.code = earlier
-            world.restart(0)
-            bucket.change()
-            assert world.stop(0) == 0
-            world.code, before = None, bucket.inventories()
         elif between == "another program":
             with closing(sqlite3.connect(next(file.parent.glob("*.db")))) as database:
                 database.execute("vacuum")
@@ -126,43 +110,6 @@ def test_a_saved_journal_counts_only_if_nothing_was_committed_without_it(
         world.restart(0)
         bucket.assert_copied()
         assert (bucket.inventories() == before) == (between == "a failed start")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("version", [BEFORE_SAVED_JOURNALS, BEFORE_SPARSE], ids=["0.29.0", "0.28.1"])
-def test_a_return_to_a_snapshot_from_before_a_downgrade_is_compared(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str
-) -> None:
-    """Goal: LINEAGE-5."""
-    earlier = earlier_code(tmp_path / "earlier", version)
-    with (earlier / "peer/backup/leader/claim_task.py").open("a") as code:  # as during a long comparison
-        code.write("ClaimTask._claim_finished_rounds = lambda _: asyncio.sleep(0)\n")
-    with closing(ClusterWorld(tmp_path / "peers", 1, replicas=1)) as world:
-        found_with(world, earlier)
-        bucket = BackedUpBucket(world, tmp_path, monkeypatch)
-        assert world.stop(0) == 0
-        directory = world.place(0).directory
-        snapshot = shutil.copytree(directory, tmp_path / "snapshot")
-        world.code = earlier
-        world.restart(0)
-        with world.client() as client:
-            client.put("docs", "undone", b"x")
-        wait_until(lambda: any(tmp_path.glob("target/**/undone@/*_record_*")), "the object is copied")
-        world.kill(0)
-        shutil.rmtree(directory)
-        snapshot.rename(directory)
-        # Unlike this copy, a real snapshot keeps the inode and times that are in the stamp.
-        saved = (directory / "rows" / JOURNAL_FILE).read_bytes()
-        (_, _, sequence, *_), journal = msgpack.unpackb(saved[4:], strict_map_key=False)
-        save(next(directory.glob("rows/*.db")), sequence, JOURNAL_FILE, journal)
-        world.code = None
-        world.restart(0)
-        bucket.assert_copied()
-        bucket.run("backup", "check", "offsite", "--all")
-        before = bucket.inventories()
-        replace_code(world, 0, None)
-        bucket.assert_copied()
-        assert bucket.inventories() == before
 
 
 @pytest.mark.slow
@@ -198,32 +145,3 @@ def test_a_machine_with_four_disks_restarts_twice_while_clients_write(tmp_path: 
         assert stored <= {folder.name for folder in Path(target.address, "docs").iterdir()}
         assert inventories(target) == before and machine.log.count("with its target") == 1
         succeed("backup", "check", "offsite", "--all")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("old", range(3))
-def test_a_cluster_with_a_peer_of_0_28_1_restarts(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, old: int
-) -> None:
-    """Goal (JOURNAL-4): two saved journals of three do not spare the comparison, whichever peer leads."""
-    earlier = earlier_code(tmp_path / "earlier", BEFORE_SPARSE)
-    with closing(ClusterWorld(tmp_path / "peers", 3, environment={"ATOLL_ZONE": "nas"})) as world:
-
-        def restart_all(*old_peers: int) -> None:
-            assert [world.stop(peer) for peer in range(3)] == [0, 0, 0]
-            for peer in range(3):
-                world.code = earlier if peer in old_peers else None
-                world.start(peer)
-            for peer in range(3):
-                world.wait_ready(peer)
-            world.wait_all_alive()
-
-        found_with(world, earlier)
-        bucket = BackedUpBucket(world, tmp_path, monkeypatch)
-        for old_peers in ([old], [old], [old, (old + 1) % 3]):
-            before = bucket.inventories()
-            bucket.change()
-            restart_all(*old_peers)
-            bucket.change()
-            bucket.assert_copied()
-            assert bucket.inventories() != before

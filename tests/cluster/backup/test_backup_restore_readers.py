@@ -16,7 +16,6 @@ from peer.errors import AtollError, Invalid, UnknownArgument
 from tests.support.backup.drills import Target, claimed_at_target, site, succeed
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_CONTENT, earlier_code
 from tools.restoring.reading.source import Damaged, Source
 
 Restore = Callable[..., Ran]
@@ -165,26 +164,6 @@ def test_limited_users_and_keys_of_the_same_tenant_are_new_readers(made: Made, r
     assert new_readers(restore("ann-files", "--into", "homes/kid")) == "user kid (by a policy)"
     assert key.access_key in new_readers(restore("ann-files", "--into", "homes/app"))
     assert restore("ann-files", "--into", "homes/ann").code == 0
-
-
-@pytest.mark.slow
-def test_at_an_earlier_peer_it_asks_and_refuses_other_tenants(
-    made: Made, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    atoll, line = Atoll(tmp_path, monkeypatch), (*made.target.restore, "ann-files", "--into")
-    code = earlier_code(tmp_path / "code", BEFORE_CONTENT)
-    with ClusterWorld(tmp_path / "old", 1, replicas=1, code=code) as world, world.client() as client:
-        atoll.use_real(world, 0)
-        client.create_tenant("other")
-        client.create_bucket("theirs", tenant="other")
-        assert "upgrade all peers" in atoll(*line, "theirs", "--yes").err
-        assert "cannot name" in new_readers(atoll(*line, "copy"))
-        assert atoll(*line, "copy", "--yes").code == 0 and keys(client, "copy") == ["in/ann"]
-        client.share("copy", prefix="in/")
-        assert "your link" in atoll("put", "-", "copy/in/new").err
-        before_content(monkeypatch, lambda: succeed(world, "bucket", "set", "late", "--tenant", "other"))
-        ran = atoll(*line, "late", "--yes")
-        assert ran.code == 6 and "during the restore" in ran.err, ran.err
 
 
 def before_content(monkeypatch: pytest.MonkeyPatch, change: Callable[[], object]) -> None:

@@ -6,7 +6,7 @@ import json
 import secrets
 import shutil
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -15,7 +15,6 @@ import pytest
 from tests.support.backup import drills
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_SERIALS, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 OLD = {"replaced": b"old", "deleted": b"there"}
@@ -206,50 +205,3 @@ def test_a_rename_while_the_backup_is_removed_does_not_change_the_past(site: Bac
     site.run(*site.target.add)
     assert "renamed" in site.restored(site.complete())
     assert site.restored(times[0]) == site.restored(times[1], UNCLAIMED) == OLD
-
-
-@pytest.mark.slow
-def test_claims_of_0_17_0_hold_nothing_but_their_past_stays(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Goal (COPIER-7): they have no serials. The two versions can take turns, and this one holds also below level 11."""
-    with closing(ClusterWorld(tmp_path / "peers", 1, replicas=1)) as world:
-        earlier = world.code = earlier_code(tmp_path / "earlier", BEFORE_SERIALS)
-        world.start(0)
-        world.wait_ready(0)
-        site = BackedUpPeer(world, tmp_path, monkeypatch)
-        times = go_on_after_a_snapshot(site)
-        world.code = None
-        site.swap()
-        site.complete()
-        assert [site.restored(at) for at in times] == [NEW, NEW]
-        for code in (earlier, None):
-            replace_code(world, 0, code)
-            assert site.restored(site.complete()) == OLD
-        site.swap()
-        site.assert_held()
-
-
-@pytest.mark.slow
-def test_peers_of_0_17_0_copy_and_mend_together_with_new_ones(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Goal: each version leads once."""
-    earlier = earlier_code(tmp_path / "earlier", BEFORE_SERIALS)
-    with closing(ClusterWorld(tmp_path / "peers", 2, replicas=2, environment={"ATOLL_ZONE": "nas"})) as world:
-        world.code = earlier
-        for peer in range(2):
-            world.start(peer)
-            world.wait_ready(peer)
-        site = BackedUpPeer(world, tmp_path, monkeypatch)
-        site.run(*site.target.add)
-        for new in range(2):
-            for peer in range(2):
-                replace_code(world, peer, None if peer == new else earlier)
-            site.store(objects := {f"key-{number}": b"%d" % new for number in range(8)})
-            site.complete()
-            for key in objects:
-                max(Path(site.target.address, "docs", f"{key}@").glob("*_record_*")).unlink()
-            site.run("backup", "check", "offsite", code=10)
-            site.run("backup", "check", "offsite")
-            assert site.restored(site.complete()) == objects

@@ -6,7 +6,6 @@ import json
 import re
 import shlex
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -20,7 +19,6 @@ from tests.support.backup.cutting import cut_at
 from tests.support.backup.drills import PASSWORD, Target, s3_of, site, succeed
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_SNAPSHOTS, earlier_code, replace_code
 from tests.support.s3.comparison import Account
 from tools.restoring.reading.source import Source
 from tools.restoring.sending import sender as sending
@@ -256,38 +254,6 @@ def test_a_restore_of_an_earlier_target_does_not_take_over_the_present_one(drill
     drill.restore()
     drill.take_over()
     assert files(drill.spare)["c"] == b"new"
-
-
-@pytest.fixture
-def sites() -> Iterator[ExitStack]:
-    with ExitStack() as stack:
-        yield stack
-
-
-@slow
-@pytest.mark.parametrize("earlier", ["command", "peer"])
-def test_a_restore_by_an_earlier_version_gets_warnings(
-    drill: Drill, sites: ExitStack, tmp_path: Path, earlier: str
-) -> None:
-    code = earlier_code(tmp_path / "earlier", BEFORE_SNAPSHOTS)
-    if earlier == "peer":
-        drill.spare = sites.enter_context(site(tmp_path / "earlier spare", code=code))
-        drill.atoll.use_real(drill.spare, 0)
-        drill.restore()
-        assert "before 0.25.0" in drill.check() and "before 0.25.0" in drill.restore(code=7)
-        replace_code(drill.spare, 0, None)
-    else:
-        assert drill.spare.atoll(*drill.target.restore, code=code).returncode == 0
-    drill.client.put("docs", "c", b"new")
-    drill.back_up()
-    assert "before 0.25.0" in drill.check() and "before 0.25.0" in drill.atoll(*drill.target.add).err
-    before = datetime.now(UTC).isoformat()
-    drill.back_up()
-    assert "--at a time just before the takeover" in drill.take_over()
-    succeed(drill.spare, "backup", "status", "--wait")
-    with site(tmp_path / "third") as third:
-        succeed(third, *drill.target.restore, "--at", before)
-        assert files(third)["c"] == b"new"
 
 
 @slow

@@ -26,7 +26,6 @@ from tests.support.backup.drills import (
 from tests.support.cluster.world import ClusterWorld
 from tests.support.faults.wrong_clock import WrongClock
 from tests.support.importing import other_stores
-from tests.support.released.earlier import BEFORE_ESCAPES, earlier_code, replace_code
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
 
@@ -184,9 +183,9 @@ def objects_of(world: ClusterWorld) -> set[tuple[str, str]]:
 
 
 def test_names_that_seaweedfs_hides_are_restored(seaweedfs: tuple[Target, Account], tmp_path: Path) -> None:
-    """Goal: ESCAPE-1 and ESCAPE-2, for a backup that 0.12.0 has begun."""
-    (target, _), earlier = seaweedfs, earlier_code(tmp_path / "earlier", BEFORE_ESCAPES)
-    with ClusterWorld(tmp_path / "old", 1, replicas=1, code=earlier) as old:
+    """Goal: ESCAPE-1 and ESCAPE-2."""
+    target, _ = seaweedfs
+    with ClusterWorld(tmp_path / "old", 1, replicas=1) as old:
         with old.client() as client:
             for bucket in {bucket for bucket, _ in OBJECTS}:
                 client.create_bucket(bucket)
@@ -194,15 +193,10 @@ def test_names_that_seaweedfs_hides_are_restored(seaweedfs: tuple[Target, Accoun
                 client.put(bucket, name, name.encode())
         succeed(old, *target.add)
         backed_up(old)
-        replace_code(old, 0, None)
-        old.atoll("backup", "check", "offsite")
         succeed(old, "backup", "check", "offsite", "--all")
         succeed(old, "backup", "status", "--wait")
 
     with site(tmp_path / "new") as new:
-        for wanted in ((), ("site",), ("app.versions",)):
-            released = new.atoll(*target.restore, *wanted, "--dry-run", code=earlier)
-            assert released.returncode == 7 and "upgrade" in released.stderr, released
         assert "upgrade" not in succeed(new, *target.restore)
         assert objects_of(new) == OBJECTS
         succeed(new, *target.restore, "site/doc.versions/", "--into", "again")

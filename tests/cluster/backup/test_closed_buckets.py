@@ -26,7 +26,6 @@ from tests.support.backup.drills import PASSWORD, Target, backed_up, claimed_at_
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 from tests.support.released.closed_fixture import HOME
-from tests.support.released.earlier import BEFORE_CLOSED, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 DOCS = ["a", "b", "index.html", "z"]
@@ -316,26 +315,3 @@ def test_all_peers_obey_and_notice_a_restore_that_dies_with_its_peer(tmp_path: P
         succeed(world, "bucket", "set", "home", "--open", "--yes", peer=1)
         assert listing_status(world, "home", 2) == 200
         wait_for_status(world, peer=2)
-
-
-@pytest.mark.slow
-def test_an_earlier_command_finishes_the_restore(
-    lost: Lost, world: ClusterWorld, atoll: Atoll, tmp_path: Path
-) -> None:
-    with cut_at(".buckets/small"):
-        atoll(*lost.target.restore)
-    ran = world.atoll(*lost.target.restore, code=earlier_code(tmp_path / "earlier", BEFORE_CLOSED))
-    assert ran.returncode == 0 and listing_status(world) == listing_status(world, "small") == 200, ran.stderr
-    wait_for_status(world)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("has_new_code", [False, True])
-def test_an_earlier_ring_is_restored_with_a_warning(lost: Lost, tmp_path: Path, has_new_code: bool) -> None:
-    code = earlier_code(tmp_path / "earlier", BEFORE_CLOSED)
-    with ClusterWorld(tmp_path / "peers", 1, replicas=1, code=code) as world:
-        if has_new_code:
-            replace_code(world, 0, None)
-        assert "stop every sync" in succeed(world, *lost.target.restore)
-        assert "open already" in succeed(world, "bucket", "set", "docs", "--open")
-        assert all(status < 400 for status, _ in visits(world, lost))

@@ -23,7 +23,6 @@ from tests.support.cluster.steps import command, metric, told
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import ClusterWorld
 from tests.support.faults.rot import files_of, rot, rot_copies, rot_records, rows_of
-from tests.support.released.earlier import BEFORE_INVENTORIES, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 CHUNK = 64 * 1024
@@ -492,23 +491,4 @@ def test_a_whole_disk_of_objects_is_listed_in_pages_and_mended(tmp_path: Path) -
         mended = world.atoll(*target.restore, "--damaged", deadline_s=count)
         assert mended.returncode == 0, mended.stderr
         assert client.get("many", "2099").read() == content(2099, 25_000)
-        healthy(world)
-
-
-@pytest.mark.slow
-def test_a_loss_is_listed_and_mended_beside_an_older_peer(tmp_path: Path) -> None:
-    body = content(1, CHUNK)
-    earlier = earlier_code(tmp_path / "earlier", BEFORE_INVENTORIES)
-    with ClusterWorld(tmp_path / "peers", code=earlier) as world, world.client(0, pin=True) as client:
-        for peer in (0, 1):
-            replace_code(world, peer, None)
-        client.create_bucket("photos")
-        client.put("photos", "a", body)
-        target = backup_of(world, tmp_path / "target")
-        rot_copies(world, body[:32], range(3))
-        command(world, "scrub/start")
-        admitted(world, 1)
-        assert "upgrade all peers" in world.atoll("repair", "damaged", peer=2).stderr
-        succeed(world, *target.restore, "--damaged")
-        assert world.call("GET", "/v1/buckets/photos/objects/a", peer=2).body == body
         healthy(world)

@@ -18,13 +18,10 @@ from peer.s3.errors import TRANSLATIONS
 from tests.support.api.openapi_check import check
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import Answer, ClusterWorld
-from tests.support.released.earlier import earlier_code
 from tests.support.s3.world import boto, code_of
 from tools.clikit.profiles import write_profile
 
 Json = dict[str, Any]
-WITHOUT_ROUTES = "aed6d1a4"
-"""A released version that has policies and CORS rules only on its S3 port."""
 PASSWORD = "correct horse battery staple"
 
 
@@ -368,18 +365,3 @@ def test_the_commands_work_with_a_session_and_without_s3(peer: ClusterWorld, ato
     assert (
         atoll("bucket", "policy", "anns", "--remove").code == 0 and atoll("bucket", "cors", "anns").code == 3
     )
-
-
-@pytest.mark.slow
-def test_the_commands_use_s3_with_an_earlier_peer_or_say_why_they_cannot(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    earlier = earlier_code(tmp_path / "earlier", WITHOUT_ROUTES)
-    with ClusterWorld(tmp_path / "peers", 1, replicas=1, code=earlier) as world:
-        atoll = Atoll(tmp_path, monkeypatch)
-        atoll.use_real(world, 0)
-        use_policy_cors_and_lifecycle(world, atoll, "old")
-        assert "upgrade" in atoll("bucket", "setting", "old", "tagging").err
-        sign_in(world, atoll)
-        refused = atoll("bucket", "cors", "old")
-        assert refused.code == 2 and "earlier version" in refused.err and "atoll key create" in refused.err

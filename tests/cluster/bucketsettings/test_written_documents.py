@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import secrets
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,12 +15,10 @@ from botocore.exceptions import ClientError
 
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
-from tests.support.released.earlier import BEFORE_CONTENT, earlier_code, replace_code
+from tests.support.released.frozen import CHUNKS, TWICE, UPGRADED, lone_peer
 from tests.support.s3.world import boto
 from tools.cli.apply.command import apply_at_start, startup_spec
 
-TWICE = """{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::*",
-"Condition": {"StringLike": {"aws:Referer": "a*"}, "StringLike": {"aws:UserAgent": "*"}}}]}"""
 EXPIRE = {"expire": {"days": 1}}
 NAMED = "line 2: the key 'StringLike' is given twice"
 
@@ -171,19 +170,14 @@ def test_a_file_with_a_blank_condition_passes_if_the_bucket_has_that_rule(
 def test_a_stored_policy_with_a_repeated_key_opens_with_a_warning(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    earlier = earlier_code(tmp_path / "earlier", BEFORE_CONTENT)
-    with ClusterWorld(tmp_path / "peers", 1, replicas=1, code=earlier) as world:
-        s3, atoll = boto(world), Atoll(tmp_path, monkeypatch)
-        s3.create_bucket(Bucket="old")
-        s3.put_object(Bucket="old", Key="k", Body=b"x")
-        s3.put_bucket_policy(Bucket="old", Policy=TWICE)
-        replace_code(world, 0, None)
+    shutil.unpack_archive(UPGRADED, tmp_path)
+    with lone_peer(tmp_path / "0.17") as world:
+        atoll = Atoll(tmp_path, monkeypatch)
         atoll.use_real(world, 0)
-        assert (
-            httpx.get(f"{world.place(0).s3_url}/old/k", trust_env=False, timeout=PATIENCE_S).content == b"x"
-        )
-        for ran in (atoll("bucket", "policy", "old"), apply(atoll, "old", "policy", TWICE)):
+        public = httpx.get(f"{world.place(0).s3_url}/plain/with sums", trust_env=False, timeout=PATIENCE_S)
+        assert public.content == CHUNKS["with sums"]
+        for ran in (atoll("bucket", "policy", "plain"), apply(atoll, "plain", "policy", TWICE)):
             assert ran.code == 0 and "warning" in ran.err and NAMED in ran.err
         with world.client() as client:
             apply_at_start(startup_spec(atoll.home / "store.toml", ""), client)
-        assert s3.get_bucket_policy(Bucket="old")["Policy"] == TWICE
+        assert boto(world).get_bucket_policy(Bucket="plain")["Policy"] == TWICE

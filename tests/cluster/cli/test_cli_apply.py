@@ -18,14 +18,11 @@ import pytest
 from botocore.exceptions import ClientError
 
 from peer.client import Client, Denied, NotFound, Unavailable
-from ring.levels import READS
 from tests import ROOT
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 from tests.support.documents import fences
-from tests.support.released.earlier import BEFORE_SERVE, earlier_code, replace_code
 from tests.support.s3.world import boto, code_of
-from tests.support.waiting import wait_until
 from tools.cli.apply import changes
 from tools.cli.apply.command import apply_at_start, startup_spec
 
@@ -403,30 +400,6 @@ def test_a_user_that_a_crash_left_new_is_finished_but_no_unconfirmed_registratio
     desk.root.change_user(desk("ann"), email=f"{desk.mark}@example.org")
     refused = desk.apply('[users.ann-@]\nrole = "operator"')
     assert (refused.code, refused.out) == (6, "") and "has not confirmed" in refused.err
-
-
-@pytest.mark.slow
-def test_a_cluster_of_0_8_0_takes_given_keys_after_its_upgrade(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Goal: until then the file is refused before any change, and buckets without notes are still created."""
-    (tmp_path / "master").write_text(secrets.token_hex(32))
-    environment = {"ATOLL_ENCRYPTION_KEY_FILE": str(tmp_path / "master")}
-    earlier = earlier_code(tmp_path / "earlier", BEFORE_SERVE)
-    world = ClusterWorld(tmp_path / "peers", 1, replicas=1, code=earlier, environment=environment)
-    with world, world.client() as root:
-        desk = desk_at(world, tmp_path, monkeypatch, root)
-        for name in ("old", "new"):
-            ran = desk.apply(SMALL)
-            assert (ran.code, ran.out) == (1, "") and "`atoll ring upgrade`" in ran.err
-            desk.start(f"[buckets.{name}-@]\nshards = 1\nencrypt = true")
-            assert root.bucket(desk(name)).encrypted
-            if name == "old":
-                replace_code(world, 0, None)
-        assert desk.atoll("ring", "upgrade", "--yes").code == 0
-        wait_until(lambda: world.json_of("/v1/cluster/ring")["format_level"] == READS, "it is upgraded")
-        assert desk.apply(SMALL).code == 0
-        assert boto(world, key=(desk("key"), SECRET)).list_buckets()["Buckets"][0]["Name"] == desk("one")
 
 
 def test_apply_and_bucket_settings_print_json(cluster: ClusterWorld, tmp_path: Path) -> None:

@@ -13,7 +13,6 @@ from peer.client.methods.moves import MoveStep
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.held_moves import BATCH, held, world_with_held_moves
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_MOVES, earlier_code, replace_code
 from tools.cli.data import move_folder
 from tools.clikit.exits import INTERRUPTED, NOT_FOUND, PARTLY, REFUSED, USAGE
 from tools.clikit.progress import Steps
@@ -102,19 +101,3 @@ def test_an_interrupted_command_is_joined_again_outlives_its_peer_and_can_stop_t
         monkeypatch.setattr(move_folder, "can_ask", lambda: True)
         ran = atoll(*MV, "box/new", "box/old", stdin=b"y\n")
         assert ran.code == PARTLY and "moved 4 objects" in ran.err and "has stopped" in ran.err
-
-
-@pytest.mark.slow
-def test_at_an_earlier_peer_and_below_the_level_objects_move_one_by_one(tmp_path: Path, atoll: Atoll) -> None:
-    code = earlier_code(tmp_path / "earlier", BEFORE_MOVES)
-    with ClusterWorld(tmp_path / "peers", 1, replicas=1, code=code) as world, world.client() as client:
-        atoll.use_real(world, 0)
-        client.create_bucket("box")
-        client.put("box", "a/file", b"x")
-        assert atoll(*MV, "box/a", "box/b").code == 0
-        replace_code(world, 0, None)
-        access, secret = world.credentials
-        piped = ("--access-key", access, "--secret-key-file", "-")
-        ran = atoll(*MV, "box/b", "box/c", *piped, stdin=secret.encode())
-        assert ran.code == 0, ran.err
-        assert keys(client, "box") == ["c/file"] and not client.moves()

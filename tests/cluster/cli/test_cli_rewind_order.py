@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import shlex
-from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
@@ -12,7 +11,6 @@ from botocore.exceptions import ClientError
 from tests.support.api.rewinds import Drive, now, told
 from tests.support.cli.runner import Atoll, on_cluster
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_MOVES, earlier_code, replace_code
 from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 
@@ -160,26 +158,3 @@ def test_a_restore_without_room_does_not_advise_deleting_versions(atoll: Atoll, 
     with pytest.raises(ClientError, match="atoll rewind"):
         boto(drive.world).copy_object(**name, CopySource=name | {"VersionId": version})
     assert atoll("rewind", f"{drive.name}/a", "--to", then, "--yes").code == 0 and drive.contents()
-
-
-@pytest.mark.slow
-def test_an_earlier_peer_removes_nothing_after_a_failed_addition(tmp_path: Path) -> None:
-    code = earlier_code(tmp_path / "code", BEFORE_MOVES)
-    with ClusterWorld(tmp_path / "peers", code=code) as world:
-        replace_code(world, 0, None)
-        drive = Drive.versioned(world, "box")
-        then = moved(drive, pages_apart=True)
-        limit(drive, bytes=13_000)
-        refused = world.atoll("rewind", "box", "--to", then, "--yes", peer=1)
-        assert refused.returncode == 6 and "upgrade all peers" in refused.stderr and drive.contents() == MOVED
-
-        deny_put(drive, "z/5")
-        asked = {"to": then, "prefix": "", "as_of": now()}
-        page = drive.ok("POST", "/rewind", asked)
-        while not page["changes"]:
-            page = drive.ok("POST", "/rewind", asked | {"after": page["next"]})
-        body = json.dumps(asked | {"after": page["next"]}).encode()
-        assert world.call("POST", "/v1/buckets/box/rewind", body, peer=1).json["changes"] == []
-        deny_put(drive, "other")
-        assert world.atoll("rewind", "box", "--to", then, "--yes", peer=0, code=code).returncode == 0
-        assert drive.contents() == FILES

@@ -13,13 +13,12 @@ import yaml
 
 from tests import ROOT
 from tests.support.deploy.containers import DEADLINE_S, IMAGE, Engine, checkout, program, s3
+from tests.support.released.earlier import COMMIT, RELEASE
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.outside
 
-BEFORE_SERVE = "c7f98ed72b8a34bef96c85701b91dc52b371c351"
-"""Version 0.8.0, whose image runs `peer`, and whose compose.yaml has the job `init`."""
-OLD = "localhost/atoll:0.8.0"
+OLD = f"localhost/atoll:{RELEASE}"
 SECRET = "secret-of-the-root"
 GIVEN = {
     "ATOLL_ROOT_ACCESS_KEY": "root-key",
@@ -40,7 +39,7 @@ def _nothing_is_left(engine: Engine) -> Iterator[None]:
 @pytest.fixture(scope="module")
 def released(engine: Engine) -> Path:
     """The released files, whose image is built as OLD."""
-    source = checkout(BEFORE_SERVE, engine.home / "released")
+    source = checkout(COMMIT, engine.home / "released")
     engine.build(OLD, source)
     return source
 
@@ -266,4 +265,4 @@ def test_the_released_compose_file_works_with_this_image_and_this_file_with_its_
     assert engine.inspect("atoll-peer-1-1")["Config"]["Cmd"] == ["serve"]
     compose.run(ROOT, "down", "--volumes")
     compose.up(released)
-    assert compose.identity()[0] != first[0], "`init` of this image founds, too"
+    assert compose.identity()[0] != first[0]

@@ -19,7 +19,7 @@ from tests.support.deploy.containers import checkout, s3
 from tests.support.deploy.servers import BARE, HOOK, NETWORK, Server, disks
 from tests.support.documents import fences
 from tests.support.network.certificates import new_authority, put_pair
-from tests.support.released.earlier import BEFORE_CLOSED
+from tests.support.released.earlier import COMMIT
 from tests.support.waiting import wait_until
 from tools.cli.setup.kit import KEYS, parse
 
@@ -143,20 +143,37 @@ def test_a_reader_of_the_page_goes_from_empty_disks_to_a_fire_and_back(site):
     heir.sh(f"ATOLL_PASSWORD='{PASSWORD}' atoll login ann")
 
 
-def test_three_machines_that_were_made_by_the_manual_of_0_20_2_are_adopted_and_upgraded(site):
-    old = checkout(BEFORE_CLOSED, site.home / "old")
-    manual = old / "docs/operate.md"
-    install, (options,) = fences(manual, "sh")[0], fences(manual, "toml")
-    options += '# ours\nencryption-key-file = "/etc/atoll/master"\n'
+INSTALL_BY_HAND = """
+python3 -m venv /opt/atoll
+/opt/atoll/bin/pip install -r requirements.txt && /opt/atoll/bin/pip install .
+useradd --system atoll
+install --directory --owner=atoll --group=atoll --mode=0700 /srv/atoll
+install -D deploy/systemd/atoll.toml /etc/atoll/atoll.toml
+cp deploy/systemd/atoll.service /etc/systemd/system/
+"""
+OPTIONS_BY_HAND = """[serve]
+data = ["/mnt/disk1", "/mnt/disk2"]
+join = ["nas-1", "nas-2", "nas-3"]
+cluster-key-file = "/etc/atoll/key"
+tls = "auto"
+code = "auto"
+# ours
+encryption-key-file = "/etc/atoll/master"
+"""
+
+
+def test_three_machines_that_were_made_by_hand_are_adopted_and_upgraded(site):
+    """Goal: they were installed as the manual said before `atoll setup` existed, and run the last release."""
+    old = checkout(COMMIT, site.home / "old")
     machines = [Server(site, n, disks(f"old{n}", 2) | {"usb": f"stick{n}"}) for n in (1, 2, 3)]
     first, second, third = machines
     for server in machines:
         site.engine.podman("cp", old, f"{server.name}:/old")
         server.sh("cat >> /etc/hosts", "".join(f"{one.address} {one.name}\n" for one in machines))
-        server.sh(f"rm /usr/local/bin/atoll; cd /old; {install}")
+        server.sh(f"rm /usr/local/bin/atoll; cd /old; {INSTALL_BY_HAND.strip()}")
         server.sh(
             f"cd /etc/atoll; cat > atoll.toml; umask 077; echo {'ab' * 32} > key; echo {'cd' * 32} > master",
-            options,
+            OPTIONS_BY_HAND,
         )
         server.sh("chown atoll: /etc/atoll/{key,master} /mnt/disk*; systemctl enable --now --no-block atoll")
     identity = subprocess.run(["age-keygen"], capture_output=True, text=True, check=True).stdout
@@ -183,7 +200,7 @@ def test_three_machines_that_were_made_by_the_manual_of_0_20_2_are_adopted_and_u
     assert "ring upgrade" in third.sh(upgrade)
     first.sh(f"{finish}\n{COMPARE}")
     assert f"all peers run version {__version__}" in first.attempt("atoll doctor").stdout
-    assert {server.sh("cat /etc/atoll/atoll.toml") for server in machines} == {options}
+    assert {server.sh("cat /etc/atoll/atoll.toml") for server in machines} == {OPTIONS_BY_HAND}
 
     kit = first.sh("cat atoll-kit")
     assert parse(kit, "").secrets["master-key"] == "cd" * 32

@@ -21,7 +21,7 @@ from tests.support.documents import fences
 from tests.support.faults.loop_disks import cut_off
 from tests.support.faults.wrong_clock import WrongClock
 from tests.support.network.certificates import new_authority, put_pair
-from tests.support.released.earlier import BEFORE_SNAPSHOTS
+from tests.support.released.earlier import COMMIT, RELEASE
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.outside, pytest.mark.timeout(3600)]
@@ -85,7 +85,7 @@ class Year:
         self.clock = WrongClock(clock)
         self.tls = site.home / "tls"
         self.tls.mkdir()
-        old = checkout(BEFORE_SNAPSHOTS, site.home / "old")
+        old = checkout(COMMIT, site.home / "old")
         mounted = disks("d", 3) | {"usb": "usb", "spare1": "spare1", "spare2": "spare2"}
         folders = {"/clock": clock, "/next": NEXT, "/old": old, "/tls": self.tls}
         self.server = Server(site, 1, mounted, BARE, folders)
@@ -166,12 +166,12 @@ def commands(advice: str, start: str) -> list[str]:
     return list(dict.fromkeys(re.findall(f"`({start}[^`]*)`", advice)))
 
 
-def upgrade_from_0_24(year: Year) -> None:
+def upgrade_from_the_last_release(year: Year) -> None:
     year.ann("cd /old; sudo make install")
     few_partitions = "[serve]\npartition-power = 8\n"  # so that a new disk joins sooner
     year.server.sh("mkdir /etc/atoll; cat > /etc/atoll/atoll.toml", few_partitions)
     year.ann(f"sudo atoll setup /mnt/disk* --backup /mnt/usb/atoll --alert {HOOK} --yes")
-    assert "0.24.0" in year.ann(f"sudo atoll mb photos; sudo atoll put {FILE} photos/kept; atoll version")
+    assert RELEASE in year.ann(f"sudo atoll mb photos; sudo atoll put {FILE} photos/kept; atoll version")
     upgrade, finish, _ = fences(ROOT / "docs/upgrade.md", "sh")
     year.ann(f"sudo atoll backup status --wait; cd /clone; {upgrade.strip()} --yes")
     year.ann(finish)
@@ -255,7 +255,7 @@ def uninstall(year: Year) -> None:
 
 def test_a_server_lives_through_its_first_year(site):
     year = Year(site)
-    upgrade_from_0_24(year)
+    upgrade_from_the_last_release(year)
     connect_an_s3_program(year)
     lose_two_disks_while_the_certificate_runs_out(year)
     get_a_new_python(year)

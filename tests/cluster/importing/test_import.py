@@ -2,25 +2,21 @@
 
 from __future__ import annotations
 
-import functools
 import json
 import os
 import threading
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import boto3
 import pytest
-from botocore.exceptions import ClientError
 from moto.server import ThreadedMotoServer
 
 from peer.errors import Unavailable
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.tools import MIB
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_CONTENT, earlier_code, replace_code
 from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
 from tools.cli.data import import_command
@@ -74,31 +70,6 @@ def test_a_storage_class_is_copied_or_reported(cluster: ClusterWorld, atoll: Ato
     )
     said = taken(atoll, store, "classes").err
     assert "ONEZONE_IA: not copied: its storage class" in said and "imported nothing" in said, said
-
-
-@pytest.mark.slow
-def test_a_cluster_that_cannot_keep_classes_yet_gets_the_objects(
-    atoll: Atoll, store: Any, tmp_path: Path
-) -> None:
-    """Goal: below format level 10 a label is refused with advice, and an import reports it and copies the bytes."""
-    store.create_bucket(Bucket="too-early")
-    store.put_object(Bucket="too-early", Key="a", Body=b"bytes", StorageClass="STANDARD_IA")
-    with closing(ClusterWorld(tmp_path / "peers", 1, replicas=1)) as world:
-        world.code = earlier_code(tmp_path / "earlier", BEFORE_CONTENT)
-        world.start_all()
-        replace_code(world, 0, None)
-        write_profile("test", [world.api_url()], *world.credentials, True)
-        assert "a: not copied: its storage class" in taken(atoll, store, "too-early").err
-        s3, what = boto(world), {"Bucket": "too-early", "Key": "a"}
-        for write in (
-            s3.put_object,
-            s3.create_multipart_upload,
-            functools.partial(s3.copy_object, CopySource=what),
-        ):
-            with pytest.raises(ClientError, match="atoll ring upgrade"):
-                write(**what, StorageClass="STANDARD_IA")
-        got = s3.get_object(**what)
-        assert (got["Body"].read(), got.get("StorageClass")) == (b"bytes", None)
 
 
 def test_objects_and_settings_are_copied_and_a_later_run_adds_only_new_objects(

@@ -19,7 +19,7 @@ from peer.machine.mounts import has_own_file_system, location_of, shares_disk
 from tests.support.cluster.machine_world import Machine, MachineWorld
 from tests.support.cluster.world import ClusterWorld
 from tests.support.faults.loop_disks import DISK_BYTES, Shelf, btrfs_partitions, cut_off
-from tests.support.released.earlier import BEFORE_SERVE, RELEASED, earlier_code
+from tests.support.released.earlier import earlier_code
 from tests.support.waiting import wait_until
 
 OBJECT = "/v1/buckets/kept/objects/a"
@@ -117,9 +117,8 @@ def test_an_emptied_directory_replaces_its_peer_after_the_printed_command(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", [RELEASED, BEFORE_SERVE])
-def test_directories_of_earlier_peers_are_served_together_and_go_back(tmp_path: Path, version: str) -> None:
-    code = earlier_code(tmp_path / "code", version)
+def test_directories_of_earlier_peers_are_served_together_and_go_back(tmp_path: Path) -> None:
+    code = earlier_code(tmp_path / "code")
     with ClusterWorld(tmp_path / "peers", code=code) as peers, MachineWorld(tmp_path, start=False) as world:
         assert peers.call("PUT", "/v1/buckets/kept").status == 201
         assert peers.call("PUT", OBJECT, BODY).status == 200

@@ -17,8 +17,6 @@ from peer.client import Client
 from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers
 from tests.support.cluster.machine_world import ACCESS, SECRET, Machine, MachineWorld
 from tests.support.cluster.tools import Writer
-from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_SERVE, earlier_code
 from tests.support.waiting import wait_until
 
 CHANGE_S = 300.0
@@ -179,25 +177,6 @@ def test_a_founding_is_completed_after_all_machines_were_killed_in_it(tmp_path: 
             machine.start()
         settle(world, 6)
         assert {cluster_of(machine)["cluster_id"] for machine in world.machines} == {cluster_id}
-
-
-@pytest.mark.slow
-def test_disks_join_one_by_one_through_a_seed_of_the_earlier_release(tmp_path: Path) -> None:
-    code = earlier_code(tmp_path / "code", BEFORE_SERVE)
-    keys = {"ATOLL_ROOT_ACCESS_KEY": ACCESS, "ATOLL_ROOT_SECRET_KEY_FILE": str(tmp_path / "secret")}
-    (tmp_path / "secret").write_text(SECRET)
-    with (
-        ClusterWorld(tmp_path / "old", peers=1, replicas=1, code=code, environment=keys) as old,
-        MachineWorld(tmp_path / "new", disks=3, start=False) as world,
-    ):
-        with old.client() as client:
-            client.create_bucket("kept")
-            client.put("kept", "a", b"kept")
-        seed = old.place(0)
-        key_file = str(seed.directory / "cluster.key")
-        world.machines[0].start("--join", f"127.0.0.1:{seed.peer_port}", "--cluster-key-file", key_file)
-        settle(world, 4)
-        assert world.machines[0].call("GET", KEPT).body == b"kept"
 
 
 def client_of(machine: Machine) -> Client:

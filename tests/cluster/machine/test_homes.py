@@ -11,7 +11,7 @@ import pytest
 from peer.client import Client
 from tests.support.cluster.machine_world import Machine
 from tests.support.network.homes import in_homes, internet
-from tests.support.released.earlier import BEFORE_SNAPSHOTS, earlier_code
+from tests.support.released.earlier import earlier_code
 
 slow = pytest.mark.slow
 
@@ -89,7 +89,7 @@ def test_the_slowest_home_does_not_pace_the_others(tmp_path: Path) -> None:
 @slow
 @pytest.mark.parametrize("code", ["off", "4+2"])
 def test_homes_are_upgraded_one_by_one(tmp_path: Path, code: str) -> None:
-    earlier = {"PYTHONPATH": str(earlier_code(tmp_path / "earlier", BEFORE_SNAPSHOTS))}
+    earlier = {"PYTHONPATH": str(earlier_code(tmp_path / "earlier"))}
     with internet(mbit=50) as net:
         world, files = in_homes(tmp_path, net, options=["--code", code]), {}
         today = dict(world.machines[0].environment)

@@ -5,12 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-import pytest
-
-from peer.errors import Conflict
 from tests.support.cluster.machine_world import Machine, MachineWorld
-from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import earlier_code
 from tests.support.waiting import wait_until
 
 
@@ -70,14 +65,3 @@ def test_machines_found_with_a_code_once_they_agree_on_one_that_fits(tmp_path: P
         three.start("--code", "2 + 2")
         world.wait_healthy()
         assert code_of(world) == "2+2" and one.json_of("/v1/cluster")["epoch"]["number"] == 1
-
-
-@pytest.mark.slow
-def test_an_older_peer_is_named_as_the_cause(tmp_path: Path) -> None:
-    with (
-        ClusterWorld(tmp_path, 1, replicas=1, code=earlier_code(tmp_path / "old")) as world,
-        world.client() as client,
-    ):
-        with pytest.raises(Conflict, match="a version without erasure coding"):
-            client.set_code("2+1")
-        assert "atoll ring upgrade" in world.atoll("ring", "set-code", "auto", "--yes").stderr

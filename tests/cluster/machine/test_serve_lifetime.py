@@ -1,4 +1,4 @@
-"""One cluster from three peers of 0.7.0 to twelve disks at 4+2, while clients work, and out of it again."""
+"""One cluster from three peers of the last release to twelve disks at 4+2, while clients work, and out of it again."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.cluster.kill_loads import Reader
 from tests.support.cluster.machine_world import ACCESS, SECRET, Machine, MachineWorld
 from tests.support.cluster.tools import MIB, Writer, content
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import WITH_ACCOUNTS, earlier_code, runs
+from tests.support.released.earlier import earlier_code, runs
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -138,7 +138,7 @@ def test_a_released_cluster_is_upgraded_coded_grown_recoded_and_exported_without
     environment = {
         "ATOLL_ENCRYPTION_KEY_FILE": str(master), "ATOLL_ROOT_ACCESS_KEY": ACCESS, "ATOLL_ROOT_SECRET_KEY": SECRET,
     }  # fmt: skip
-    earlier = earlier_code(tmp_path / "earlier", WITH_ACCOUNTS)
+    earlier = earlier_code(tmp_path / "earlier")
     old = ClusterWorld(
         tmp_path / "peers", options=["--chunk-size", "1MiB"], environment=environment, code=earlier
     )

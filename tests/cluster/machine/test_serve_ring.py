@@ -12,10 +12,8 @@ import pytest
 
 from peer.storage.datadir import USE_FILE
 from tests.support.cluster.machine_world import Machine, MachineWorld
-from tests.support.cluster.ring_changes import check_old
 from tests.support.cluster.tools import content
-from tests.support.cluster.world import FEW, ClusterWorld
-from tests.support.released.earlier import BEFORE_SERVE, earlier_code, replace_code
+from tests.support.cluster.world import FEW
 from tests.support.waiting import wait_until
 
 SIZES = (500, 100_000)
@@ -136,40 +134,6 @@ def test_what_was_removed_while_it_was_dead_waits_for_approval(tmp_path: Path) -
         world.wait_healthy(7)
         (fourth.disks[1] / USE_FILE).touch()
         world.wait_healthy(8)
-
-
-@pytest.mark.slow
-def test_peers_of_an_earlier_version_complete_a_join_of_several_disks(tmp_path: Path) -> None:
-    """Goal: one upgraded seed admits them in one change. It is then replaced by the earlier version again, which
-    reads that ring."""
-    earlier = earlier_code(tmp_path / "earlier", BEFORE_SERVE)
-    with (
-        ClusterWorld(tmp_path / "old", 3, code=earlier) as old,
-        MachineWorld(tmp_path, disks=3, start=False) as world,
-    ):
-        assert old.call("PUT", "/v1/buckets/filled").status == 201
-        with old.client() as client:
-            for number in range(20):
-                client.put("filled", f"old/{number:05d}", content(number, 900 if number % 10 else 120_000))
-        replace_code(old, 2, None)
-        seed, machine = old.place(2), world.machines[0]
-        machine.environment = {
-            name: value for name, value in machine.environment.items() if "ROOT" not in name
-        }
-        machine.start(
-            "--join", f"127.0.0.1:{seed.peer_port}", "--cluster-key-file", str(seed.directory / "cluster.key")
-        )
-
-        def is_done() -> bool:
-            found = old.json_of("/v1/cluster")
-            return len(found["nodes"]) == 6 and found["verdict"] == "healthy"
-
-        wait_until(is_done, "an earlier version finds six peers healthy")
-        sizes = [len(one["members"]) for one in old.json_of("/v1/cluster/epochs")["epochs"]]
-        assert not {4, 5} & set(sizes)
-        replace_code(old, 2, earlier)
-        for peer in (0, 2):
-            check_old(old, peer, 20)
 
 
 def test_a_dead_machine_of_four_is_removed_in_one_change(tmp_path: Path) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import ctypes
 import mmap
 import os
-import shutil
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
@@ -14,13 +13,11 @@ import pytest
 from peer.base.buffers import PAGE_BYTES
 from peer.storage.offline import OfflineSegments
 from peer.storage.records import GAP_BYTES, Extent
-from ring.levels import READS
 from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.steps import command, fragments_stored, storage, told
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import ClusterWorld
 from tests.support.faults.rot import flip, forge
-from tests.support.released.earlier import BEFORE_CLOSED, BEFORE_SEEKS, earlier_code, replace_code
 from tests.support.released.tags_fixture import master_key
 from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
@@ -177,36 +174,6 @@ def test_scrub_renews_damaged_sums_of_the_only_copy(tmp_path: Path) -> None:
         assert cost(disks, read, 0, 1) <= 128 * KIB
 
 
-@pytest.mark.slow
-def test_sums_begin_with_the_upgrade_and_both_kinds_are_exported_and_adopted(tmp_path: Path) -> None:
-    old, new = DATA[: 4 * MIB], DATA[4 * MIB : 8 * MIB]
-    with ClusterWorld(tmp_path / "peers", 3, code=earlier_code(tmp_path / "earlier", BEFORE_SEEKS)) as world:
-        disks = disks_of(world)
-        replace_code(world, 0, None)
-        store(world, old, 3, "old")
-        for peer in (1, 2):
-            assert by_api(world, 0, "old")(77, 9) == by_api(world, peer, "old")(77, 9) == old[77:86]
-            replace_code(world, peer, None)
-        wait_until(lambda: world.atoll("ring", "upgrade", "--yes").returncode == 0, "the ring is upgraded")
-        wait_until(lambda: {world.json_of("/v1/cluster/ring", peer=one)["format_level"] for one in range(3)} != {6}
-                   and told(world) == ("healthy", []), "all know it")  # fmt: skip
-        store(world, new, 6, "new")
-        kinds = records(disks[0])
-        assert [extent.summed for _, extent in kinds] == [False, True]
-        assert cost(disks, by_api(world, 0, "old"), 77, 9, old) > 3 * MIB
-
-        world.stop(0)
-        done = world.atoll("recover", "export", "--data", str(disks[0]), str(tmp_path / "out"))
-        assert done.returncode == 0, done.stderr
-        assert [(tmp_path / "out" / "bucket" / key).read_bytes() for key in ("old", "new")] == [old, new]
-
-        shutil.rmtree(disks[0] / "rows")
-        world.restart(0)
-        wait_until(lambda: storage(world, 0)["live_count"] == 2 and told(world) == ("healthy", []), "adopted")
-        assert records(disks[0]) == kinds, "nothing was fetched again"
-        assert 0 < cost(disks[:1], by_api(world, 0, "new"), 77, 9, new) <= 128 * KIB
-
-
 # --- encrypted objects
 
 STEP = 64 * KIB + 16
@@ -251,48 +218,3 @@ def test_a_forged_block_of_the_only_copy_is_never_served(tmp_path: Path) -> None
             assert by_api(world, 0, key)(MIB - 9, 9) == data[-9:]
             for headers in ({"Range": "bytes=0-8"}, {}):
                 assert world.call("GET", f"/v1/buckets/bucket/objects/{key}", headers=headers).status >= 500
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("code", ["", "2+1"], ids=["copies", "fragments"])
-def test_tags_begin_with_the_upgrade_and_both_kinds_are_exported_and_healed(
-    tmp_path: Path, code: str
-) -> None:
-    earlier, master = earlier_code(tmp_path / "earlier", BEFORE_CLOSED), master_key(tmp_path)
-    objects = {key: content(number, 4 * MIB) for number, key in enumerate(("mixed", "old", "new"))}
-    with ClusterWorld(tmp_path / "peers", 3, code=earlier, environment=master) as world:
-        disks = disks_of(world)
-        if code:
-            world.set_code(code)
-        replace_code(world, 0, None)
-        for peer, key in enumerate(("mixed", "old")):
-            store_encrypted(world, key, objects[key], peer)
-            assert {by_api(world, one, key)(77, 9) for one in range(3)} == {objects[key][77:86]}
-        for peer in (1, 2):
-            replace_code(world, peer, None)
-        wait_until(lambda: world.atoll("ring", "upgrade", "--yes").returncode == 0, "the ring is upgraded")
-        wait_until(
-            lambda: world.json_of("/v1/cluster/ring")["format_level"] == READS, "the first peer knows it"
-        )
-        store_encrypted(world, "new", objects["new"])
-        wait_until(lambda: told(world) == ("healthy", []), "healthy")
-        assert cost(disks, by_api(world, 0, "old"), 77, 9, objects["old"]) > 3 * MIB
-        wait_until(
-            lambda: cost(disks, by_api(world, 0, "new"), 77, 9, objects["new"]) <= 128 * KIB, "it is cheap"
-        )
-
-        wait_until(
-            lambda: [len(records(disk)) for disk in disks] == [4] * 3, "three chunks and the bucket's key"
-        )
-        for _, extent in records(disks[0]):
-            flip(disks[0], extent, 5)
-        command(world, "scrub/start")
-        wait_until(lambda: len(records(disks[0])) == 4, "all are healed", 120.0)
-        for peer in range(3):
-            world.stop(peer)
-        sources = [f"--data={disk}" for disk in disks[: 2 if code else 1]]
-        done = world.atoll(
-            "recover", "export", *sources, "--encryption-key-file", *master.values(), str(tmp_path / "out")
-        )
-        assert done.returncode == 0, done.stderr
-        assert {key: (tmp_path / "out" / "bucket" / key).read_bytes() for key in objects} == objects

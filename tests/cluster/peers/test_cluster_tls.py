@@ -24,7 +24,6 @@ from peer.client.trust import UNTRUSTED, fetch_authority, trust
 from tests.support.cluster import forked
 from tests.support.cluster.world import ClusterWorld
 from tests.support.network.certificates import TestAuthority, key_pem, new_authority, new_key, put_pair
-from tests.support.released.earlier import BEFORE_RELEASE, earlier_code
 from tests.support.waiting import wait_until
 from tools.dev.layout import peer_environment
 from tools.lab.bench.blocking import run_on_threads
@@ -322,22 +321,17 @@ def test_a_cluster_turns_tls_on_and_off(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_peer_with_tls_works_among_peers_of_an_earlier_version(tmp_path: Path) -> None:
-    """Goal: a peer with TLS works among peers of an earlier version that have none, and they pass on its https://
-    address."""
-    earlier = earlier_code(tmp_path / "earlier", BEFORE_RELEASE)
-    with ClusterWorld(tmp_path / "peers", options=SMALL_CLUSTER, code=earlier) as world:
+def test_a_peer_with_tls_works_among_peers_without(tmp_path: Path) -> None:
+    """Goal: the others pass on its https:// address."""
+    with ClusterWorld(tmp_path / "peers", options=SMALL_CLUSTER) as world:
         with world.client() as client:
             client.create_bucket("box")
-        for peer in (0, 1):
-            world.stop(peer)
-            world.code = None
-            world.start(peer, *(("--tls", "auto") if peer == 0 else ()))
-            if peer == 0:
-                ca_file = world.place(0).directory / "ca.pem"
-                wait_until(ca_file.exists)
-                world.be_secured(ca_file, {1, 2})
-            world.wait_ready(peer)
+        world.stop(0)
+        world.start(0, "--tls", "auto")
+        ca_file = world.place(0).directory / "ca.pem"
+        wait_until(ca_file.exists)
+        world.be_secured(ca_file, {1, 2})
+        world.wait_ready(0)
         world.wait_all_alive()
         for peer in range(3):
             path = f"/v1/buckets/box/objects/from-{peer}"

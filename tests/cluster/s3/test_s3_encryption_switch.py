@@ -20,7 +20,6 @@ from pyrage import x25519
 from peer.client import Grant
 from tests.support.backup.drills import site
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_SERIALS, earlier_code
 from tests.support.s3.world import boto, code_of
 from tests.support.waiting import wait_until
 
@@ -178,21 +177,16 @@ def test_only_an_operators_command_takes_a_bucket_out_of_its_only_backup(
     assert encrypts(ann, anns)
 
 
-@pytest.mark.parametrize("earlier", [False, pytest.param(True, marks=pytest.mark.slow)])
-def test_the_steps_of_the_refusal_work_on_a_cluster_without_a_key(tmp_path: Path, earlier: bool) -> None:
-    """Goal: until the last peer has the key, nothing is switched on. With `earlier`, that peer runs a released version."""
-    code = earlier_code(tmp_path / "code", BEFORE_SERIALS) if earlier else None
-    with ClusterWorld(tmp_path / "peers", 2, replicas=2, code=code) as world:
+def test_the_steps_of_the_refusal_work_on_a_cluster_without_a_key(tmp_path: Path) -> None:
+    """Goal: until the last peer has the key, nothing is switched on."""
+    with ClusterWorld(tmp_path / "peers", 2, replicas=2) as world:
 
         def restart(peer: int, *options: str) -> None:
             world.stop(peer)
-            world.code = code if peer else None
             world.start(peer, *options)
             world.wait_ready(peer)
             world.wait_all_alive()
 
-        if earlier:
-            restart(0)
         s3 = boto(world)
         put = {"Bucket": (bucket := new_bucket(s3)), "Key": "k", **ASKED}
         make, option, command = re.findall("`(.*?)`", refusal(UNENCRYPTED, s3.put_object, **put))

@@ -16,23 +16,15 @@ from tests.support.cli.advised import BODY, Operator
 from tests.support.cluster.machine_world import Machine, MachineWorld
 from tests.support.cluster.world import FEW
 from tests.support.network.half_broken import JUMBO, LARGE, USUAL, HalfBroken
-from tests.support.released.earlier import earlier_code
 from tests.support.waiting import wait_until
 from tools.container import may_stop
 from tools.lab.chaos.ailments import NotAllowed, run_program
 
 pytestmark = pytest.mark.slow
 
-BEFORE_LINKS = "8821981941ff9c3fa172ec4750408ee457b80b7f"
-"""Version 0.17.0."""
-BEFORE_PADDING = "6f509e6ea382f4350b50dec27f57247dafcde22a"
-"""Version 0.28.1."""
-
 
 class Wired(Operator):
-    def start(
-        self, disks: int = 1, third_code: Path | None = None, mtus: tuple[int, ...] = ()
-    ) -> list[Machine]:
+    def start(self, disks: int = 1, mtus: tuple[int, ...] = ()) -> list[Machine]:
         try:
             self.network = self.enter_context(HalfBroken(3))
             for number, mtu in enumerate(mtus):
@@ -48,16 +40,7 @@ class Wired(Operator):
             machine.options += [*FEW, "--join", ",".join(hosts), "--insecure"]
             machine.options += ["--cluster-key-file", str(world.key_file)]
             world.machines[number] = machine
-        own = [(dict(one.environment), list(one.within)) for one in world.machines]
         for machine in world.machines:
-            if third_code:  # the older version founds the cluster, at its own format level
-                machine.environment["PYTHONPATH"] = str(third_code)
-                machine.within += ["env", "-C", str(third_code)]
-            machine.start()
-        world.wait_healthy()
-        for machine, current in zip(world.machines[:2] if third_code else (), own, strict=False):
-            assert machine.stop() == 0
-            machine.environment, machine.within = current
             machine.start()
         world.wait_healthy()
         self.store()
@@ -140,15 +123,6 @@ def test_a_lossy_link_is_named_until_it_is_repaired(you: Wired) -> None:
     you.ends_healthy()
 
 
-def test_a_cut_link_to_an_older_version_is_judged_by_its_other_end(you: Wired) -> None:
-    first, second, _ = you.start(third_code=earlier_code(you.home / "code", BEFORE_LINKS))
-    you.drop()
-    for machine in (first, second):
-        wait_for_judgement(machine, "m1 cannot reach m3")
-    you.repair()
-    you.world.wait_healthy()
-
-
 def stop_status(machine: Machine, name: str) -> int:
     return machine.call("GET", f"/health/cluster?maintenance={name}").status
 
@@ -199,9 +173,8 @@ def test_failing_requests_reveal_a_wrong_mtu_without_anybody_asking(you: Wired) 
     wait_until(lambda: put_status(third) == 503 and not third.is_ready(), "m3 turns clients away")
 
 
-def test_different_mtus_and_an_older_version_raise_no_alarm_until_packets_are_lost(you: Wired) -> None:
-    old = earlier_code(you.home / "code", BEFORE_PADDING)
-    first, second, _ = you.start(third_code=old, mtus=(JUMBO, 1280, USUAL))
+def test_different_mtus_raise_no_alarm_until_packets_are_lost(you: Wired) -> None:
+    first, second, _ = you.start(mtus=(JUMBO, 1280, USUAL))
     wait_until(lambda: [stop_status(first, f"m{n}") for n in (1, 2, 3)] == [200] * 3, "any may stop")
     you.network.lose(2, LARGE, "in", other=0)
     for machine in (first, second):

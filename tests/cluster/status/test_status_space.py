@@ -15,7 +15,6 @@ from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
 from tests.support.faults.loop_disks import Shelf
 from tests.support.faults.wrong_clock import WrongClock
-from tests.support.released.earlier import BEFORE_SNAPSHOTS, earlier_code, replace_code
 from tests.support.status.space import MIB, begin_upload, expect, noise, rows_when, text
 from tests.support.waiting import wait_until
 
@@ -151,23 +150,14 @@ def test_status_notes_uploads_that_are_older_than_a_week(
 
 
 @pytest.mark.slow
-def test_beside_an_older_or_a_dead_peer(tmp_path: Path, atoll: Atoll, in_terminal: InTerminal) -> None:
-    older = earlier_code(tmp_path / "older", BEFORE_SNAPSHOTS)
-    with ClusterWorld(tmp_path / "peers", 3, code=older) as world:
+def test_beside_a_dead_peer(tmp_path: Path, atoll: Atoll, in_terminal: InTerminal) -> None:
+    with ClusterWorld(tmp_path / "peers", 3) as world:
         atoll.use_real(world)
         with world.client() as client:
             client.create_bucket("box")
             for number in range(12):
                 client.put("box", str(number), noise(MIB))
         begin_upload(world, "box/left", 1, MIB)
-        assert "1.0 MiB  in unfinished" in (shown := in_terminal("du")) and TITLE not in shown
-
-        replace_code(world, 0, None)
-        wait_until(lambda: "until all peers run" in world.json_of("/v1/cluster")["space"]["caveat"])
-        assert not world.json_of("/v1/cluster")["space"]["rows"]
-        assert world.atoll("du", code=older).returncode == world.atoll("status", code=older).returncode == 0
-        replace_code(world, 1, None)
-        replace_code(world, 2, None)
         expect(world, current=12 * MIB, unfinished=MIB, redundancy=26 * MIB)
 
         world.kill(2)

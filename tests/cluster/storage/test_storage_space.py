@@ -8,9 +8,9 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
@@ -22,8 +22,8 @@ from tests import ROOT
 from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import FEW, ClusterWorld
-from tests.support.faults.loop_disks import MKFS, loop_disk, used_bytes
-from tests.support.released.earlier import BEFORE_KEPT, BEFORE_SPARSE, earlier_code, replace_code
+from tests.support.faults.loop_disks import MKFS, Shelf, loop_disk, used_bytes
+from tests.support.released import frozen
 from tests.support.storage.spindles import spindles
 from tests.support.waiting import wait_until
 from tools.dev.rot import fill_disk
@@ -32,6 +32,8 @@ pytestmark = pytest.mark.outside
 on_each_file_system = pytest.mark.parametrize("file_system", MKFS)
 DISK = 1024 * MIB
 FLOOR = 64 * MIB
+EMPTY_BYTES = 39 * MIB
+"""What the disk with preallocated segments used before its first object."""
 SOON = {"ATOLL_GARBAGE_AFTER": "1s", "ATOLL_ERASE_AFTER": "1s"}
 
 
@@ -44,11 +46,16 @@ class OnePeer:
         self.stored: dict[int, int] = {}
         """The size of each object."""
         self._numbers = count()
+        self.content: Callable[[int, int], bytes] = content
+
+    def start(self) -> None:
+        """Start a stored peer on free ports. Returns at once."""
+        self.world.start(0, "--port", str(self.world.place(0).port))
 
     def put(self, size: int) -> bool:
         """Return False if there is no room."""
         number = next(self._numbers)
-        answer = self.world.call("PUT", f"/v1/buckets/disk/objects/{number}", content(number, size))
+        answer = self.world.call("PUT", f"/v1/buckets/disk/objects/{number}", self.content(number, size))
         assert answer.status in (200, 507), answer.body
         if answer.status == 200:
             self.stored[number] = size
@@ -78,7 +85,9 @@ class OnePeer:
 
     def check(self) -> None:
         for number, size in self.stored.items():
-            assert self.world.call("GET", f"/v1/buckets/disk/objects/{number}").body == content(number, size)
+            assert self.world.call("GET", f"/v1/buckets/disk/objects/{number}").body == self.content(
+                number, size
+            )
 
     def answers(self) -> bool:
         with suppress(ConnectionError):
@@ -107,22 +116,44 @@ class OnePeer:
 
 
 @contextmanager
-def peer_on(disk: Path, tmp_path: Path, *, earlier: str) -> Iterator[OnePeer]:
-    code = earlier_code(tmp_path / "old", earlier) if earlier else None
-    world = ClusterWorld(tmp_path / "cluster", 1, replicas=1, environment=SOON, code=code)
-    directory = world.place(0).directory
-    directory.parent.mkdir(parents=True)
-    (disk / "atoll").mkdir()
-    directory.symlink_to(disk / "atoll")
-    with world:
-        assert world.call("PUT", "/v1/buckets/disk", b'{"shards": 4}').status == 201
+def peer_on(disk: Path, tmp_path: Path) -> Iterator[OnePeer]:
+    """The peer is not started yet."""
+    with closing(ClusterWorld(tmp_path / "cluster", 1, replicas=1, environment=SOON)) as world:
+        directory = world.place(0).directory
+        directory.parent.mkdir(parents=True)
+        (disk / "atoll").mkdir(exist_ok=True)
+        directory.symlink_to(disk / "atoll")
         yield OnePeer(world, disk)
 
 
 @contextmanager
-def one_peer(tmp_path: Path, file_system: str, *, earlier: str = "") -> Iterator[OnePeer]:
-    with loop_disk(tmp_path, DISK, file_system) as disk, peer_on(disk, tmp_path, earlier=earlier) as peer:
+def new_peer_on(disk: Path, tmp_path: Path) -> Iterator[OnePeer]:
+    with peer_on(disk, tmp_path) as peer, peer.world:
+        assert peer.world.call("PUT", "/v1/buckets/disk", b'{"shards": 4}').status == 201
         yield peer
+
+
+@contextmanager
+def one_peer(tmp_path: Path, file_system: str) -> Iterator[OnePeer]:
+    with loop_disk(tmp_path, DISK, file_system) as disk, new_peer_on(disk, tmp_path) as peer:
+        yield peer
+
+
+@contextmanager
+def frozen_peer(tmp_path: Path, fixture: Path = frozen.PREALLOCATED) -> Iterator[OnePeer]:
+    """A stopped peer on a btrfs that keeps the space of what an earlier version has deleted."""
+    with Shelf(tmp_path) as shelf:
+        (disk := tmp_path / "disk").mkdir()
+        shelf.new(disk, DISK, "btrfs")  # skips the test where btrfs cannot be mounted
+        shutil.unpack_archive(fixture, tmp_path)
+        image = (tmp_path / "btrfs.img").replace(shelf.unmount(disk))
+        # The kernel takes two mounted copies with one id for the same file system.
+        subprocess.run(["btrfstune", "-m", image], check=True, capture_output=True)
+        shelf.mount(image, disk)
+        assert used_bytes(disk) > EMPTY_BYTES + 200 * MIB
+        with peer_on(disk, tmp_path) as peer:
+            peer.stored, peer.content = dict(list(enumerate(frozen.SIZES))[::10]), frozen.body
+            yield peer
 
 
 @on_each_file_system
@@ -271,26 +302,16 @@ def test_deleted_and_replaced_files_are_erased(tmp_path: Path, file_system: str,
 # --- space that an earlier version has lost on btrfs
 
 
-def lose_space(peer: OnePeer) -> None:
-    peer.put_many(3 * MIB, 300 * MIB)
-    peer.put_many(100_000, 10 * MIB)
-    for _ in range(2):
-        peer.world.restart(0)
-        assert peer.put(MIB)
-    peer.delete_nine_tenths()
-
-
 def compaction(peer: OnePeer) -> dict[str, int]:
     workers = peer.world.json_of("/v1/cluster/workers")["workers"]
     return next((worker for worker in workers if worker["worker"] == "compaction"), {})
 
 
 def test_lost_space_comes_back_despite_crashes_and_deletions(tmp_path: Path) -> None:
-    with one_peer(tmp_path, "btrfs", earlier=BEFORE_SPARSE) as peer:
-        world, earlier, empty_bytes = peer.world, peer.world.code, used_bytes(peer.disk)
-        lose_space(peer)
-        assert peer.lost_bytes(empty_bytes) > 200 * MIB
-        replace_code(world, 0, None)
+    with frozen_peer(tmp_path) as peer:
+        world = peer.world
+        peer.start()
+        world.wait_ready(0)
         for moved in (2, 5):
             wait_until(lambda moved=moved: compaction(peer).get("done", moved) >= moved, "it moves records")
             world.kill(0)
@@ -298,9 +319,8 @@ def test_lost_space_comes_back_despite_crashes_and_deletions(tmp_path: Path) -> 
             world.wait_ready(0)
         peer.delete(list(peer.stored)[::3])
         peer.check()
-        wait_until(lambda: peer.lost_bytes(empty_bytes) < 10 * MIB, "the space is back")
+        wait_until(lambda: peer.lost_bytes(EMPTY_BYTES) < 10 * MIB, "the space is back")
         wait_until(lambda: not peer.note(), "status says nothing")
-        replace_code(world, 0, earlier)  # the way back stays open
         peer.check()
 
 
@@ -308,11 +328,14 @@ def test_power_cuts_during_compaction_lose_nothing(tmp_path: Path) -> None:
     """Goal (COMPACT-1): there is no other copy, and the originals of moved records are being punched."""
     with (
         spindles(tmp_path / "spindles", [tmp_path / "disk"], "btrfs") as (disk,),
-        peer_on(disk.path, tmp_path, earlier=BEFORE_SPARSE) as peer,
+        new_peer_on(disk.path, tmp_path) as peer,
     ):
+        share_disk(peer)
         peer.put_many(100_000, 40 * MIB)
+        peer.world.stop(0)
         segment = peer.directory / "segments" / "00000001.seg"
-        replace_code(peer.world, 0, None)
+        os.removexattr(segment.with_suffix(".open"), SPARSE_MARK)  # as if it had been preallocated
+        peer.world.restart(0)
         for _ in range(3):
             blocks = segment.stat().st_blocks
             wait_until(lambda blocks=blocks: segment.stat().st_blocks < blocks, "originals are punched")
@@ -344,14 +367,11 @@ def test_fragments_are_moved_too(tmp_path: Path) -> None:
 
 
 def test_damage_that_compaction_meets_is_found_without_a_read(tmp_path: Path) -> None:
-    with one_peer(tmp_path, "btrfs", earlier=BEFORE_SPARSE) as peer:
-        peer.put_many(MIB, 3 * MIB)
-        peer.world.stop(0)
+    with frozen_peer(tmp_path) as peer:
         with min((peer.directory / "segments").iterdir()).open("r+b") as segment:
             segment.seek(100_000)
             segment.write(b"damage")
-        peer.world.code = None
-        peer.world.start(0)
+        peer.start()
         wait_until(peer.answers, "it starts")
         wait_until(
             lambda: "chunks_damaged" in str(peer.world.json_of("/v1/cluster")["reasons"]), "it is found"
@@ -359,31 +379,24 @@ def test_damage_that_compaction_meets_is_found_without_a_read(tmp_path: Path) ->
 
 
 def test_nothing_is_rewritten_under_a_snapshot(tmp_path: Path) -> None:
-    with one_peer(tmp_path, "btrfs", earlier=BEFORE_SPARSE) as peer:
-        empty_bytes = used_bytes(peer.disk)
-        lose_space(peer)
-        peer.world.stop(0)
+    with frozen_peer(tmp_path) as peer:
         subprocess.run(["btrfs", "-q", "subvolume", "snapshot", peer.disk, peer.disk / "before"], check=True)
-        peer.world.code = None
-        peer.world.restart(0)
+        peer.start()
+        peer.world.wait_ready(0)
         wait_until(lambda: "delete those snapshots" in peer.note(), "status names the remedy")
         assert compaction(peer)["done"] == 0
         subprocess.run(["btrfs", "-q", "subvolume", "delete", "-c", peer.disk / "before"], check=True)
-        wait_until(lambda: peer.lost_bytes(empty_bytes) < 10 * MIB, "the space is back")
+        wait_until(lambda: peer.lost_bytes(EMPTY_BYTES) < 10 * MIB, "the space is back")
         peer.check()
 
 
 def test_without_room_above_the_floor_the_remedy_of_status_frees_the_space(tmp_path: Path) -> None:
-    with one_peer(tmp_path, "btrfs", earlier=BEFORE_SPARSE) as peer:
-        empty_bytes = used_bytes(peer.disk)
-        lose_space(peer)
-        peer.world.stop(0)
+    with frozen_peer(tmp_path) as peer:
         used_bytes(peer.disk)
         with (peer.disk / "somebody-elses").open("wb") as file:
             os.posix_fallocate(file.fileno(), 0, taken := shutil.disk_usage(peer.disk).free - FLOOR)
         used_bytes(peer.disk)
-        peer.world.code = None
-        peer.world.start(0)  # a full peer is not ready
+        peer.start()  # a full peer is not ready
         wait_until(lambda: "needs room" in peer.note(), "status names the remedy")
         (command,) = re.findall("`sudo (.*)`", peer.note())
         assert compaction(peer)["done"] == 0
@@ -397,7 +410,7 @@ def test_without_room_above_the_floor_the_remedy_of_status_frees_the_space(tmp_p
         used_bytes(peer.disk)
         subprocess.run(command, shell=True, check=True)
         peer.world.restart(0)
-        wait_until(lambda: peer.lost_bytes(empty_bytes + taken) < 10 * MIB, "the space is back")
+        wait_until(lambda: peer.lost_bytes(EMPTY_BYTES + taken) < 10 * MIB, "the space is back")
         peer.check()
 
 
@@ -466,19 +479,14 @@ def test_deleting_frees_space_after_a_copy_or_a_defragmentation(
 
 @pytest.mark.parametrize("is_alone", [True, False], ids=["alone", "shared"])
 def test_space_comes_back_that_no_punch_has_counted(tmp_path: Path, is_alone: bool) -> None:
-    """Goal: as after deletions under 0.31. Beside other files, only the operator can know that space is missing."""
-    with one_peer(tmp_path, "btrfs", earlier=BEFORE_KEPT) as peer:
-        earlier = peer.world.code
-        replace_code(peer.world, 0, None)
+    """Goal: after a copy and deletions under 0.31. Beside other files, only the operator can know that space is missing."""
+    with frozen_peer(tmp_path, frozen.UNCOUNTED) as peer:
+        empty_bytes = 22 * MIB
         if not is_alone:
             share_disk(peer)
-        empty_bytes = used_bytes(peer.disk)
-        peer.put_many(3 * MIB, 240 * MIB)
-        copy_disk(peer, "cp")
-        replace_code(peer.world, 0, earlier)
-        peer.delete_nine_tenths()
-        assert peer.lost_bytes(empty_bytes) > 150 * MIB
-        replace_code(peer.world, 0, None)
+            empty_bytes += 200 * MIB
+        peer.start()
+        peer.world.wait_ready(0)
         if not is_alone:
             assert peer.world.atoll("repair", "start", "compaction").returncode == 0
         wait_until(lambda: peer.lost_bytes(empty_bytes) < 24 * MIB, "the space is back")

@@ -36,7 +36,7 @@ from tests.support.importing.other_stores import (
     minio_cluster,
     seaweedfs_cluster,
 )
-from tests.support.released.earlier import BEFORE_SERIALS, earlier_code, runs
+from tests.support.released.earlier import RELEASE, earlier_code, runs
 from tests.support.s3.comparison import Account
 from tools.lab.bench.bodies import Bodies
 from tools.lab.bench.report import number
@@ -281,8 +281,8 @@ def in_pairs(
 
 
 def test_small_requests_beside_an_earlier_version(large_path: Path, record_property: Figure) -> None:
-    """Prints the requests per CPU-second as a share of 0.17.0's, with twice the standard error of that share."""
-    earlier = earlier_code(large_path / "code", BEFORE_SERIALS)
+    """Prints the requests per CPU-second as a share of the last release's, with twice the standard error of that share."""
+    earlier = earlier_code(large_path / "code")
     with (
         ClusterWorld(large_path / "old", code=earlier, executed=True) as old,
         ClusterWorld(large_path / "new", executed=True) as new,
@@ -298,6 +298,6 @@ def test_small_requests_beside_an_earlier_version(large_path: Path, record_prope
             then, now = map(mean, zip(*rates, strict=True))
             error = 2 * stdev(shares) / len(shares) ** 0.5
             record_property(
-                name, f"0.17.0 {then:,.0f}, now {now:,.0f} per CPU-second: {now / then:.1%} ± {error:.1%}"
+                name, f"{RELEASE} {then:,.0f}, now {now:,.0f} per CPU-second: {now / then:.1%} ± {error:.1%}"
             )
     record_property("load of the machine", os.getloadavg())

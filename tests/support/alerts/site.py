@@ -39,7 +39,7 @@ class Fault(NamedTuple):
 class AlertPeer(Machines):
     """One member's view of `site`, with real polls and alerts."""
 
-    def __init__(self, site: AlertPeers, member: str, hook: str, alerts: type[Alerts] = Alerts) -> None:
+    def __init__(self, site: AlertPeers, member: str, hook: str) -> None:
         super().__init__(*site.counts)
         self.site, self.me, self.dead, self.full = site, member, site.dead, site.full
         self.more = site.more
@@ -48,7 +48,7 @@ class AlertPeer(Machines):
         receiver = SimpleNamespace(
             id=hook, name=hook, send=lambda message, _: site.receive(self, hook, message)
         )
-        self.alerts = alerts(
+        self.alerts = Alerts(
             self, notes, self.view, SimpleNamespace(note=lambda *_: None), [receiver], None, TIMES
         )
         self.flags: dict[str, bool] = {}

@@ -16,7 +16,6 @@ from peer.client import AtollError
 from tests.support.backup.drills import s3_of
 from tests.support.cluster.world import ClusterWorld
 from tests.support.faults.wrong_clock import WrongClock
-from tests.support.released.earlier import BEFORE_INVENTORIES, earlier_code
 from tests.support.waiting import wait_until
 
 KEYS = [f"new/{number:02}" for number in range(30)]
@@ -170,19 +169,6 @@ def test_a_lone_machine_doubts_a_leap_and_says_so(tmp_path):
             assert not clock_warnings(world)
         with world.client() as client:
             client.delete("locked", "deed", version=version)
-
-
-@pytest.mark.slow
-def test_a_peer_goes_by_the_clocks_of_peers_that_are_not_upgraded_yet(tmp_path):
-    clock = WrongClock(tmp_path)
-    with machines(tmp_path, clock, 3, code=earlier_code(tmp_path / "earlier", BEFORE_INVENTORIES)) as world:
-        version = fill(world)
-        world.stop(2)
-        clock.set(days=400)
-        world.code = None
-        world.restart(2)
-        assert_nothing_is_destroyed(world, 2, version)
-        assert is_now(parsedate_to_datetime(world.call("GET", "/health", peer=2).headers["date"]))
 
 
 def store_for_a_day(world: ClusterWorld, key: str, peer: int = 0) -> datetime:

@@ -18,7 +18,6 @@ from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.ring_changes import node_of, wait_settled
 from tests.support.cluster.tools import content
 from tests.support.cluster.world import FEW, ClusterWorld
-from tests.support.released.earlier import BEFORE_REFUSED_RETURNS, earlier_code
 from tests.support.waiting import wait_until
 
 FILES = {str(number): content(number, 200_000) for number in range(30)}
@@ -114,32 +113,6 @@ def test_status_leads_from_a_snapshot_to_all_files_and_a_working_cluster(tmp_pat
         world.kill_all()
         check_export(world, export, disks, tmp_path / "before")
         force_ring(world, recover)
-        export, _ = commands_of_note(world)
-        world.kill_all()
-        check_export(world, export[1:], [disks[0], disks[2]], tmp_path / "after")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("lost", ["name", "former id"])
-def test_an_override_keeps_the_database_of_a_peer_that_an_earlier_seed_admitted(
-    tmp_path: Path, lost: str
-) -> None:
-    code = earlier_code(tmp_path / "code", BEFORE_REFUSED_RETURNS)
-    with ClusterWorld(tmp_path / "cluster", replicas=1, code=code) as world:
-        disks = [place.directory for place in world.layout.places]
-        fill(world.client())
-        former = node_of(world, "peer-2")["id"]
-        roll_back(world, tmp_path / "snapshot")
-        world.code = None
-        world.start(1)
-        wait_until(lambda: (disks[1] / "rows/lost").exists(), "it is admitted", WAIT_S)
-        world.kill_all()
-        for peer in range(3):
-            world.start(peer)
-        export, recover = advised(world)
-        world.kill_all()
-        check_export(world, export, [*disks, disks[1] / "rows/lost"], tmp_path / "before")
-        force_ring(world, [former if (word, lost) == ("peer-2", "former id") else word for word in recover])
         export, _ = commands_of_note(world)
         world.kill_all()
         check_export(world, export[1:], [disks[0], disks[2]], tmp_path / "after")

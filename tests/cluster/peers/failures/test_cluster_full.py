@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import os
 import shutil
+import sqlite3
 import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,7 @@ import pytest
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.faults.loop_disks import loop_disk
-from tests.support.released.earlier import earlier_code
+from tests.support.released import frozen
 from tests.support.waiting import wait_until
 from tools.dev.layout import DevError
 from tools.dev.rot import fill_disk
@@ -30,8 +31,6 @@ REFUSALS = {("InsufficientStorage", 507), ("ServiceUnavailable", 503), ("Outcome
 """OutcomeUnknown: the disk was found full only at the commit, and another owner may have accepted the row."""
 
 
-BEFORE_SHRINKING = "8821981941ff9c3fa172ec4750408ee457b80b7f"
-"""Version 0.17.0, whose databases never shrink."""
 IN_DOUBT = {"in-doubt"}
 
 
@@ -173,12 +172,19 @@ def test_a_full_disk_refuses_puts_serves_reads_and_recovers_when_space_is_freed(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("case", ["plain", "versions", "filled by 0.17"])
+@pytest.mark.parametrize("case", ["plain", "versions", "made by 0.17"])
 def test_the_space_of_small_objects_shows_as_used_and_comes_back_for_large_ones(
     tmp_path: Path, case: str
 ) -> None:
-    code = earlier_code(tmp_path / "old", BEFORE_SHRINKING) if case == "filled by 0.17" else None
-    with disk_or_skip(tmp_path) as disk, ClusterWorld(disk, 1, replicas=1, code=code) as world:
+    with disk_or_skip(tmp_path) as disk, ExitStack() as stack:
+        if case == "made by 0.17":
+            shutil.unpack_archive(frozen.UPGRADED, tmp_path / "frozen")
+            shutil.move(tmp_path / "frozen/0.17/peer-1", disk)
+            with closing(sqlite3.connect(disk / "peer-1/rows/atoll.db")) as database:
+                assert database.execute("pragma auto_vacuum").fetchone() == (0,), "it cannot move pages"
+            world = stack.enter_context(frozen.lone_peer(disk))
+        else:
+            world = stack.enter_context(ClusterWorld(disk, 1, replicas=1))
 
         def atoll(*words: str) -> subprocess.CompletedProcess[str]:
             place = world.place(0)
@@ -205,28 +211,19 @@ def test_the_space_of_small_objects_shows_as_used_and_comes_back_for_large_ones(
         with ThreadPoolExecutor(8) as clients:
             stored = sum(clients.map(store, range(8)))
         assert stored > 64 * MIB
-        if code is None:
-            wait_until(lambda: stored <= used() < 1.5 * stored, "status counts the small objects")
+        wait_until(lambda: stored <= used() < 1.5 * stored, "status counts the small objects")
         if case == "versions":
             refused = delete(world, "0-0")
             assert refused.status == 507 and "--versions" in refused.message
             assert "remove versions" in " ".join(atoll("status").stdout.split())
         removal = atoll("rm", "-r", "--versions", "--yes", "disk")
         assert removal.returncode == 0, removal.stderr
-        if code is not None:
-            assert put(world, "small", b"1").status == 507
-            world.code = None
-            world.stop(0)
-            world.restart(0)
         log = world.place(0).directory / "rows" / "atoll.db-wal"  # reused; it grows again after a shrinking
         wait_until(lambda: shutil.disk_usage(disk).free + log.stat().st_size > 140 * MIB, "the space is back")
         wait_until(lambda: verdict(world) == ("healthy", []) and used() < 8 * MIB, "status says so")
         objects = {"small": b"1", "large": content(1, 48 * MIB)}
         for key, body in objects.items():
             wait_until(lambda key=key, body=body: put(world, key, body).status == 200, "it fits")
-        if code is not None:
-            world.code = code  # the way back stays open
-            world.restart(0)
         assert_reads(world, objects)
 
 

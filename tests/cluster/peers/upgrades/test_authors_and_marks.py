@@ -1,9 +1,8 @@
-"""Authors of files and marks of seen shares have no format level: backups and version 0.19.0 keep them."""
+"""Authors of files and marks of seen shares outlast a backup and its restore."""
 
 from __future__ import annotations
 
 import json
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -12,9 +11,7 @@ import pytest
 
 from tests.support.api.steps import post
 from tests.support.backup.drills import PASSWORD, Target, claimed_at_target, site, succeed
-from tests.support.cluster.ring_changes import wait_settled
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_MOVES, earlier_code, replace_code, runs
 
 pytestmark = pytest.mark.slow
 BOX = "/v1/buckets/box"
@@ -74,22 +71,3 @@ def test_a_restore_brings_back_authors_and_marks(tmp_path: Path) -> None:
     with site(tmp_path / "new") as new:
         succeed(new, *target.restore)
         check(Person(new, "ann"), Person(new, "bob"))
-
-
-def test_an_earlier_peer_reads_and_keeps_authors_and_marks(tmp_path: Path) -> None:
-    earlier = earlier_code(tmp_path / "earlier", BEFORE_MOVES)
-    with closing(ClusterWorld(tmp_path / "peers", 2, replicas=2, code=earlier)) as world:
-        world.start_all()
-        wait_settled(world, [0, 1], 2)
-        replace_code(world, 0, None)
-        world.wait_all_alive()
-        assert runs(world, 1, earlier)
-        ann, bob = fill(world)
-        assert [ann.call("GET", f"{BOX}/objects/d/{name}", peer=1) for name in ("his", "sent")] == [2, 3]
-        ann.call("POST", f"{BOX}/move", {"key": "d/his", "to_key": "d/renamed", "rename": True}, peer=1)
-        for share in ann.call("GET", MADE, peer=1)["shares"]:
-            ann.call("PATCH", f"/v1/shares/{share['id']}", {"expires": "2901-01-01T00:00:00Z"}, peer=1)
-        for name in ("ann", "bob"):
-            change = json.dumps({"email": f"{name}@example.org"}).encode()
-            assert world.call("PATCH", f"/v1/users/{name}", change, peer=1).status == 200
-        check(ann, bob, "d/renamed")

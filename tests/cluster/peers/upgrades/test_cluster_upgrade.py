@@ -1,4 +1,4 @@
-"""Running clusters of released versions are upgraded one peer at a time while clients work."""
+"""A running cluster of the last release is upgraded one peer at a time while clients work."""
 
 from __future__ import annotations
 
@@ -7,14 +7,11 @@ import signal
 import subprocess
 from collections.abc import Callable
 from contextlib import ExitStack
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from peer.client import Client
-from peer.errors import NotFound
 from ring.levels import READS, needs
 from tests.support.cli.watching import watching
 from tests.support.cluster.kill_loads import Reader
@@ -22,8 +19,7 @@ from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers
 from tests.support.cluster.steps import is_refused
 from tests.support.cluster.tools import MIB, Writer, content
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import WITH_ACCOUNTS, earlier_code, replace_code, runs
-from tests.support.s3.world import boto
+from tests.support.released.earlier import earlier_code, replace_code, runs
 from tests.support.waiting import wait_until
 from tools.clikit.profiles import write_profile
 
@@ -132,84 +128,3 @@ def test_a_rolling_upgrade_under_load_loses_no_acknowledged_write(
         record_property("writes", len(writer.state))
         record_property("conditional writes", sum(one.added + len(one.claimed) for one in ledgers))
         record_property("refused", sum(one.refused for one in ledgers))
-
-
-def test_accounts_versions_and_encryption_outlive_a_rolling_upgrade(tmp_path: Path) -> None:
-    """Goal: while 0.7.0 is replaced, a user's key and session, old versions, an encrypted bucket and its policy work
-    through peers of both versions, other tenants see nothing, and no write of the user is lost."""
-    master = tmp_path / "master"
-    master.write_text(bytes(range(32)).hex())
-    environment = {"ATOLL_ENCRYPTION_KEY_FILE": str(master)}
-    earlier = earlier_code(tmp_path / "earlier", WITH_ACCOUNTS)
-    account = {"user": "ada", "password": "correct horse battery staple 7"}
-    statement = {
-        "Effect": "Allow",
-        "Principal": "*",
-        "Action": "s3:GetObject",
-        "Resource": "arn:aws:s3:::safe/steady/*",
-    }
-    denial = statement | {"Effect": "Deny", "Resource": "arn:aws:s3:::safe/secret"}
-    policy = json.dumps({"Version": "2012-10-17", "Statement": [statement, denial]})
-    with (
-        ClusterWorld(tmp_path / "peers", environment=environment, code=earlier) as world,
-        ExitStack() as stack,
-    ):
-        root = stack.enter_context(world.client())
-        keys = {}
-        for name in ("ada", "stranger"):
-            root.create_tenant(f"of-{name}")
-            root.create_user(name, password=account["password"], tenant=f"of-{name}")
-            key = root.create_access_key(user=name)
-            keys[name] = (key.access_key, str(key.secret_key))
-
-        def client_of(name: str, *peers: int) -> Client:
-            access, secret = keys[name]
-            urls = [world.api_url(peer) for peer in peers]
-            client = Client(
-                urls, access_key=access, secret_key=secret, pin=len(urls) == 1, patience_s=HEALTHY_S
-            )
-            return stack.enter_context(client)
-
-        token = world.call("POST", "/v1/auth/login", json.dumps(account), authorised=False).json["token"]
-        ada = client_of("ada", 0, 1, 2)
-        ada.create_bucket("safe", shards=4)
-        ada.encrypt_bucket("safe")
-        ada.set_versioning("safe", enabled=True)
-        boto(world, key=keys["ada"]).put_bucket_policy(Bucket="safe", Policy=policy)
-        for number, size in enumerate(STEADY):
-            ada.put("safe", f"steady/{number}", content(number, size))
-        versions: dict[str, bytes] = {}
-        session = {"Authorization": f"Bearer {token}"}
-
-        def names_the_deny(peer: int) -> bool:
-            notes = world.json_of("/v1/cluster", peer=peer).get("notes", [])
-            return any(one["code"] == "deny_widened" and "safe" in one["message"] for one in notes)
-
-        def add_a_version_and_read_all(peer: int) -> None:
-            client, body = client_of("ada", peer), content(100 + len(versions), 30_000)
-            versions[str(client.put("safe", "diary", body).version)] = body
-            listed = [one.version for one in client.versions("safe", "diary")]
-            assert listed == list(reversed(versions))
-            assert {one: client.get("safe", "diary", version=one).read() for one in listed} == versions
-            path = "/v1/buckets/safe/objects/diary"
-            assert world.call("GET", path, headers=session, peer=peer).body == body
-            with pytest.raises(NotFound):
-                client_of("stranger", peer).stat("safe", "diary")
-            public = boto(world, peer, key=keys["stranger"]).get_object(Bucket="safe", Key="steady/1")
-            assert (public["Body"].read(), public["ServerSideEncryption"]) == (
-                content(1, STEADY[1]),
-                "AES256",
-            )
-
-        add_a_version_and_read_all(0)
-        with Reader(ada, "safe", STEADY, 1) as reader, Writer(ada, "safe", "w/", size=40_000) as writer:
-            for peer in range(3):
-                upgrade(world, peer)
-                for asked in (peer, (peer + 1) % 3):
-                    add_a_version_and_read_all(asked)
-                    secret = world.call("GET", "/v1/buckets/safe/objects/secret", headers=session, peer=asked)
-                    assert secret.status == (403 if asked <= peer else 404), "only new peers obey a Deny here"
-                wait_until(partial(names_the_deny, peer), "the status does not name the bucket", HEALTHY_S)
-                reader.wait_for(5, writer)
-        assert reader.failure is None, f"a read failed: {reader.failure!r}"
-        assert writer.check(ada)

@@ -18,7 +18,7 @@ from tests.support.cluster.kill_loads import Reader
 from tests.support.cluster.steps import metric
 from tests.support.cluster.tools import MIB, Paced, Writer, content
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_CLOSED, BEFORE_INVENTORIES, earlier_code, runs
+from tests.support.released.earlier import earlier_code, runs
 from tests.support.s3.bucket_model import BucketModel
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
@@ -198,17 +198,13 @@ def upgrade(machines: Machines, earlier: Path, work: Callable[[], None]) -> None
     machines.start(2, None)
 
 
-@pytest.mark.parametrize("commit", [BEFORE_INVENTORIES, BEFORE_CLOSED], ids=["0.12.0", "0.20.2"])
 def test_listings_and_reads_stay_alike_at_every_step_of_an_upgrade(
-    large_path: Path, commit: str, record_property: Callable[[str, object], None]
+    large_path: Path, record_property: Callable[[str, object], None]
 ) -> None:
     """Goal: every peer lists keys, folders, versions and uploads exactly as they were written, and reads objects of all
     steps whole and in ranges: with both versions mixed, with a machine away, after a downgrade and a second upgrade, and
     after `ring upgrade`. No request of the clients in the background fails, and the backup restores the same."""
-    earlier, target = (
-        earlier_code(large_path / "earlier", commit),
-        Target.folder(large_path / "target"),
-    )
+    earlier, target = earlier_code(large_path / "earlier"), Target.folder(large_path / "target")
     with founded(large_path / "old", earlier, target) as machines, machines.world.client() as client:
         for number, size in enumerate(STEADY):
             client.put("busy", f"steady/{number}", content(number, size))

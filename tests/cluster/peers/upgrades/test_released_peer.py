@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.cluster.world import ClusterWorld
 from tests.support.released import kept_data, surface
-from tests.support.released.earlier import earlier_code, replace_code, runs
+from tests.support.released.earlier import runs
 from tests.support.released.surface import RECORD, Surface
 
 
@@ -37,24 +37,6 @@ def test_this_version_reads_the_data_of_the_first_release(old_peer: ClusterWorld
     kept_data.start(old_peer)
     assert runs(old_peer, 0, None)
     with old_peer.client() as client:
-        kept_data.check(client)
-
-
-def test_the_released_version_reads_data_that_this_version_has_written(
-    old_peer: ClusterWorld, tmp_path: Path
-) -> None:
-    """Goal: a downgrade works: the released version reads its own objects and those that the present version has added."""
-    released = earlier_code(tmp_path / "released")
-    kept_data.start(old_peer)
-    new = {"new/inline": b"new", "new/chunks": kept_data.OBJECTS["manifest"][::-1]}
-    with old_peer.client() as client:
-        for key, body in new.items():
-            client.put(kept_data.EMPTY, key, body)
-    replace_code(old_peer, 0, released)
-    with old_peer.client() as client:
-        for key, body in new.items():
-            assert client.get(kept_data.EMPTY, key).read() == body
-            client.delete(kept_data.EMPTY, key)
         kept_data.check(client)
 
 

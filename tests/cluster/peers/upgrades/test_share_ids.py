@@ -9,14 +9,14 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import BEFORE_SHARE_IDS, earlier_code, replace_code
+from tests.support.released.earlier import earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow
 def test_the_sweep_ties_the_links_of_the_last_release_to_their_files(tmp_path: Path) -> None:
     world = ClusterWorld(tmp_path / "peers", 3, options=["--partition-power", "8", "--upkeep-every", "2s"])
-    world.code = earlier_code(tmp_path / "earlier", BEFORE_SHARE_IDS)
+    world.code = earlier_code(tmp_path / "earlier")
     with closing(world):
         world.start_all()
         with world.client() as client:

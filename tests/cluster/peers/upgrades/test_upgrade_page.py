@@ -1,4 +1,4 @@
-"""The commands of an upgrade by hand and of docs/advisories.md, taken from the pages, on clusters of version 0.17.0."""
+"""The commands of an upgrade by hand and of docs/advisories.md, taken from the pages, on real clusters."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ import sys
 import sysconfig
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -20,14 +19,15 @@ from peer import __version__
 from peer.client import Client
 from peer.errors import Denied, NotFound
 from tests import ROOT
-from tests.support.backup.drills import PASSWORD, Target, s3_of, site, succeed
+from tests.support.backup.drills import PASSWORD, Target, site, succeed
 from tests.support.cluster.kill_loads import Reader
 from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers
 from tests.support.cluster.machine_world import ACCESS, SECRET, Machine, MachineWorld
 from tests.support.cluster.tools import MIB, Writer, content
 from tests.support.cluster.world import FEW, PATIENCE_S, ClusterWorld
 from tests.support.documents import fences, prose
-from tests.support.released.earlier import BEFORE_SERIALS, earlier_code, replace_code
+from tests.support.released import frozen
+from tests.support.released.earlier import RELEASE, earlier_code
 from tests.support.waiting import wait_until
 from tools.clikit.exits import DEGRADED, NOT_FOUND, REFUSED
 from tools.dev.layout import peer_environment
@@ -60,7 +60,7 @@ class Host:
         self.ca = machine.disks[0] / "ca.pem"
         self._unit = machine.place / "atoll.service"
         self._unit.write_text(self._localise((ROOT / "deploy/systemd/atoll.service").read_text()))
-        earlier_code(machine.place / "opt/atoll" / PACKAGES, BEFORE_SERIALS)
+        earlier_code(machine.place / "opt/atoll" / PACKAGES)
         self._systemctl("daemon-reload")
         machine.start()
 
@@ -196,12 +196,12 @@ def test_the_steps_upgrade_a_cluster_under_load(tmp_path: Path) -> None:
 
             for host in hosts:
                 host.follow(install)
-            step(first, catch_up, "0.17.0")
+            step(first, catch_up, RELEASE)
             assert first.shell("atoll ring upgrade --yes 2>&1 | grep 'warning: no peer runs'") == 0
             step(first, restart, __version__)
             for host in hosts:
                 assert first.shell(f"atoll ring upgrade --yes --endpoint {host.url}") == REFUSED
-            step(first, re.sub(r"/opt/atoll-[\d.]+", "/opt/atoll", restart), "0.17.0")
+            step(first, re.sub(r"/opt/atoll-[\d.]+", "/opt/atoll", restart), RELEASE)
             for host in hosts:
                 step(host, restart, __version__)
             step(first, finish, __version__)
@@ -231,38 +231,6 @@ def test_the_steps_upgrade_a_cluster_under_load(tmp_path: Path) -> None:
             assert restored.call("GET", f"{link}/new", authorised=False).body == b"dav"
 
 
-def suffer_faults(s3: Any) -> None:
-    """Send requests that 0.17.0 accepts, and carries out wrongly."""
-
-    def resume(params: dict[str, Any], **_: object) -> None:
-        params["headers"]["Content-Range"] = "bytes 4-7/8"
-
-    def bare_filter(params: dict[str, Any], **_: object) -> None:
-        params["body"] = re.sub(rb"</?Prefix>", b"", params["body"])
-
-    s3.delete_objects(Bucket="box", Delete={"Objects": [{"Key": "deleted", "VersionId": ""}]})
-    s3.put_object_acl(Bucket="box", Key="intact", ACL="public-read", AccessControlPolicy={"Grants": []})
-    s3.meta.events.register("before-call.s3.PutObject", resume)
-    s3.put_object(Bucket="box", Key="resumed", Body=b"tail")
-    s3.meta.events.register_first("before-call.s3.PutBucketLifecycleConfiguration", bare_filter)
-    rule = {"ID": "old", "Status": "Enabled", "Filter": {"Prefix": "logs/"}, "Expiration": {"Days": 9}}
-    s3.put_bucket_lifecycle_configuration(Bucket="box", LifecycleConfiguration={"Rules": [rule]})
-    s3.put_bucket_policy(
-        Bucket="box",
-        Policy="""{"Version": "2012-10-17", "Statement": [{"Effect": "Deny", "Effect": "Allow", "Principal": "*",
-        "Action": "s3:GetObject", "Resource": "arn:aws:s3:::box/*"}]}""",
-    )
-
-
-def hold_a_version(s3: Any) -> str:
-    """Give a version a tag and a legal hold, and replace it. Return its id."""
-    s3.put_object_lock_configuration(Bucket="box", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
-    file = {"Bucket": "box", "Key": "intact", "Body": b"headtail"}
-    held = s3.put_object(**file, Tagging="case=open", ObjectLockLegalHoldStatus="ON")
-    s3.put_object(**file)
-    return str(held["VersionId"])
-
-
 def aws(world: ClusterWorld, *words: str) -> subprocess.CompletedProcess[str]:
     access, secret = world.credentials
     environment = {
@@ -287,25 +255,13 @@ def advised_commands() -> list[str]:
 
 def test_the_checks_show_what_the_faults_did(tmp_path: Path) -> None:
     """Goal: every command among the checks runs, and those for faults that 0.17.0 has suffered show them."""
-    (originals := tmp_path / "originals").mkdir()
-    for name in ("intact", "deleted", "resumed"):
-        (originals / name).write_text("headtail")
+    shutil.unpack_archive(frozen.UPGRADED, tmp_path)
+    originals = (home := tmp_path / "faults") / "originals"
     names = {"FOLDER": str(originals), "BUCKET": "box", "KEY": "intact", "NAME": "offsite", "TENANT": "bob"}
     exit_codes = {"doctor": DEGRADED, "public-access-block": NOT_FOUND}
-    earlier = earlier_code(tmp_path / "earlier", BEFORE_SERIALS)
-    with ClusterWorld(tmp_path / "peers", 1, replicas=1, code=earlier) as world:
-        with world.client() as client:
-            client.create_bucket("box", shards=1)
-            client.set_versioning("box", enabled=True)
-            client.create_user("bob", password=PASSWORD)
-            client.put("box", "emptied/file", b"x")
-            client.share_with("box", prefix="emptied/", user="bob")
-            client.delete("box", "emptied/file")
-        succeed(world, "sync", str(originals), "box")
-        names["ID"] = hold_a_version(s3_of(world))
+    with frozen.lone_peer(home) as world:
+        names["ID"] = (home / "held").read_text()
         succeed(world, *(target := Target.folder(tmp_path / "target")).add)
-        suffer_faults(s3_of(world))
-        replace_code(world, 0, None)
         succeed(world, "ring", "upgrade", "--yes")
         succeed(world, "backup", "status", "--wait")
         said, source = {}, f"{target.address} --identity {target.home / 'identity.txt'}"
