@@ -656,6 +656,19 @@ def test_a_local_path_as_a_pattern_is_refused_with_the_right_pattern(
 
 
 @pytest.mark.parametrize(
+    ("folder", "pattern"), [("box/p", "box/p/b"), ("box/p", "s3://box/p/b"), ("box", "s3://box/b")]
+)
+def test_a_path_in_the_cluster_as_a_pattern_is_refused_with_the_right_pattern(
+    atoll: Atoll, cluster: FakeCluster, folder: str, pattern: str
+) -> None:
+    for sides in (("src", folder), (folder, "./src")):
+        ran = atoll("sync", "--delete", "--yes", *sides, "--exclude", pattern)
+        assert ran.code == 2 and "write --exclude /b" in ran.err
+    assert not stored(cluster) and len(tree(atoll.home / "src")) == 5
+    assert atoll("sync", "src", folder, "--exclude", "box/*", "--exclude", "/box/p/b").code == 0
+
+
+@pytest.mark.parametrize(
     ("pattern", "near", "deep"),
     [
         ("/*.log", "x.log", "b/x.log"),

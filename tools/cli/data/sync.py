@@ -18,7 +18,7 @@ from click.core import ParameterSource
 from peer.client.model import ObjectInfo
 from peer.errors import AtollError
 from tools.cli.data.places import Below, resolve
-from tools.cli.data.sync_patterns import is_excluded, refuse_ambiguous, refuse_local_paths
+from tools.cli.data.sync_patterns import is_excluded, refuse_ambiguous, refuse_whole_paths
 from tools.cli.data.sync_ways import Across, Direction, Down, Up, in_the_way
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import files_or_objects
@@ -122,8 +122,7 @@ def sync(
     with terminable(), connect() as client:
         origin, destination = resolve(client, source, target)
         for side in (origin, destination):
-            if isinstance(side, Path):
-                refuse_local_paths(options.exclude, side)
+            refuse_whole_paths(options.exclude, side)
         if isinstance(origin, Path):
             assert not isinstance(destination, Path)
             direction: Direction[Any, Any] = Up(client, origin, destination, links)

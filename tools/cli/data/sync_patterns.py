@@ -18,6 +18,9 @@ from pathlib import Path
 
 import click
 
+from tools.cli.data.places import Below
+from tools.clikit.session import SCHEMES
+
 _AS_WRITTEN = "/./"
 """A pattern that begins with this starts at the top, and is never refused."""
 
@@ -41,12 +44,18 @@ def refuse_ambiguous(patterns: Sequence[str], path: str) -> None:
             )
 
 
-def refuse_local_paths(patterns: Sequence[str], folder: Path) -> None:
-    """Raise UsageError for a pattern that names something in `folder` as the shell would, and not from its top."""
-    tops = (f"{folder.absolute().as_posix()}/", f"{folder.resolve().as_posix()}/")
+def refuse_whole_paths(patterns: Sequence[str], folder: Path | Below) -> None:
+    """Raise UsageError for a pattern that names something in `folder` as other commands would, and not from its top."""
+    if isinstance(folder, Path):
+        tops = [f"{folder.absolute().as_posix()}/", f"{folder.resolve().as_posix()}/"]
+    else:
+        tops = [f"{scheme}{folder}" for scheme in SCHEMES]
+        if folder.prefix:  # a bucket's name alone is too often that of a folder in it, as in `logs/*.gz`
+            tops.append(str(folder))
     for pattern in patterns:
         path = os.path.expanduser(pattern)
-        if "/" in path.rstrip("/") and any(iglob(path)) and not any(iglob(path, root_dir=folder)):
+        local = isinstance(folder, Path) and "/" in path.rstrip("/")
+        if local and any(iglob(path)) and not any(iglob(path, root_dir=str(folder))):
             path = os.path.abspath(path)
         path = path.replace(os.sep, "/")
         if top := next(filter(path.startswith, tops), None):
