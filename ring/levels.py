@@ -52,6 +52,8 @@ SHARES_LEVEL: Final = 9
 """Shares with people, and links that receive files. Backups mark them with this level."""
 XXH3_LEVEL: Final = 15
 """Fragments whose sums are XXH3."""
+PAST_STATES_LEVEL: Final = 17
+"""The states of members in the history of epochs."""
 SHARE_IDS_LEVEL: Final = 17
 """Ids that tie links and shares to their files (`fields.SHARE_ID`). Earlier software passes them on to copies, and drops
 them at an overwrite."""

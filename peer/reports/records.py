@@ -713,7 +713,7 @@ class ClusterFacts(Health):
     """Instructions for adding a machine, in the form of a remedy."""
     notes: NotRequired[list[Reason]]
     """What operators should know, although it is no fault. Viewers and events get only no_backup, no_alert,
-    stale_uploads, space_unexplained, databases_outgrow_memory and former_database."""
+    stale_uploads, space_unexplained, databases_outgrow_memory, former_database and shared_disk."""
 
 
 class Cluster(ClusterFacts):
@@ -758,6 +758,12 @@ class PastEpoch(EpochEvent):
     replicas: Count
     code: NotRequired[str]
     """The erasure code; absent if the epoch has none."""
+    draining: NotRequired[list[str]]
+    """The members that are drained, or being drained. Like `leaving` and `aborted`, it is absent below format level 17."""
+    leaving: NotRequired[list[str]]
+    """The members that are being removed."""
+    aborted: NotRequired[bool]
+    """Present, and true, if this epoch has aborted the joint epoch before it."""
 
 
 class Epochs(TypedDict):
@@ -801,7 +807,7 @@ class Outlook(TypedDict):
     costs of more replicas."""
     before: NotRequired[Terms]
     """The space and fault tolerance before the change. Present, like `after` and `stored_bytes`, if the ring has an erasure
-    code, or the change is about one."""
+    code, or the change is about one or about the number of copies."""
     after: NotRequired[Terms]
     stored_bytes: NotRequired[Count]
     """About how much data is stored, with each byte counted once."""
@@ -1094,6 +1100,16 @@ class NodeRates(Member):
     or if the peer did not answer just now."""
     hints: NotRequired[Count | None]
     """The number of hints that the living peers keep for this peer."""
+    cpu_percent: NotRequired[Amount | None]
+    """The processor time that the peer uses; 100 is one core."""
+    rss_bytes: NotRequired[int | None]
+    """The peer's resident memory."""
+    disk_read: NotRequired[Amount | None]
+    """Bytes a second that the peer reads from its files of data, also for repair. The database does not count."""
+    disk_written: NotRequired[Amount | None]
+    """Bytes a second that it writes to those files."""
+    syncs: NotRequired[Amount | None]
+    """Syncs a second of those files and of the database."""
 
 
 class Mechanism(TypedDict):

@@ -24,7 +24,7 @@ def test_a_guest_sends_files_and_the_owner_sees_how_much_has_arrived(
         page.locator(".row", has_text="Party").click()
         page.get_by_role("button", name="Share").first.click()
         page.get_by_role("button", name="Receive files…").click()
-        page.get_by_label("Size in GiB").fill("0.001")
+        page.get_by_role("textbox", name="Size").fill("0.001 GiB")
         page.get_by_label("Password").fill("correct horse")
         page.get_by_role("button", name="Make a link").click()
         until(page, "0 B of 1.0 MiB received", "dialog")
@@ -33,7 +33,7 @@ def test_a_guest_sends_files_and_the_owner_sees_how_much_has_arrived(
         with page_of(browser, link["url"], 390) as guest:
             guest.get_by_label("Password").fill("correct horse")
             guest.get_by_role("button", name="Open").click()
-            until(guest, "Send files to receives-ann")
+            assert "up to 1.0 MiB more, if the recipient has" in until(guest, "Send files to receives-ann")
             guest.wait_for_load_state()
             sizes = {"a.txt": 300_000, "large.bin": 800_000, "b #?%.txt": 0}
             files = [

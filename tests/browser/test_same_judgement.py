@@ -26,7 +26,6 @@ from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import browsers, page_of, until
 from tests.support.console.steps import PASSWORD, submit_sign_in
 from tests.support.released.earlier import (
-    BEFORE_SERVE,
     earlier_code,
 )
 from tests.support.status.machines import Machines
@@ -230,8 +229,8 @@ def healthy(world: ClusterWorld) -> bool:
 @pytest.mark.slow
 @needs_tmux
 def test_status_and_top_of_either_version_agree_on_real_machines(tmp_path: Path) -> None:
-    """Goal: the death and the removal of a machine under `atoll serve` are told truly, also by the clients of 0.8.0."""
-    earlier = earlier_code(tmp_path / "earlier", BEFORE_SERVE)
+    """Goal: the death and the removal of a machine are told truly, also by the clients of the last release."""
+    earlier = earlier_code(tmp_path / "earlier")
     with MachineWorld(tmp_path, machines=3, disks=2) as world:
         first = world.machines[0]
         seen: Any = SimpleNamespace(
@@ -252,4 +251,4 @@ def test_status_and_top_of_either_version_agree_on_real_machines(tmp_path: Path)
         assert first.call("GET", "/health/cluster?maintenance=m2").status == 412
         removal = world.atoll("node", "remove", "m3", "--confirm", "m3")
         assert removal.returncode == 0 and "A disk may fail, but no machine." in removal.stderr
-        shown("Working, but no machine may fail.", "No, but a disk may", "Add a machine")
+        shown("Working, but no machine may fail.", "May a machine fail? No", "Add a machine")

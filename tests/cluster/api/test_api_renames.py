@@ -12,7 +12,7 @@ import pytest
 from peer.client import Denied, Grant
 from tests.support.api.openapi_check import check
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import earlier_code, replace_code
+from tests.support.waiting import wait_until
 from tools.cli.data.share import links_following
 
 
@@ -105,10 +105,27 @@ def test_a_command_that_gives_up_with_links_under_way_ends_without_a_traceback(
 
 
 @pytest.mark.slow
-def test_at_the_first_format_level_a_rename_is_a_move_that_keeps_the_time(tmp_path: Path) -> None:
-    with ClusterWorld(tmp_path / "peers", 2, replicas=2, code=earlier_code(tmp_path / "earlier")) as world:
-        assert world.call("PUT", "/v1/buckets/box", b'{"shards": 4}').status == 201
-        world.call("PUT", "/v1/buckets/box/objects/a", b"1")
-        replace_code(world, 0, None)
+def test_renamed_files_are_audited_and_exported(tmp_path: Path) -> None:
+    """Goal: also with a dead peer. Their copies do not pass for renamed files."""
+    body, home = bytes(range(256)) * 1000, "/v1/buckets/box"
+    with ClusterWorld(tmp_path / "peers") as world:
+        assert world.call("PUT", home).status == 201
+        keep_versions(world, "box")
+        world.call("PUT", f"{home}/objects/a", body)
         assert rename(world, "box", "a", "b").json["removed"]
-        assert "x-atoll-meta-mtime" in world.call("GET", "/v1/buckets/box/objects/b", peer=1).headers
+        assert world.call("GET", f"{home}/objects/b", peer=1).body == body
+        listed = world.call("GET", f"{home}/versions", peer=2).json["versions"]
+        assert [(one["key"], one["moved"]) for one in listed] == [("a", True), ("b", False)]
+        assert world.call("POST", f"{home}/copy", b'{"key": "b", "to_key": "copy"}', peer=1).status == 200
+        assert versions(world, "box", "prefix=copy")[0]["moved_from"] == []
+        disks = [world.place(peer).directory for peer in range(3)]
+        wait_until(lambda: not audit(disks).lacking, "no copy is missing")
+        world.kill(2)
+        assert rename(world, "box", "b", "c").json["removed"]
+        assert world.stop(0) == world.stop(1) == 0
+        out = tmp_path / "out"
+        exported = world.atoll(
+            "recover", "export", "--data", str(disks[0]), "--data", str(disks[1]), str(out)
+        )
+        assert exported.returncode == 0, exported.stderr
+        assert {file.name: file.read_bytes() for file in out.glob("box/*")} == {"c": body, "copy": body}

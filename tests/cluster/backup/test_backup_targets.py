@@ -26,7 +26,6 @@ from tests.support.backup.drills import (
 from tests.support.cluster.world import ClusterWorld
 from tests.support.faults.wrong_clock import WrongClock
 from tests.support.importing import other_stores
-from tests.support.released.earlier import BEFORE_ESCAPES, earlier_code, replace_code
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
 
@@ -145,6 +144,27 @@ def test_a_store_without_versions_cannot_pass_for_its_past(tmp_path: Path) -> No
         assert ran.returncode == 7 and "no inventory of that time" in ran.stderr, ran
 
 
+def test_the_past_of_a_target_at_ceph_is_restored_whole(tmp_path: Path) -> None:
+    """Goal: no file is lost between the pages of a listing, whose markers Ceph does not encode."""
+    names = {("logs", f"10:{minute}:00 +ü") for minute in range(10, 50)}
+    with other_stores.ceph(tmp_path / "ceph", page=7) as key:
+        target = Target.bucket(tmp_path / "target", key)
+        key.do("PUT", BUCKET, {"versioning": ""}, other_stores.VERSIONING)
+        with site(tmp_path / "old") as old, old.client() as client:
+            client.create_bucket("logs", shards=1)
+            for bucket, name in names:
+                client.put(bucket, name, name.encode())
+            succeed(old, *target.add)
+            succeed(old, "backup", "status", "--wait")
+            succeed(old, "backup", "check", "offsite", "--all")
+        then = datetime.now(UTC).isoformat()
+        for name in key.listed(BUCKET):
+            key.do("DELETE", f"{BUCKET}/{name}")
+        with site(tmp_path / "new") as new:
+            succeed(new, *target.restore, "--target-at", then, "--yes")
+            assert objects_of(new) == names
+
+
 @pytest.fixture
 def seaweedfs(tmp_path: Path) -> Iterator[tuple[Target, Account]]:
     (home := tmp_path / "target").mkdir()
@@ -163,9 +183,9 @@ def objects_of(world: ClusterWorld) -> set[tuple[str, str]]:
 
 
 def test_names_that_seaweedfs_hides_are_restored(seaweedfs: tuple[Target, Account], tmp_path: Path) -> None:
-    """Goal: ESCAPE-1 and ESCAPE-2, for a backup that 0.12.0 has begun."""
-    (target, _), earlier = seaweedfs, earlier_code(tmp_path / "earlier", BEFORE_ESCAPES)
-    with ClusterWorld(tmp_path / "old", 1, replicas=1, code=earlier) as old:
+    """Goal: ESCAPE-1 and ESCAPE-2."""
+    target, _ = seaweedfs
+    with ClusterWorld(tmp_path / "old", 1, replicas=1) as old:
         with old.client() as client:
             for bucket in {bucket for bucket, _ in OBJECTS}:
                 client.create_bucket(bucket)
@@ -173,15 +193,10 @@ def test_names_that_seaweedfs_hides_are_restored(seaweedfs: tuple[Target, Accoun
                 client.put(bucket, name, name.encode())
         succeed(old, *target.add)
         backed_up(old)
-        replace_code(old, 0, None)
-        old.atoll("backup", "check", "offsite")
         succeed(old, "backup", "check", "offsite", "--all")
         succeed(old, "backup", "status", "--wait")
 
     with site(tmp_path / "new") as new:
-        for wanted in ((), ("site",), ("app.versions",)):
-            released = new.atoll(*target.restore, *wanted, "--dry-run", code=earlier)
-            assert released.returncode == 7 and "upgrade" in released.stderr, released
         assert "upgrade" not in succeed(new, *target.restore)
         assert objects_of(new) == OBJECTS
         succeed(new, *target.restore, "site/doc.versions/", "--into", "again")

@@ -26,7 +26,6 @@ from tests.support.backup.drills import PASSWORD, Target, backed_up, claimed_at_
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 from tests.support.released.closed_fixture import HOME
-from tests.support.released.earlier import BEFORE_CLOSED, earlier_code
 from tests.support.waiting import wait_until
 
 DOCS = ["a", "b", "index.html", "z"]
@@ -316,14 +315,3 @@ def test_all_peers_obey_and_notice_a_restore_that_dies_with_its_peer(tmp_path: P
         succeed(world, "bucket", "set", "home", "--open", "--yes", peer=1)
         assert listing_status(world, "home", 2) == 200
         wait_for_status(world, peer=2)
-
-
-@pytest.mark.slow
-def test_an_earlier_command_finishes_the_restore(
-    lost: Lost, world: ClusterWorld, atoll: Atoll, tmp_path: Path
-) -> None:
-    with cut_at(".buckets/small"):
-        atoll(*lost.target.restore)
-    ran = world.atoll(*lost.target.restore, code=earlier_code(tmp_path / "earlier", BEFORE_CLOSED))
-    assert ran.returncode == 0 and listing_status(world) == listing_status(world, "small") == 200, ran.stderr
-    wait_for_status(world)

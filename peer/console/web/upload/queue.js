@@ -7,6 +7,7 @@ import { random } from "../core/random.js";
 import { effect, signal, untracked } from "../core/signal.js";
 import { credentials, renewPass, uploading, user } from "../link/api.js";
 import { forget, keep } from "../link/kept.js";
+import { writes } from "../link/writes.js";
 import { handlesOf } from "./pick.js";
 import { LARGE } from "./sizes.js";
 
@@ -147,11 +148,11 @@ function progress(row, news) {
   if (news.ended !== undefined) end(row, news.stopped ? "" : news.ended);
 }
 
-/** Ends a row. If every file is stored, nothing of it is kept for a later try. @param {Row} row @param {string} why */
+/** Ends a row. If every file is stored, or it is one small file, nothing is kept for a later try. @param {Row} row @param {string} why */
 function end(row, why) {
   if (row.state.value !== "stopped") row.state.value = "ended";
   row.why.value = why;
-  if (!row.files.size) {
+  if (!row.files.size || (!row.folder && row.bytes <= LARGE)) {
     forget(idOf(row));
     arrived.delete(idOf(row));
   } else if (!row.folder) arrived.set(idOf(row), row.sent.value);
@@ -206,6 +207,7 @@ export const idOf = ({ bucket, prefix, name, folder, loose }) =>
  * without a problem.
  * @param {string} bucket @param {string} prefix @param {Picked[]} picked @param {boolean} replace Whether files that are there may be replaced. @param {string} [note] */
 export function add(bucket, prefix, picked, replace, note = "") {
+  writes.any = true; // the worker sends its own requests
   if (!busy()) {
     moved.value = "";
     rows.value = rows.value.filter((row) => row.taken.value.length || row.failed.value.length || row.why.value);
@@ -236,15 +238,14 @@ export function add(bucket, prefix, picked, replace, note = "") {
   }
 }
 
-/** Gives a row to the worker, 2,000 files at a time, so that the page does not freeze. Unless the row is one
- * small file, the browser keeps the handles of its files, if all have one.
+/** Gives a row to the worker, 2,000 files at a time, so that the page does not freeze. The browser keeps the row
+ * until it has ended, as the cluster knows nothing of files that were not begun.
  * @param {Row} row @param {Picked[]} files */
 async function begin(row, files) {
   const { id, name, folder, loose, bucket, prefix, replace, total } = row;
   const handles = handlesOf(files);
-  if (handles.length && (folder || row.bytes > LARGE)) {
-    keep({ id: idOf(row), user: owner, name, folder, loose, bucket, prefix, replace, files: total, handles });
-  }
+  const file = folder ? undefined : { bytes: row.bytes, modified: files[0]?.file?.lastModified ?? 0 };
+  keep({ id: idOf(row), user: owner, name, folder, loose, bucket, prefix, replace, files: total, file, handles });
   const hand = uploadWorker();
   hand.postMessage(credentials());
   for (let at = 0; at < files.length; at += AT_ONCE) {
@@ -301,6 +302,12 @@ export function underWay(bucket) {
     files: some.reduce((sum, row) => sum + row.files.size, 0),
   };
 }
+
+/** Whether files are on their way into a folder, or one below it. @param {string} bucket @param {string} folder */
+export const isUploadingInto = (bucket, folder) =>
+  rows.value.some((row) =>
+    row.bucket === bucket && isBusy(row) && [...row.files.keys()].some((path) => (row.prefix + path).startsWith(folder))
+  );
 
 addEventListener("beforeunload", (event) => {
   if (user.value && (busy() || checking.value)) event.preventDefault();

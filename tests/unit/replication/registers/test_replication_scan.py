@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
-from dataclasses import replace
 from itertools import islice
 
 import pytest
@@ -18,15 +16,12 @@ from peer.replication.quorum import HEDGE_S
 from peer.replication.registers import scan
 from peer.replication.registers.scan import DIGEST, ROWS, Page, digest_of
 from peer.replication.value import encode_row, wrap
-from ring.epoch import Epoch
 from tests.support.effort import examples, only
 from tests.support.replication.world import POWER, Peer, SimPeers, ballot_at, error_of, rot, simulate
 from tests.support.waiting import until
 
 THREE = Space(SYSTEM, b"scanning", 3, POWER)
 ONE = Space(SYSTEM, b"scanning", 1, POWER)
-
-
 
 
 async def put(peer: Peer, name: bytes, payload: bytes | None = b"v", space: Space = THREE) -> None:
