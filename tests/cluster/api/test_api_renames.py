@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from peer.client import Denied, Grant
+from peer.recovery.audit import audit
 from tests.support.api.openapi_check import check
 from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until

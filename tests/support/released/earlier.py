@@ -16,12 +16,13 @@ from tests.support.cluster.world import ClusterWorld
 PACKAGES = ("peer", "ring", "gossip", "tools", "tui")
 RELEASE, COMMIT, LEVEL = "0.35.0", "510e5a75d9739eaa092b7d4a059cf309cee94276", 16
 """The last release, and its format level. What still earlier versions have stored is kept in tests/data."""
+FOUNDING = "format_level=READS, chunk_bytes="
 VERSION = re.compile(r'^__version__ = "([^"]+)"$', re.MULTILINE)
 
 
-def earlier_code(target: Path) -> Path:
-    """Extract the code of the last release to `target`. Its peers report the commit in their version. Skip the test if
-    the clone lacks the commit."""
+def earlier_code(target: Path, level: int = LEVEL) -> Path:
+    """Extract the code of the last release to `target`. Its peers report the commit in their version, and found their
+    rings at `level`, as if those were older. Skip the test if the clone lacks the commit."""
     command = ["git", "-C", str(ROOT), "archive", "--format=tar", COMMIT, *PACKAGES]
     try:
         packed = subprocess.run(command, capture_output=True, timeout=60, check=True).stdout
@@ -34,6 +35,10 @@ def earlier_code(target: Path) -> Path:
         archive.extractall(target)
     about = target / "peer" / "__init__.py"
     about.write_text(VERSION.sub(rf'__version__ = "\1+{COMMIT[:7]}"', about.read_text()))
+    founding = target / "peer" / "runtime" / "join.py"
+    source = founding.read_text()
+    assert source.count(FOUNDING) == 1
+    founding.write_text(source.replace(FOUNDING, FOUNDING.replace("READS", str(level))))
     return target
 
 

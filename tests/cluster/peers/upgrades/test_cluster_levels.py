@@ -48,14 +48,20 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(tmp_path: P
         wait_until(lambda: world.json_of("/v1/cluster")["verdict"] == "healthy", "healthy", 60.0)
         shown = world.json_of("/v1/cluster")
         assert (shown["format_level"], shown["upgrade_to"]) == (level, None)
+        assert f"format level {READS} waits for the upgrade of peer-3" in world.atoll("status").stdout
         refused = world.atoll("ring", "upgrade", "--yes")
         assert refused.returncode == 6 and "peer-3 (version " in refused.stderr
         assert "peer-1" not in refused.stderr and world.json_of("/v1/cluster")["format_level"] == level
 
         replace_code(world, 2, None)
         wait_until(lambda: world.json_of("/v1/cluster")["upgrade_to"] == READS, "an upgrade is possible")
-        assert "`atoll ring upgrade`" in world.atoll("status").stdout
-        assert "`atoll ring upgrade`" in world.atoll("ring", "show").stdout
+        wait_until(
+            lambda: not world.json_of("/v1/cluster")["pending_level"]["waits_for"], "it waits for nobody"
+        )
+        assert (
+            f"format level {READS} begins in 7 days, or with `atoll ring upgrade`"
+            in world.atoll("status").stdout
+        )
         planned = json.loads(world.atoll("ring", "upgrade", "--plan", "-o", "json").stdout)
         assert (planned["applied"], planned["copies"]) == (False, 0)
         assert [database_format(world, peer) for peer in range(3)] == [needs(level).database] * 3
@@ -65,9 +71,7 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(tmp_path: P
             assert world.json_of("/v1/cluster/ring", peer=peer)["format_level"] == READS
         assert world.atoll("ring", "upgrade", "--yes").returncode == 0, "said twice is once"
 
-        is_refused(
-            world, 3, earlier, "runs an old version of Atoll, which cannot read what this cluster stores"
-        )
+        is_refused(world, 3, earlier, "runs an old version of Atoll")
         world.stop(2)
         is_refused(world, 2, earlier, f"format {newest}, this one reads 3")
         world.code = None

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from ring.levels import READS, needs
+from ring.levels import FLOOR, READS, needs
 from tests.support.cli.watching import watching
 from tests.support.cluster.kill_loads import Reader
 from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers
@@ -77,16 +77,20 @@ def check_watch(watch: subprocess.Popen[bytes], out: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("founded_at", [6, 15, 16])
 def test_a_rolling_upgrade_under_load_loses_no_acknowledged_write(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, record_property: Callable[[str, object], None]
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    record_property: Callable[[str, object], None],
+    founded_at: int,
 ) -> None:
     """Goal: during the upgrade no request fails for good, no acknowledged write is lost, conditional writes are right, and
     peers of both versions serve each other's objects. A downgrade works until `atoll ring upgrade`. After that the earlier
     version no longer starts on a peer's directory."""
-    earlier = earlier_code(tmp_path / "earlier")
+    earlier = earlier_code(tmp_path / "earlier", founded_at)
     monkeypatch.setenv("ATOLL_CONFIG_HOME", str(tmp_path / "peers"))
     with ClusterWorld(tmp_path / "peers", options=["--chunk-size", "1MiB"], code=earlier) as world:
-        assert runs(world, 0, earlier) and not runs(world, 0, None)
+        assert runs(world, 0, earlier) and not runs(world, 0, None) and level(world, 0) == founded_at
         for options in ([], ["--plain"]):  # this version's command asks peers of the earlier version
             assert "tolerates" in world.atoll("status", *options).stdout
         with world.client() as client, ExitStack() as stack:
@@ -104,6 +108,7 @@ def test_a_rolling_upgrade_under_load_loses_no_acknowledged_write(
                 reader.wait_for(5, writer, *ledgers)
                 upgrade(world, peer)
                 works_both_ways(world, "upgraded", f"up-{peer}")
+                assert {level(world, other) for other in range(3)} == {FLOOR}
             replace_code(world, 0, earlier)
             works_both_ways(world, "upgraded", "back")
             assert world.atoll("ring", "upgrade", "--yes", peer=1).returncode == 6
