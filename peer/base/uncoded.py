@@ -37,19 +37,7 @@ STORE_LOCKED: Final = re.compile("Object is WORM|ObjectLocked")
 MISSING_BUCKET: Final = re.compile(r"bucket '([^']+)' does not exist")
 """Which bucket an error NoSuchBucket is about. A copy names two."""
 POLICY_LINE: Final = re.compile(r"\bline (\d+)")
-DISK_CONSENT: Final = re.compile("`[^`]*touch [^`]*`")
-"""In a supervisor's remedy for a disk: the command that accepts its directory as it is."""
-DISK_UNMOUNTED: Final = re.compile("no disk is mounted (?:there|at ([^,]*))$")
-"""A supervisor's problem with a disk, and the mount point if that is not the disk's path."""
 DISK_ROWS_MISSING: Final = re.compile("its rows are missing at (.*)")
 """The problem of a disk whose database is on another one, which is away."""
-DISK_BROKEN: Final = re.compile("Read the kernel's log")
-"""Begins its remedy for a disk that has failed, unless the cause may lie elsewhere."""
-DISK_HANGS: Final = re.compile("it hangs")
-"""Begins its problem with a disk whose peer has resigned, and cannot end."""
-DISK_READS: Final = re.compile("it (is|became) read-only")
-"""Begins its problem with a disk that can still be copied."""
-ROWS_READ_ONLY: Final = re.compile("rows/")
-"""Begins the cause of a read-only peer if that is the disk of its database."""
 CODER_WAITS: Final = re.compile("waits ")
 """Begins the `last_error` of a coder that is held back, and does not fail."""

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import ast
 import re
-from pathlib import Path
 
 import pytest
 
 from peer.base import uncoded
-from peer.machine.exclusions import approval_command
-from peer.machine.supervisor import _HANGS
 from tests import ROOT
 
 
@@ -42,11 +39,3 @@ def test_peers_still_write_the_words_that_clients_look_for(pattern: re.Pattern[s
         if isinstance(node, ast.JoinedStr)
     ]
     assert any(map(pattern.search, written))
-
-
-def test_a_disk_that_hangs_is_recognised() -> None:
-    assert uncoded.DISK_HANGS.match(_HANGS)
-
-
-def test_the_command_that_accepts_a_disk_is_recognised() -> None:
-    assert uncoded.DISK_CONSENT.fullmatch(f"`{approval_command(Path('/mnt/disk 1'), create=True)}`")
