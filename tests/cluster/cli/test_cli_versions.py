@@ -26,6 +26,17 @@ def atoll(atoll: Atoll, monkeypatch: pytest.MonkeyPatch, cluster: ClusterWorld) 
     return atoll
 
 
+def test_restoring_a_tree_without_versions_fails_as_for_one_object(atoll: Atoll, bucket: str) -> None:
+    atoll("put", "-", f"{bucket}/d/k", stdin=b"x")
+    for target in (bucket, f"{bucket}/d"):
+        ran = atoll("restore", "-r", target)
+        assert ran.code == 3 and "keeps no versions" in ran.err and "restored" not in ran.err
+    atoll("bucket", "versioning", bucket, "--enable")
+    ran = atoll("restore", "-r", f"{bucket}/typo")
+    assert ran.code == 3 and "no such folder" in ran.err
+    assert atoll("restore", "-r", f"{bucket}/d").code == 0  # nothing is deleted, as after an earlier run
+
+
 def test_old_versions_can_be_listed_read_restored_and_deleted_for_good(atoll: Atoll, bucket: str) -> None:
     """Goal: with versioning, old versions can be listed, read, restored singly or as a tree, and deleted for good."""
     assert atoll("bucket", "versioning", bucket).out.split() == ["versioning", "off"]

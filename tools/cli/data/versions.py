@@ -195,14 +195,22 @@ def _newest_restorable(versions: Iterable[VersionInfo]) -> str | None:
     return next((info.version for info in since if not info.marker), None)
 
 
-def _restore_tree(client: Client, target: str, jobs: int) -> int:
-    place = below(target)
-    _guard_nulls(client, place)
+def _need_versions(client: Client, place: Below) -> None:
+    """Raise NotFound if the bucket keeps no versions, or the folder has none."""
+    why = ""
     with suppress(Denied):
         if client.bucket(place.bucket).versioning == "off":
-            note(
-                clean(f"{place.bucket} keeps no versions{_backup_advice(client, place.bucket, place.prefix)}")
-            )
+            why = f"{place.bucket} keeps no versions"
+    if not why and place.prefix and not any(client.versions(place.bucket, place.prefix, page_limit=1)):
+        why = f"{place}: there is no such folder, and there are no versions of it"
+    if why:
+        raise NotFound(why + _backup_advice(client, place.bucket, place.prefix), code="NoSuchVersion")
+
+
+def _restore_tree(client: Client, target: str, jobs: int) -> int:
+    place = below(target)
+    _need_versions(client, place)
+    _guard_nulls(client, place)
 
     def bring_back(job: tuple[str, str]) -> Stored:
         return _bring_back(client, place.bucket, *job)
