@@ -27,6 +27,7 @@ from tools.clikit.localtree import LocalFile, LocalTree, Unmappable, walk
 from tools.clikit.parallel import run_parallel
 
 EVEN_S = 1_700_000_000
+ONE_UPDATED = "4 unchanged, updated the time or permissions of 1"
 
 cluster = pytest.fixture(with_box)
 umask = pytest.fixture(usual_umask)
@@ -101,10 +102,10 @@ def test_a_file_whose_time_alone_differs_is_compared_and_not_transferred(
     moved(cluster, "PUT")
     for root in (source, back):
         os.utime(root / "a", ns=(7, 7))
-    assert "5 unchanged" in atoll("sync", "src", "box/p").err and moved(cluster, "PUT") == 0
+    assert ONE_UPDATED in atoll("sync", "src", "box/p").err and moved(cluster, "PUT") == 0
     assert cluster.buckets["box"]["p/a"].meta[META_PREFIX + "mtime"] == "0.000000007"
     os.utime(back / "a", ns=(8, 8))
-    assert "5 unchanged" in atoll("sync", "box/p", "back").err and moved(cluster, "GET") == 0
+    assert ONE_UPDATED in atoll("sync", "box/p", "back").err and moved(cluster, "GET") == 0
     assert (back / "a").stat().st_mtime_ns == 7  # the next run need not compare the contents again
     before = (source / "b/c").stat().st_mtime_ns
     write(source, {"b/c": "xx"})
@@ -172,14 +173,14 @@ def test_deleting_with_an_empty_source_needs_confirmation(atoll: Atoll, cluster:
 
 
 def test_a_dry_run_keeps_the_times(atoll: Atoll, cluster: FakeCluster) -> None:
-    """Goal: a dry run changes neither side if only a file's time differs, and counts the file as unchanged."""
+    """Goal: a dry run changes neither side if only a file's time differs, and announces the update."""
     atoll("sync", "src", "box/p")
     file, before = atoll.home / "src/a", dict(cluster.buckets["box"]["p/a"].meta)
     os.utime(file, ns=(7, 7))
     for places in (("src", "box/p"), ("box/p", "src")):
         planned = atoll("sync", "-n", *places)
         assert cluster.buckets["box"]["p/a"].meta == before and file.stat().st_mtime_ns == 7
-        assert "would change nothing; 5 unchanged" in planned.err
+        assert "would update the time or permissions of 1; 4 unchanged" in planned.err
 
 
 def test_a_dry_run_asks_nothing(atoll: Atoll, cluster: FakeCluster) -> None:
@@ -513,14 +514,18 @@ def test_get_over_a_file_gives_nobody_a_right_that_either_mode_denies(
 
 
 @pytest.mark.usefixtures("umask")
-def test_a_change_of_mode_alone_is_synced_without_a_transfer(atoll: Atoll, cluster: FakeCluster) -> None:
-    for mode in (0o644, 0o700):
-        moved(cluster, "PUT")
-        Path("src/a").chmod(mode)
-        for sides in (("src", "box/p"), ("box/p", "box/q"), ("box/q", "./back")):
-            ran = atoll("sync", *sides)
-            assert ran.code == 0 and (mode == 0o644 or "5 unchanged" in ran.err)
-        assert mode_of("back/a") == mode
+def test_a_change_of_mode_alone_is_announced_and_synced_without_a_transfer(atoll: Atoll) -> None:
+    chain = (("src", "box/p"), ("box/p", "box/q"), ("box/q", "./back"))
+    for sides in chain:
+        atoll("sync", *sides)
+    Path("src/a").chmod(0o700)
+    for sides in chain:
+        planned, ran = (atoll("sync", *sides, "-o", "json", *dry) for dry in (["-n"], []))
+        assert planned.json == ran.json == [{"action": "update", "name": "a", "size": 1}]
+        assert "would update the time or permissions of 1; 4 unchanged" in planned.err
+        assert ran.code == 0 and ONE_UPDATED in ran.err
+        assert "would change nothing" in atoll("sync", "-n", *sides).err
+    assert mode_of("back/a") == 0o700
 
 
 def test_a_time_that_cannot_be_copied_alone_is_stored_with_the_file(

@@ -6,7 +6,7 @@ import os
 import re
 import shlex
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from itertools import chain, islice
 from pathlib import Path
@@ -33,6 +33,8 @@ from tools.clikit.session import confirm, connect
 
 MAX_KEPT = 20_000
 """Differences kept in memory between the comparison and the transfer. With more, the trees are compared again."""
+UPDATE = "update"
+"""The action for an entry that has the right contents, but another time or other permissions."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,8 +151,6 @@ class _Step:
 
     new: Entry | None
     old: Entry | None
-    differs: bool = True
-    """False if the sizes are equal, so that the contents may be equal, too."""
 
     @property
     def name(self) -> str:
@@ -168,6 +168,10 @@ class _Spared(Unmappable):
 
 def _needs_key(entry: Entry) -> bool:
     return isinstance(entry.origin, ObjectInfo) and entry.origin.needs_key
+
+
+def _is_public(entry: Entry) -> bool:
+    return isinstance(entry.origin, ObjectInfo) and entry.origin.public
 
 
 class _Sync:
@@ -196,6 +200,7 @@ class _Sync:
         """Whether the latest comparison found no usable entry in the source."""
         self._confirmed = False
         self._surplus = 0
+        self._updated = 0
         self._deleted = 0
         self._unmapped = 0
         self._spared = 0
@@ -223,10 +228,11 @@ class _Sync:
             self._transfers.say(f"atoll: {what} was deleted, as some files could not be transferred")
         self._records.end()
         same = f", {self._transfers.same:,} unchanged" if self._transfers.same else ""
+        updated = f", updated the time or permissions of {self._updated:,}" if self._updated else ""
         deleted = f", deleted {self._deleted:,}" if self._deleted else ""
         refused = self._unmapped + self._spared
-        self._transfers.summary(self._tally.failed + refused, same + deleted)
-        return PARTLY if refused else self._tally.exit_code(partly=self._transfers.same > 0)
+        self._transfers.summary(self._tally.failed + refused, same + updated + deleted)
+        return PARTLY if refused else self._tally.exit_code(partly=self._transfers.same + self._updated > 0)
 
     @property
     def _may_delete(self) -> bool:
@@ -281,7 +287,7 @@ class _Sync:
                 why = "it would lose its SSE-C encryption; to replace it, first run `atoll rm` on it"
                 refused(Unmappable(f"{new.name}: not written: {why}"))
             else:
-                yield _Step(new, old, differs=new.size != old.size)
+                yield _Step(new, old)
 
     def _pairs(self, refused: Callable[[Unmappable], None]) -> Iterator[tuple[Entry | None, Entry | None]]:
         """The entries of both sides by name, without those that are excluded, or at or below something that is skipped or
@@ -333,40 +339,44 @@ class _Sync:
                 elif not self._tally.count(step.name, outcome.error):
                     break
                 elif outcome.result:
-                    self._record(self._direction.action, step)
+                    if outcome.result == UPDATE:
+                        self._updated += 1
+                    self._record(outcome.result, step)
         return blocked
 
-    def _transfer_one(self, step: _Step) -> bool:
-        """Returns False if the contents turn out to be the same, so that nothing is transferred."""
+    def _transfer_one(self, step: _Step) -> str | None:
+        """Returns the action that was taken; None if the entries turn out to be the same."""
         assert step.new is not None
-        if self._is_same(step):
+        action = self._action(step.new, step.old)
+        if action is None:
             self._transfers.expect(-1, -step.size)
             self._transfers.unchanged()
-            return False
+            return None
+        if action == UPDATE:
+            assert step.old is not None
+            with suppress(AtollError, OSError):  # a transfer sets them, too, or reports why it cannot
+                self._direction.copy_attributes(step.new, step.old)
+                self._transfers.expect(-1, -step.size)
+                return UPDATE
         self._direction.transfer(step.new, step.old, self._transfers)
         self._warn_of_replaced(step)
-        return True
+        return self._direction.action
 
     def _warn_of_replaced(self, step: _Step) -> None:
-        if step.old and isinstance(step.old.origin, ObjectInfo) and step.old.origin.public:
+        if step.old and _is_public(step.old):
             self._transfers.say(f"warning: {step.name} loses its public ACL")
 
-    def _is_same(self, step: _Step) -> bool:
-        """Whether no transfer is needed, because the contents are the same. Then this copies the time and the mode."""
-        direction, new, old = self._direction, step.new, step.old
-        if step.differs or new is None or old is None:
-            return False
-        checksum, same_time = self._options.checksum, direction.same_time(new, old)
+    def _action(self, new: Entry, old: Entry | None) -> str | None:
+        """What the target needs: the direction's transfer, UPDATE, or nothing. May read the contents."""
+        direction, checksum = self._direction, self._options.checksum
+        if old is None or new.size != old.size:
+            return direction.action
+        same_time = direction.same_time(new, old)
         if (checksum or not same_time) and not direction.same_bytes(new, old, download=checksum):
-            return False
-        if self._options.dry_run or (same_time and direction.same_mode(new, old)):
-            return True
-        try:
-            direction.copy_attributes(new, old)
-        except (AtollError, OSError) as problem:
-            # A transfer sets them, too, or reports why it cannot. But a peer that cannot copy lists no times either.
-            return isinstance(problem, AtollError) and problem.code == "NotImplemented"
-        return True
+            return direction.action
+        if same_time and direction.same_mode(new, old):
+            return None
+        return None if _is_public(old) else UPDATE  # the update of an object would remove its ACL
 
     def _make_room(self, names: Sequence[str]) -> None:
         """Clear the way for blocked entries. A file whose name differs only in spelling is renamed, and never deleted,
@@ -406,24 +416,36 @@ class _Sync:
         files = size = 0
         surplus = self._surplus if self._may_delete else 0
         for step in self._steps():
+            if step.new is None:
+                if surplus:
+                    self._record("delete", step)
+                continue
             try:
-                is_same = self._is_same(step)
+                action = self._action(step.new, step.old)
             except AtollError as error:
                 if not self._tally.count(step.name, error):
                     break
                 continue
-            if step.new is None:
-                if surplus:
-                    self._record("delete", step)
-            elif is_same:
+            if action is None:
                 self._transfers.unchanged()
+                continue
+            if action == UPDATE:
+                self._updated += 1
             else:
                 files, size = files + 1, size + step.size
                 self._warn_of_replaced(step)
-                self._record(self._direction.action, step)
+            self._record(action, step)
         self._records.end()
-        steps = [f"{self._direction.action} {count_text(files, 'object')}, {size_text(size)}"] * (files > 0)
-        steps += [f"delete {surplus:,}"] * (surplus > 0)
+        return self._sum_up_dry_run(files, size, surplus)
+
+    def _sum_up_dry_run(self, files: int, size: int, surplus: int) -> int:
+        steps = []
+        if files:
+            steps.append(f"{self._direction.action} {count_text(files, 'object')}, {size_text(size)}")
+        if self._updated:
+            steps.append(f"update the time or permissions of {self._updated:,}")
+        if surplus:
+            steps.append(f"delete {surplus:,}")
         same = f"; {self._transfers.same:,} unchanged" if self._transfers.same else ""
         refused = self._unmapped + self._spared
         failed = f"; {count_text(refused, 'name')} cannot exist there" if refused else ""

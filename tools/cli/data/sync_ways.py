@@ -175,11 +175,9 @@ class _IntoBucket(Direction[From, Below]):
 
     def copy_attributes(self, new: Entry, old: Entry) -> None:
         """Copy the object onto itself with new metadata. This adds a version if the bucket keeps them. A copy loses the
-        ACL and the lock, so public objects are skipped.
+        ACL and the lock.
         """
         assert isinstance(old.origin, ObjectInfo)
-        if old.origin.public:
-            return
         metadata = dict(old.origin.metadata)
         if not self.same_time(new, old):
             metadata[MTIME] = mtime_text(new.modified_ns)
