@@ -9,7 +9,7 @@ VIEW-3  Everything that grows has a bound: the journal, the history, the failure
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from itertools import islice
@@ -22,7 +22,7 @@ from tui.model import Cluster, Peer, cluster_of, refreshed
 
 if TYPE_CHECKING:
     from peer.client import Event
-    from peer.reports.records import RequestsEvent, Ring, Views, Workers
+    from peer.reports.records import NodeRates, RequestsEvent, Ring, Views, Workers
 
 HISTORY = 600  # values, one a second
 PEER_HISTORY = 40
@@ -71,6 +71,10 @@ class State:
     @property
     def peers(self) -> tuple[Peer, ...]:
         return self.cluster.peers if self.cluster is not None else ()
+
+    @property
+    def node_rates(self) -> Sequence[NodeRates]:
+        return self.requests["nodes"] if self.requests else ()
 
     @property
     def _paused(self) -> bool:

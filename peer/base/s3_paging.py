@@ -73,9 +73,8 @@ def _version_markers(page: Element) -> tuple[str, str]:
     """
 
     def position(entry: Element) -> tuple[str, str]:
-        return text_in(page, entry, "Key") or text_in(page, entry, "Prefix"), text_in(
-            page, entry, "VersionId"
-        )
+        name = text_in(page, entry, "Key") or text_in(page, entry, "Prefix")
+        return name, text_in(page, entry, "VersionId")
 
     key, version_id = text_in(page, page, "NextKeyMarker"), text_in(page, page, "NextVersionIdMarker")
     entries = sorted(_entries(page), key=lambda entry: position(entry)[0])
@@ -86,7 +85,7 @@ def _version_markers(page: Element) -> tuple[str, str]:
     if key.startswith(f"{last_key}[minio_cache:"):  # without that suffix, MinIO reads its folders again
         return key, version_id
     index = listed.index((last_key, version_id)) if (last_key, version_id) in listed else len(listed) - 1
-    # After a null delete marker, Ceph skips the key's older versions. So the next page begins with it again.
+    # After a null delete marker, Ceph skips the key's older versions. So go on from the entry before it.
     if listed[index] == (last_key, "null") and _tag(entries[index]) == "DeleteMarker":
         if index == 0:
             raise BrokenListing("the store's pages are too short to list all versions; raise its limit")

@@ -13,7 +13,7 @@ from tools.clikit.folders import POSIX_KINDS, file_system, temporary_name
 COARSEST_NS = 2 * 10**9
 """The precision of times on FAT."""
 _PROBE_NS = 1_700_000_002 * 10**9 - 1
-"""The last ns before an even second, from which a disk cuts off all but 1 ns of its precision."""
+"""One ns before an even second. A disk rounds it down by 1 ns less than its precision, which reveals that precision."""
 
 
 class Disk(NamedTuple):

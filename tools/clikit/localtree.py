@@ -337,7 +337,8 @@ class LocalTree:
                 if new not in listed and folder.status(new) and may_rename(above + old):
                     folder.rename(old, new)
                     renamed[old] = new
-            # Linux ignores such a rename on FAT. The third name is no temporary one, which `walk` would hide after a crash.
+            # On FAT, Linux ignores a rename that changes only the case, so go through a third name. That must not look
+            # like a temporary file, or `walk` would hide the file after a crash.
             for old in renamed.keys() & folder.names():
                 folder.rename(old, third := f"atoll-renaming-{secrets.token_hex(8)}")
                 folder.rename(third, renamed[old])

@@ -70,9 +70,8 @@ class Repair(Page):
             self._unfolded.add(IDLE)
         self.set_class(is_roomy, "-box")
         self.set_class(not is_roomy, "-rule")
-        room = Size(
-            self.app.size.width - (4 if is_roomy else 2), 8 if self.app.size.height >= PURPOSE_ROWS else 4
-        )
+        mechanism_rows = 8 if self.app.size.height >= PURPOSE_ROWS else 4
+        room = Size(self.app.size.width - (4 if is_roomy else 2), mechanism_rows)
         mechanisms = mechanism_lines(state, room, unicode=self.unicode)
         self.query_one("#mechanisms", Static).update(
             Text("\n", style="dim" if state.stale else "").join(mechanisms)

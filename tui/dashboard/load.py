@@ -43,7 +43,7 @@ def load_columns(
         Column("", spark_width, 6, history),
         figure("req/s", 6, 1, requests_text),
         figure("latency", 7, 3, latency_text),
-        *resource_columns(state.requests["nodes"] if state.requests else (), keep=5),
+        *resource_columns(state.node_rates, keep=5),
         Column("hints", 7, 0, _hints, right=True),
     ]
     spacing = width // SPACIOUS_WIDTH

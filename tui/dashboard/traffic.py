@@ -53,7 +53,7 @@ def traffic_lines(state: State, size: Size, *, unicode: bool) -> list[Text]:
         else:
             lines.append(_with_sparkline(state, series, size.width, unicode=unicode))
         if series is REQUESTS and size.height > len(graph_rows):
-            operations = operations_text(state.requests["nodes"] if state.requests else ())
+            operations = operations_text(state.node_rates)
             lines.append(Text.assemble(("operations".ljust(LABEL_WIDTH), "bold"), operations or DASH))
     return lines
 

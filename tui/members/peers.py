@@ -52,7 +52,7 @@ class PeerRow:
 
 def peer_rows(top: Top, peers: Iterable[Peer]) -> list[PeerRow]:
     since_s = top.state.age_s(top.clock()) or 0.0
-    return [PeerRow(peer, top.unicode, since_s, rates_of(peer, top.state.requests)) for peer in peers]
+    return [PeerRow(peer, top.unicode, since_s, rates_of(peer, top.state.node_rates)) for peer in peers]
 
 
 def _state(row: PeerRow) -> Cell:
@@ -257,7 +257,7 @@ class Peers(ActsOnPeers):
         if is_default and state.cluster is not None and "machines" in state.cluster.record:
             peers = grouped(state.cluster)
             columns = machine_columns(peers)
-        table.replace_columns(_with_workload(columns, state.requests["nodes"] if state.requests else ()))
+        table.replace_columns(_with_workload(columns, state.node_rates))
         table.show(peer_rows(self.top, peers), dim=state.stale)
         # The frame and the heading take three lines. The style sheet limits the height.
         self.query_one("#peer-list").styles.height = max(1, len(peers)) + 3

@@ -14,7 +14,7 @@ from tui.clean import clean
 from tui.model import Peer, age_words
 
 if TYPE_CHECKING:
-    from peer.reports.records import NodeRates, RequestsEvent
+    from peer.reports.records import NodeRates
 
 Rates = Sequence["NodeRates"]
 Figure = Literal[
@@ -22,10 +22,10 @@ Figure = Literal[
 ]  # fmt: skip
 
 
-def rates_of(peer: Peer, requests: RequestsEvent | None) -> Rates:
+def rates_of(peer: Peer, rates: Rates) -> Rates:
     """The rates of a peer, or of all peers of a machine."""
     ids = {member.id for member in peer.members or (peer,)}
-    return [node for node in requests["nodes"] if node["id"] in ids] if requests else []
+    return [node for node in rates if node["id"] in ids]
 
 
 def total(rates: Rates, *figures: Figure) -> float | None:

@@ -27,7 +27,7 @@ ADDRESSES = {"S3": "s3_url", "API": "api_url", "peers": "peer_address"}
 
 def summary_of(peer: Peer, state: State, *, unicode: bool) -> list[Text]:
     """A line for each subject about which something is known. A machine has its sums, and then a line for each disk."""
-    members, rates = peer.members or (peer,), rates_of(peer, state.requests)
+    members, rates = peer.members or (peer,), rates_of(peer, state.node_rates)
     facts = {
         "problem": _problems(members),
         "addresses": Text(_addresses(peer)),

@@ -244,6 +244,5 @@ class Rows(ScrollView, Generic[T], can_focus=True):
         top, visible = self.scroll_offset.y, max(1, self.size.height - 1)
         if not top <= self._cursor < top + visible:
             y = self._cursor if self._cursor < top else self._cursor - visible + 1
-            self.scroll_to(
-                y=y, animate=False, immediate=True, force=True
-            )  # the scrollbar may not be there yet
+            # Forced, because the scrollbar may not be there yet.
+            self.scroll_to(y=y, animate=False, immediate=True, force=True)

@@ -89,7 +89,7 @@ class Direction(ABC, Generic[From, To]):
     def same_time(self, new: Entry, old: Entry) -> bool:
         """Whether the times are equal at the precision of the stored one, or of the local disk."""
         times = new.modified_ns, old.modified_ns
-        # Of the time at which an object was stored, `get` gives a file only the whole seconds.
+        # An object without `mtime` has the time of its upload, in microseconds. `get` cuts that to whole seconds.
         unstated_ns = 1000 if all(time % 10**9 for time in times) else 10**9
         if same_time(*times, max(new.precision_ns or unstated_ns, old.precision_ns or unstated_ns)):
             return True

@@ -144,6 +144,7 @@ function history() {
   const epoch = derived(() => JSON.stringify(states.value.cluster?.epoch ?? null));
   const load = () => ask("/v1/cluster/epochs").then((told) => (found.value = told.epochs), () => {});
   const row = (/** @type {Told} */ one, /** @type {Told | undefined} */ before) => {
+    // For an abort, this is the joint epoch that it has ended, which has no row.
     const last = found.value[found.value.indexOf(one) - 1];
     const moves = one.kind === "joint" || one.number !== before?.number + 1;
     const what = before ? changes(before, one.aborted && last ? last : one, moves).join("; ") : "";
