@@ -30,7 +30,6 @@
     references   how garbage collection reads the rows of objects and parts
     listing      the objects of a bucket, in pages
     pages        what all listings share: prefix, delimiter, positions
-    levels       refuses what the ring's format level does not allow yet
     versions/    old versions, locks, earlier times
     multipart/   multipart uploads
     encryption/  encryption at rest

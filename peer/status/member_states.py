@@ -14,6 +14,7 @@ from peer.status.disks import Disks
 from peer.status.node_status import LIVING
 from ring.epoch import Epoch
 from ring.eviction import lost_majorities
+from ring.levels import FLOOR, READS
 from ring.members import Member
 
 
@@ -110,6 +111,19 @@ class MemberStates:
             reports.append((member.name, info, view.flags if view is not None else ()))
         return reports
 
+    def readable_level(self, member: str) -> int:
+        """The highest format level that the member can read, from gossip; 0 if gossip does not know it."""
+        if member == self.me:
+            return READS  # the level that this version of the program reads
+        view = self.views.get(member)
+        return view.format_level if view is not None else 0
+
+    @cached_property
+    def outdated(self) -> tuple[Member, ...]:
+        """Living members whose version is too old for the ring, or for this peer. The others only gossip with them."""
+        level = max(self.epoch.format_level, FLOOR)
+        return tuple(member for member in self.living if self.readable_level(member.id) < level)
+
     @cached_property
     def non_voting(self) -> frozenset[str]:
         """Members that do not count towards the majority that a read or write needs."""
@@ -118,7 +132,7 @@ class MemberStates:
         # With few peers left, gossip needs half a minute to declare a suspect dead. Status does not wait for that.
         silent_suspects = {member for member in self.silent if self.state(member) == "suspect"}
         with_unusable_disk = set(filter(self.disks.is_unusable, self.disks.of_member))
-        return self.dead | recovering | silent_suspects | with_unusable_disk
+        return self.dead | recovering | silent_suspects | with_unusable_disk | {m.id for m in self.outdated}
 
     @cached_property
     def without_database(self) -> tuple[Member, ...]:

@@ -21,7 +21,7 @@ from peer.status.member_states import MemberStates
 from peer.status.tolerance import misplaced
 from peer.status.tolerance.reach import CUT_S, Place, Reach
 from ring.epoch import Epoch
-from ring.levels import FLOOR, READS
+from ring.levels import READS
 from ring.members import Member
 
 TLS = "tls"
@@ -86,12 +86,10 @@ class Snapshot(MemberStates):
 
     def reach_after(self, cut_after_s: float) -> Reach:
         """Like `reach`, but a link counts as cut once its probes have failed for `cut_after_s`."""
-        # The links to a member that is out of service, or whose version is too old, fail anyway. They do not count.
-        excluded = self.non_voting.union(member.id for member in self.outdated)
         places = {
             member.id: Place(member.zone, self.views.get(member.id, member).host)
             for member in self.epoch.everybody
-            if member.id not in excluded
+            if member.id not in self.non_voting  # its links fail anyway
         }
         reports = {member.id: self.info(member.id) for member in self.answering if member.id in places}
         return Reach(places, reports, cut_after_s)
@@ -145,19 +143,6 @@ class Snapshot(MemberStates):
         return self.describe([member.id for member in self.epoch.members if member.name == name]) or name
 
     # --- format levels. A level is a version of the stored and sent formats, and the ring prescribes one.
-
-    def readable_level(self, member: str) -> int:
-        """The highest format level that the member can read, from gossip; 0 if gossip does not know it."""
-        if member == self.me:
-            return READS  # the level that this version of the program reads
-        view = self.views.get(member)
-        return view.format_level if view is not None else 0
-
-    @cached_property
-    def outdated(self) -> tuple[Member, ...]:
-        """Living members whose version is too old for the ring, or for this peer. The others only gossip with them."""
-        level = max(self.epoch.format_level, FLOOR)
-        return tuple(member for member in self.living if self.readable_level(member.id) < level)
 
     @cached_property
     def upgrade_to(self) -> int | None:

@@ -11,22 +11,22 @@ A joint epoch is never raised: new owners record their progress under its tag.
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from peer.errors import AtollError
+from peer.replication.agreement.epochs import Epochs
+from peer.replication.agreement.identity import Identity
 from peer.replication.agreement.sizes import reports_of
-from peer.replication.env import Network
+from peer.replication.env import Cluster, Env, Network
+from peer.replication.meta import Notes
 from peer.reports.report import Report
 from ring.changes import upgraded
 from ring.epoch import Epoch
 from ring.levels import FLOOR, READS
-
-if TYPE_CHECKING:
-    from peer.replication.replica import Replica
 
 log = logging.getLogger(__name__)
 
@@ -57,6 +57,20 @@ class Probation:
             return Probation(0.0, readers)
         were_all_readers = readers == self.readers == announced.keys()
         return Probation(self.ran_s + elapsed_s if were_all_readers else self.ran_s, readers)
+
+
+class Replica(Cluster, Protocol):
+    """What `Raising` uses of `peer.replication.replica.Replica`."""
+
+    env: Env
+    notes: Notes
+    epochs: Epochs
+    identity: Identity
+
+    @property
+    def is_member(self) -> bool: ...
+
+    async def change_ring(self, transform: Callable[[Epoch], Epoch]) -> Epoch: ...
 
 
 class Raising:

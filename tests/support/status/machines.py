@@ -19,7 +19,7 @@ from peer.replication.selection import Preference
 from peer.status.cluster import ClusterView
 from ring.code import LEAST_BYTES, Code
 from ring.epoch import Epoch
-from ring.levels import CODES_LEVEL, READS
+from ring.levels import READS
 from ring.members import Member
 from ring.placement import place
 from ring.seats import first_seats
@@ -48,11 +48,13 @@ def ring_of(counts: tuple[int, ...], replicas: int, code: str = "") -> Epoch:
     """The machines m1, m2, ... with so many disks; the members are m1-1, m1-2, ..."""
     some = [replace(one, host=f"10.0.0.{one.zone[1:]}") for one in machines(*counts)]
     some.sort(key=lambda one: one.id)
-    ring = epoch(members=tuple(some), table=place(None, some, replicas, POWER), replicas=replicas)
+    ring = epoch(
+        members=tuple(some), table=place(None, some, replicas, POWER), replicas=replicas, format_level=READS
+    )
     if not code:
         return ring
     seats = first_seats(Code.parse(code), LEAST_BYTES, some, POWER)
-    return replace(ring, format_level=CODES_LEVEL, seats=seats)
+    return replace(ring, seats=seats)
 
 
 class Machines:

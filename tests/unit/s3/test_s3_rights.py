@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 import re
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
-from peer.access import identity
 from peer.access.rules import ENFORCED, OWNERSHIP
 from peer.objects import pages
 from peer.objects.buckets import BucketChanged
@@ -82,7 +82,9 @@ def test_a_late_page_names_no_key_in_a_folder_that_is_seen_from_outside(
 ) -> None:
     monkeypatch.setattr(pages, "PAGE_TIMEOUT_S", 0.0)
     monkeypatch.setattr(scan, "WALK_ROWS", 4)
-    monkeypatch.setattr(scan, "SEEKS_LEVEL", 99)  # with the index, a scan passes few deleted keys
+    monkeypatch.setattr(
+        scan.Scans, "_seek", AsyncMock(return_value=None)
+    )  # with the index, a scan passes few deleted keys
     denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::box"}
     policy = {"Statement": denial | {"Condition": {"StringLike": {"s3:prefix": "shut/*"}}}}
     with SimS3() as port:
@@ -97,15 +99,3 @@ def test_a_late_page_names_no_key_in_a_folder_that_is_seen_from_outside(
             page = port.ask("GET", f"/box?delimiter=%2F&max-keys=2&marker={markers[0]}").body.decode()
             told, markers = told + page, re.findall("<NextMarker>(.*)</NextMarker>", page)
         assert "secret" not in told and told.count("<Prefix>shut/<") == told.count("<Key>z<") == 1
-
-
-def test_a_bucket_policy_that_earlier_peers_cannot_read_waits_for_the_level(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(identity, "LEVEL", 99)
-    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::box/*"}
-    with SimS3() as port:
-        port.ask("PUT", "/box")
-        for key, status in (("s3:signatureAge", 501), ("aws:EpochTime", 204)):
-            policy = {"Statement": denial | {"Condition": {"NumericGreaterThan": {key: 1}}}}
-            assert port.ask("PUT", "/box?policy", body=json.dumps(policy).encode()).status == status

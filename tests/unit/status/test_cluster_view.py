@@ -21,6 +21,7 @@ from peer.status.endpoints import Endpoints
 from peer.status.poller import offset_s
 from peer.status.summary.todo import PAUSED
 from peer.status.workers import WorkersView, with_names
+from ring.levels import FLOOR, READS
 
 PORTS = {"peer_port": 3, "s3_port": 1, "api_port": 2}
 NAMES = ("one", "two", "three")
@@ -40,11 +41,11 @@ class Peers:
         self.flags: dict[str, frozenset[str]] = dict.fromkeys(NAMES, frozenset())
         self.silent: set[str] = set()
         self.states: dict[str, str] = dict.fromkeys(NAMES, "alive")
-        self.reads: dict[str, int] = dict.fromkeys(NAMES, 2)  # format levels
+        self.reads: dict[str, int] = dict.fromkeys(NAMES, READS)  # format levels
         self.now_s = 0.0
         epoch = SimpleNamespace(members=members, replicas=3, partition_power=2, table=table, order=(0, 3))
         epoch.generation, epoch.number, epoch.kind, epoch.everybody = 0, 3, "final", members
-        epoch.format_level, epoch.cluster_id, epoch.chunk_bytes, epoch.previous = 2, "c", 1, None
+        epoch.format_level, epoch.cluster_id, epoch.chunk_bytes, epoch.previous = READS, "c", 1, None
         epoch.joining = frozenset()
         epoch.seats, epoch.code, epoch.unsettled, epoch.has_fragments = None, None, False, False
         epoch.holders = lambda partition: ()
@@ -308,7 +309,7 @@ def test_a_peer_that_cannot_read_the_format_level_is_reported_as_old() -> None:
     peers.reads["two"], peers.silent = 1, {"two"}
     told = peers.told()
     assert codes(told) == ["old_version", "silent"]
-    assert told["reasons"][0]["message"].startswith("two runs version 1, which cannot read")
+    assert told["reasons"][0]["message"].startswith("two runs version 1, which is too old")
 
 
 def test_an_upgrade_needs_a_final_ring_whose_members_all_read_the_new_level() -> None:
@@ -317,15 +318,15 @@ def test_an_upgrade_needs_a_final_ring_whose_members_all_read_the_new_level() ->
     peers = Peers()
     epoch = peers.replica.epoch
     assert peers.view.snapshot().upgrade_to is None, "it has the highest level"
-    epoch.format_level, peers.states["two"] = 1, "dead"
-    assert peers.view.snapshot().upgrade_to == 2 and peers.view.members_below(2) == []
+    epoch.format_level, peers.states["two"] = FLOOR, "dead"
+    assert peers.view.snapshot().upgrade_to == READS and peers.view.members_below(READS) == []
     epoch.kind = "joint"
     assert peers.view.snapshot().upgrade_to is None
-    epoch.kind, peers.reads["two"] = "final", 1
-    assert peers.view.snapshot().upgrade_to is None and peers.view.members_below(2) == ["two (version 1)"]
+    epoch.kind, peers.reads["two"] = "final", FLOOR
+    assert peers.view.snapshot().upgrade_to is None and peers.view.members_below(READS) == ["two (version 1)"]
     peers.members = list  # type: ignore[method-assign]
     unheard = "not heard of since this peer started"
-    assert peers.view.members_below(2) == [f"two ({unheard})", f"three ({unheard})"]
+    assert peers.view.members_below(READS) == [f"two ({unheard})", f"three ({unheard})"]
 
 
 def test_a_warning_names_the_peer_whose_clock_differs_from_the_others() -> None:

@@ -12,7 +12,6 @@ from peer.base.words import counted, rate_text, seconds_text, share_text, size_t
 from peer.client.model import parse_time
 from peer.status.node_status import DOWN_WORDS, fragments_to_show, free_bytes
 from peer.status.summary.facts import is_only_moving, repeats_tolerance
-from ring.eviction import duration_text
 from tools.clikit.output import time_text
 
 if TYPE_CHECKING:
@@ -150,7 +149,7 @@ def upgrade(cluster: Cluster) -> str:
         return ""
     if pending["waits_for"]:
         return f"format level {pending['level']} waits for the upgrade of {', '.join(pending['waits_for'])}"
-    when = f"in {duration_text(pending['left_s'])}" if pending["left_s"] else "soon"
+    when = f"in {seconds_text(pending['left_s'])}" if pending["left_s"] else "soon"
     return f"format level {pending['level']} begins {when}, or with `atoll ring upgrade`; then no peer can go back"
 
 

@@ -59,7 +59,7 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(tmp_path: P
             lambda: not world.json_of("/v1/cluster")["pending_level"]["waits_for"], "it waits for nobody"
         )
         assert (
-            f"format level {READS} begins in 7 days, or with `atoll ring upgrade`"
+            f"format level {READS} begins in 7 d, or with `atoll ring upgrade`"
             in world.atoll("status").stdout
         )
         planned = json.loads(world.atoll("ring", "upgrade", "--plan", "-o", "json").stdout)

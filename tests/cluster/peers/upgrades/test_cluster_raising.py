@@ -107,7 +107,10 @@ def test_a_full_disk_is_raised_so_that_objects_can_be_deleted(tmp_path: Path) ->
         store(world)
         fill_disk(disk / "filler")
         wait_until(lambda: world.call("PUT", "/v1/buckets/box/objects/more", bytes(16_000)).status == 507)
-        replace_code(world, 0, None)
+        assert world.stop(0) == 0
+        world.code = None
+        world.start(0)  # a full peer does not become ready
+        wait_until(lambda: world.place(0).log.read_text().count("identity confirmed") == 2)
         assert_whole(world, 0)
         assert {world.call("DELETE", path).status for path in OBJECTS} == {204}
         wait_for_level(world, FLOOR, 0)
