@@ -102,7 +102,7 @@ async function give(json, known) {
   const suffices = (/** @type {Link} */ one) => one.edit || !json.edit;
   const named = known.find((one) => recipient(one.to ?? {}) === recipient(json));
   if (named && suffices(named)) return { share: named, had: true };
-  let share = await ask("/v1/shares", { method: "POST", json }).catch(explained);
+  let share = await ask("/v1/shares", { method: "POST", json });
   // Only the peer knows whom an e-mail address names, and it has changed that person's share.
   const old = known.find((one) => one.id === share.id);
   if (old?.edit && !share.edit) share = await ask(`/v1/shares/${old.id}`, { method: "PATCH", json: { edit: true } });
