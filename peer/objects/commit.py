@@ -245,12 +245,9 @@ class Commit:
         if isinstance(old, Unsettled):
             self._next_step = SETTLE, current
             return Keep
-        is_marker = old is not None and old.is_marker
-        existing = None if is_marker else old
-        if conditions is not None:
-            refusal = conditions.refusal_at_marker() if is_marker else conditions.refusal(existing)
-            if refusal:
-                return refusal
+        existing = None if old is None or old.is_marker else old
+        if conditions is not None and (refusal := conditions.refusal(existing)):
+            return refusal
         if self._must_inherit(existing.share_id if existing else b"", current):
             return Keep
         if not versioned:

@@ -30,12 +30,6 @@ class Conditions:
     sees_markers: bool = False
     """A delete marker fails `if_match` with Conflict instead of NotFound, as in the deletions of S3."""
 
-    def refusal_at_marker(self) -> Conflict | Denied | NotFound | None:
-        """Like `refusal`, if the current version is a delete marker."""
-        if self.if_match and self.sees_markers:
-            return Conflict("the object is deleted already").with_details(Condition="If-Match")
-        return self.refusal(None)
-
     def refusal(self, current: Head | None) -> Conflict | Denied | NotFound | None:
         """Return the error to raise, or None if the conditions hold. `History.remove` checks `old` and `spare`."""
         if self.user is not None and current is not None and fields.USER.of(current.more) != self.user:

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from peer.base.buffers import BufferPool, Lease
 from peer.base.memory import PLENTY, Budget
-from peer.errors import Abstained, AtollError, Corrupt, Full, Lost, NotFound, Unavailable
+from peer.errors import Abstained, AtollError, Conflict, Corrupt, Full, Lost, NotFound, Unavailable
 from peer.objects import callers, fields
 from peer.objects.allowance import Quotas, metered
 from peer.objects.buckets import Buckets
@@ -268,8 +268,26 @@ class Objects:
                     "the disks are full, and in a bucket with versions a deletion needs space for a delete marker; nothing"
                     " was deleted. To free space, remove versions for good: by their ids, or with `atoll rm -r --versions`"
                 ) from error
+            except NotFound as error:
+                sees_markers = conditions is not None and conditions.sees_markers
+                if error.code == "NoSuchKey" and sees_markers and await self._has_versions(bucket, key):
+                    raise Conflict("the object is deleted already").with_details(
+                        Condition="If-Match"
+                    ) from None
+                raise
         marker = done.head
         return Deleted(done.found is not None, None if marker is None else marker.version, marker is not None)
+
+    async def _has_versions(self, bucket: str, key: bytes) -> bool:
+        """Whether the key has a version or a delete marker. The head is read first, as a marker moves into history."""
+
+        async def read(known: Bucket) -> bool:
+            history = self.history(known, key)
+            return (
+                known.versioning != NEVER and (await history.current() or await history.newest()) is not None
+            )
+
+        return await self.in_bucket(bucket, read)
 
     async def _remove(
         self, bucket: str, key: bytes, version: str, conditions: Conditions | None, bypass: bool

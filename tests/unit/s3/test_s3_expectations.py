@@ -75,7 +75,8 @@ def test_errors_say_what_they_are_about(port: SimS3) -> None:
     assert fields(port.ask("POST", target, body=parts(1, 2)))["ProposedSize"] == "0"
 
 
-def test_a_conditional_deletion_of_a_deleted_object_fails_with_412(port: SimS3) -> None:
+@pytest.mark.parametrize("in_history", [False, True])
+def test_a_conditional_deletion_of_a_deleted_object_fails_with_412(port: SimS3, in_history: bool) -> None:
     """Goal: a delete marker fails If-Match, as AWS documents for deletions. A put, and a key without versions, get 404."""
     port.ask(
         "PUT",
@@ -83,6 +84,10 @@ def test_a_conditional_deletion_of_a_deleted_object_fails_with_412(port: SimS3) 
         body=b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
     )
     port.ask("DELETE", "/box/empty")
+    if in_history:
+        port.run(asyncio.sleep(60))
+    known = port.run(port.objects.buckets.find("box"))
+    assert (port.run(port.objects.current(known, b"empty")) is None) == in_history
     for etag in ("*", ETAG):
         condition = {"If-Match": etag}
         assert port.ask("DELETE", "/box/empty", condition).status == 412
