@@ -157,8 +157,10 @@ class Snapshot(MemberStates):
         own = self.info(self.me).get("probation")
         if own is None or self.epoch.format_level >= READS:
             return None
-        left_s = max(self.info(member.id).get("probation", own)["left_s"] for member in self.answering)
-        return {"level": READS, "waits_for": self.display_names(own["blockers"]), "left_s": left_s}
+        reports = [own, *(self.info(member.id).get("probation", own) for member in self.answering)]
+        blockers = {member for report in reports for member in report["blockers"]}
+        left_s = max(report["left_s"] for report in reports)
+        return {"level": READS, "waits_for": self.display_names(blockers), "left_s": left_s}
 
     @property
     def _is_ring_changing(self) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
@@ -22,6 +23,7 @@ from peer.status.poller import offset_s
 from peer.status.summary.todo import PAUSED
 from peer.status.workers import WorkersView, with_names
 from ring.levels import FLOOR, READS
+from tests.support.status.machines import Machines
 
 PORTS = {"peer_port": 3, "s3_port": 1, "api_port": 2}
 NAMES = ("one", "two", "three")
@@ -579,3 +581,13 @@ def test_only_operators_are_told_the_buckets_whose_deny_binds_more() -> None:
     (note,) = told(True)["notes"]
     assert note["code"] == "deny_widened" and ": photos, taxes." in note["message"]
     assert told(True)["verdict"] == "healthy" and "photos" not in str(told(False))
+
+
+def test_the_pending_level_names_a_member_that_only_another_peer_waits_for() -> None:
+    """Goal: a peer that never heard of a dead member does not count its week, so a countdown would never end."""
+    cluster = Machines(1, 1, 1)
+    cluster.epoch = cluster.epochs.current = replace(cluster.epoch, format_level=FLOOR)
+    cluster.kill("m3")
+    cluster.more["m1-1"] = {"probation": {"left_s": 0.0, "blockers": []}}
+    cluster.more["m2-1"] = {"probation": {"left_s": 9.0, "blockers": [cluster.member("m3-1").id]}}
+    assert cluster.told()["pending_level"] == {"level": READS, "waits_for": ["m3"], "left_s": 9.0}
