@@ -217,7 +217,7 @@ def refuse_code(base: Epoch, code: Code, least_bytes: int = LEAST_BYTES) -> None
     if base.format_level < CODES_LEVEL:
         raise ChangeRefused(
             "InvalidRequest",
-            f"an erasure code needs format level {CODES_LEVEL}, not {base.format_level}; run `atoll ring upgrade` first",
+            f"an erasure code needs format level {CODES_LEVEL}, not {base.format_level}; try again in a moment",
         )
     if base.chunk_bytes <= least_bytes:
         raise ChangeRefused(

@@ -252,9 +252,8 @@ class Links:
         sentinel = bytes(ID_BYTES) + self._index.epoch.generation.to_bytes(8, "big")
         async with self._scanning:
             if self._sentinel != sentinel and await self._index.get(sentinel) is None:
-                await (
-                    self._index.wait_for_floor()
-                )  # below it, the earlier release makes links without entries
+                # Below the floor, the earlier release may make links without entries.
+                await self._index.wait_for_floor()
                 entries = {(id_, link.user) async for link in self._table.each() for id_ in _buckets_of(link)}
                 await self._index_creators(sorted(entries))
                 await self._index.change(sentinel, lambda _: Reference(ROOT_USER))

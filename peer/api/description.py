@@ -111,8 +111,7 @@ ERRORS: Final = {
     417: "ExpectationFailed: the only Expect header that is understood is 100-continue.",
     429: "TooManyTries: the message says how long to wait.",
     500: "Corrupt: no owner has an intact copy now. InternalError: the peer's log has more under the request's id.",
-    501: "NotImplemented: a write has If-Unmodified-Since without If-Match, or the cluster needs `atoll ring upgrade`"
-    " first.",
+    501: "NotImplemented: a write has If-Unmodified-Since without If-Match.",
     503: "ServiceUnavailable: no majority of the owners answered. DiskReadOnly: no majority of the owners can write."
     " SlowDown: the peer has too many requests at once. OutcomeUnknown: a write may or may not take effect."
     " BucketRestoring: the bucket is closed until its restore is complete. EncryptionKeyMissing: the peer was not"

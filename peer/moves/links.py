@@ -19,7 +19,7 @@ from peer.access.following import (
 )
 from peer.access.gate import Forbidden, restated, separate_permits
 from peer.accounts.principal import Principal
-from peer.accounts.records import ROOT_USER, Link
+from peer.accounts.records import Link
 from peer.errors import Denied
 from peer.objects.heads import Bucket
 
@@ -55,7 +55,7 @@ async def announce(
     """Call `check` first. Returns the affected links, including those that must stay hidden from the sender."""
     is_own = source.tenant == sender.caller.tenant
     leaves = target.id != source.id and not (is_own and target.tenant == source.tenant)  # never a rename
-    affected = await concerned(ctx, sender.caller.user or ROOT_USER, source, steps)
+    affected = await concerned(ctx, source, steps)
     shares = [] if is_own else await received(ctx, sender.caller, source)
     folders = [s.link.key for s in shares if s.link.edit and s.link.is_prefix and s.opens(source)]
     if stage != "end" and not leaves:
@@ -91,9 +91,7 @@ def audit(ctx: LinkContext, link: Link) -> None:
     ctx.facts.audit("share.move", f"{link.bucket}/{link.key.decode(errors='replace')}")
 
 
-async def concerned(
-    ctx: LinkContext, user: bytes, source: Bucket, names: Collection[bytes]
-) -> dict[Follower, bytes]:
+async def concerned(ctx: LinkContext, source: Bucket, names: Collection[bytes]) -> dict[Follower, bytes]:
     """Settle the links into a bucket. Return those whose files are all under one of `names`, with that name."""
     links = await ctx.accounts.links.into(source)
     followers = await all_settled(ctx, [link for link in links if _may_concern(names, link)])

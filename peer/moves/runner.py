@@ -238,9 +238,7 @@ class Run:
         with suppress(NotFound, Conflict):  # a link also settles when it is used
             source, _ = await ctx.gate.look(order.bucket, cached=True)
             if source.id == order.bucket_id:
-                staying = await links.concerned(
-                    ctx, self._move.user, source, {step.key for step in order.steps}
-                )
+                staying = await links.concerned(ctx, source, {step.key for step in order.steps})
                 await map_links(partial(Follower.settle, over=True), list(staying))
         async with self._saving:
             await self._host.records.end(self._move)

@@ -237,7 +237,7 @@ class Announcement:
         if not self._tries:
             row = self._known.objects(self._events.replica.epoch.partition_power).row_key(self._key)
             old = await self._registers.peek(row, gate=self._known.generation)  # `is_late` checks it
-            self._above, self._after = old.ballot, self._last_operations(old.value)
+            self._above, self._after = old.ballot, last_operations(old.value, with_digest=True)
         self._tries += 1
         if self._tries > TRIES:
             raise Unavailable(
@@ -302,13 +302,11 @@ class Announcement:
             return False
         newest = max(current.ballot, current.floor)
         if self._place <= newest or operations_since(current.value, self._event.after or b"") is None:
-            self._above, self._after = max(newest, self._place), self._last_operations(current.value)
+            self._above = max(newest, self._place)
+            self._after = last_operations(current.value, with_digest=True)
             return True
         self._replaces = self._replaces or current.payload is not None or wanted.payload is not None
         return False
-
-    def _last_operations(self, value: bytes) -> bytes:
-        return last_operations(value, with_digest=True)
 
     def made(self, value: bytes) -> None:
         """Note the head's value that this change made; b"" if it is not known."""

@@ -85,7 +85,6 @@ class BackupReport(TypedDict):
     leads: bool
     machine: str
     settings: NotRequired[SettingsReport]
-    """Versions before 0.25.0 lack it."""
     complete_us: int
     """The claim (BACKUP-1); 0: there is none yet, or it was withdrawn."""
     was_complete_us: int

@@ -242,7 +242,7 @@ class Condition(TypedDict):
     standstills: Count
     """The number of stalls of the event loop since the peer started."""
     longest_standstill_s: Amount
-    sync_s: NotRequired[Amount | None]  # older peers leave it out
+    sync_s: NotRequired[Amount | None]
     """The median time of the last syncs of the peer's slowest disk; null before the first sync."""
 
 
@@ -254,7 +254,7 @@ class Certificate(TypedDict):
     not_after: Annotated[str, about(format="date-time")]
     expires_in_s: int
     """The seconds until the certificate expires, by this peer's clock."""
-    lifetime_s: NotRequired[int]  # older peers leave it out
+    lifetime_s: NotRequired[int]
     """The length of the certificate's own validity, regardless of its issuer's."""
     fingerprint: Fingerprint
     """SHA-256 of the certificate."""
@@ -954,11 +954,11 @@ class WorkerFigures(TypedDict):
     """The worker's limit in items a second; null for none."""
     last_error: str
     detail: dict[str, int]
-    slowed_by: NotRequired[str]  # older peers leave it out
+    slowed_by: NotRequired[str]
     """What holds the worker back while it has something to do; empty if nothing does."""
-    part: NotRequired[Part | None]  # older peers leave it out
+    part: NotRequired[Part | None]
     """How much of the worker's pass is done; null for a worker without passes, or between two passes."""
-    pass_s: NotRequired[Amount]  # older peers leave it out
+    pass_s: NotRequired[Amount]
     """How many seconds the current pass has taken so far."""
 
 

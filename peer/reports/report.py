@@ -385,7 +385,6 @@ class Report(TypedDict, total=False):
     restore: RestoreReport | None
     """An unfinished restore, if this peer watches it."""
     backups: list[BackupReport]
-    """Absent if its version cannot take part in backups."""
     is_loading_backups: bool
     """Whether it has yet to read the backups' settings after its start."""
     damage: str

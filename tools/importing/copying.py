@@ -31,7 +31,7 @@ from tools.importing.descriptions import (
     tags_digest,
 )
 from tools.importing.histories import NULL, Version
-from tools.importing.places import UNSUPPORTED, Json
+from tools.importing.places import Json
 from tools.importing.report import Report
 
 IN_MEMORY = 16 << 20
@@ -39,8 +39,6 @@ IN_MEMORY = 16 << 20
 MIN_PART, LARGEST_PUT, MAX_PARTS = 5 << 20, 5 << 30, 10_000
 """The limits of S3, and of Atoll."""
 BLOCK_BYTES = 1 << 20
-OPTIONAL = {REDIRECT: "its website redirect", STORAGE_CLASS: "its storage class"}
-"""Headers that a target may refuse, and what the report calls them."""
 _MD5 = re.compile("[0-9a-f]{32}")
 _SUM = re.compile("Checksum([A-Z0-9]+)")
 
@@ -96,7 +94,7 @@ class Copier:
                 params = (
                     self._put_arguments(version, description, wanted) | _checksum_in(response) | condition
                 )
-                stored = self._start_write("put_object", new, params | {"Body": body.file})
+                stored = self.target.ask("put_object", new, **params, Body=body.file)
         if self._options.default_retention and wanted.retention == Retention():
             self._report.key(version.key, "differs: the bucket's default has given the copy a retention")
         return str(stored["ETag"]).strip('"')
@@ -208,19 +206,6 @@ class Copier:
             headers["x-amz-object-lock-retain-until-date"] = _time_text(wanted.retention)
         return {"Headers": headers}
 
-    def _start_write(self, operation: str, new: Version, params: Json) -> Json:
-        """Put an object or start its upload. If the target refuses the OPTIONAL headers, retry without them."""
-        optional = [name for name in OPTIONAL if name in params["Headers"]]
-        try:
-            return self.target.ask(operation, new, **params)
-        except Invalid as error:
-            if error.code not in UNSUPPORTED or not optional:
-                raise
-        for name in optional:
-            self._report.key(new.key, f"not copied: {OPTIONAL[name]}")
-        headers = {name: value for name, value in params["Headers"].items() if name not in optional}
-        return self.target.ask(operation, new, **params | {"Headers": headers})
-
     def _checksum_type(self, response: Json) -> Json:
         """The arguments that make an upload keep the same kind of checksum as the source; {} if that has none."""
         for field, value in _checksum_in(response).items():
@@ -282,7 +267,7 @@ class Copier:
         new = version._replace(id=None)
         spans = list(zip(accumulate(sizes, initial=0), sizes, strict=False))
         algorithm = {name: params[name] for name in ("ChecksumAlgorithm",) if name in params}
-        upload = {"UploadId": self._start_write("create_multipart_upload", new, params)["UploadId"]}
+        upload = {"UploadId": self.target.ask("create_multipart_upload", new, **params)["UploadId"]}
         try:
             stored, whole = [], md5(usedforsecurity=False)
             for number, span in enumerate(spans, 1):

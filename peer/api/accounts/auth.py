@@ -159,7 +159,7 @@ class Me(Struct):
 
     name: str
     operator: bool
-    looks: bool  # older peers leave it out
+    looks: bool
     """Whether the sender may see the state of the cluster, as operators and viewers may."""
     tenant: str
     access_key: str | None

@@ -67,7 +67,7 @@ ESCAPED_ZERO: Final = b"\xc0\x80"
 """Escapes a zero byte within a packed name, because zero bytes separate the names. These bytes are not valid UTF-8."""
 _CHECKSUM_ENTRY: Final = re.compile(r"/([0-9]{1,18})/([0-9a-f]{32})")
 """The last entry of `excluded`: the time of the selection in µs, and the digest of its names. No name in a folder has this
-form, so peers before 0.11 ignore it."""
+form."""
 _FOLDER: Final = "The folder, as in `2026/`. By default the whole bucket."
 _FILE_NAME: Final = Header("Content-Disposition", "The name under which browsers save the zip file.")
 _ZIP: Final = (

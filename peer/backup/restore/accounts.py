@@ -132,7 +132,6 @@ class AccountsRestore:
         return Outcome("missing" if dry else "restored")
 
     async def _restore_row(self, kind: Kind, column: bytes, record: Any, dry: bool) -> Outcome:
-        # Also in a dry run, so that a restore finds out before it begins.
         table = kind.table(self._replica)
         existing = await table.get(column)
         if dry:

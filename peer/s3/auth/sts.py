@@ -88,7 +88,7 @@ async def _assume_role(call: S3Call, parameters: Parameters, body: str) -> Conte
     parent = await _sender(call, body)
     life_s, session = _life_s(parameters, MAX_LIFE_S), _session_name(parameters)
     call.context.gate.need_undenied(parent.principal, ASSUME, call, Params(life_s=life_s))
-    issued = call.context.accounts.temporary.for_key(parent, life_s, _policy(call, parameters))
+    issued = call.context.accounts.temporary.for_key(parent, life_s, _policy(parameters))
     return _credential_elements(call, issued, session)
 
 
@@ -99,7 +99,7 @@ async def _assume_role_with_web_identity(call: S3Call, parameters: Parameters, b
     # MinIO's clients ask for the life of the provider's token, however long that is.
     life_s, session = min(_life_s(parameters, None), MAX_LIFE_S), _session_name(parameters)
     identity = await _identity(call, token)  # first, so that no unauthenticated policy is parsed
-    issued = await call.context.accounts.temporary.for_identity(identity, life_s, _policy(call, parameters))
+    issued = await call.context.accounts.temporary.for_identity(identity, life_s, _policy(parameters))
     call.signed_in = issued.principal.name
     call.context.gate.need_undenied(issued.principal, ASSUME_BY_TOKEN, call, Params(life_s=life_s))
     return (
@@ -188,7 +188,7 @@ def _session_name(parameters: Parameters) -> str:
     return parameters.get("RoleSessionName", "")[:64] or "session"
 
 
-def _policy(call: S3Call, parameters: Parameters) -> str | None:
+def _policy(parameters: Parameters) -> str | None:
     """The session policy, checked; None only if the request has no such parameter."""
     if "Policy" not in parameters:
         return None

@@ -198,7 +198,7 @@ def test_a_drain_is_given_up_if_a_death_meanwhile_would_leave_a_seat_vacant() ->
 @pytest.mark.parametrize(
     ("count", "replicas", "fields", "why"),
     [
-        (3, 3, {"format_level": 4}, "needs format level 5, not 4; run `atoll ring upgrade`"),
+        (3, 3, {"format_level": 4}, "needs format level 5, not 4; try again"),
         (3, 3, {"chunk_bytes": 256 * 1024}, "founded with chunks of 256 KiB"),
         (2, 3, {}, r"2\+1 needs 3 active peers \(disks\), and the cluster has 2; add peers"),
         (3, 2, {}, "at least 3 replicas .* run `atoll ring set-replicas 3`"),

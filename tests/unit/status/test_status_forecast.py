@@ -155,7 +155,7 @@ def test_the_terms_of_a_ring(shape: tuple[int, int, str], code: str, usable_tb: 
 
 
 def test_auto_is_refused_with_the_reason_where_no_code_fits() -> None:
-    with pytest.raises(ChangeRefused, match="atoll ring upgrade"):
+    with pytest.raises(ChangeRefused, match="needs format level"):
         with_code_choice(replace(ring(3, 1), format_level=CODES_LEVEL - 1), "auto")
     with pytest.raises(ChangeRefused, match="set-replicas 3"):
         with_code_choice(with_replicas(ring(3, 1), 2), "auto")

@@ -7,7 +7,7 @@ import { object, request } from "../../link/api.js";
 /** @typedef {"small" | "large"} Size */
 
 const KEPT_BYTES = 48 * 2 ** 20;
-/** Up to this size a picture is shown itself if it has no preview, as at peers before 0.11.0. */
+/** Up to this size a picture is shown itself if it has no preview. */
 const ORIGINAL_BYTES = { small: 2 ** 19, large: 40 * 2 ** 20 };
 
 /** The one that was used last is last. @type {Map<string, Blob>} */

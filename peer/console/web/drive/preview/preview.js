@@ -93,12 +93,7 @@ function photo(bucket, entry, box, left) {
 async function media(bucket, entry) {
   const kind = /** @type {Media} */ (entry.shown);
   const [url] = await signed(bucket, [{ key: entry.key }]);
-  if (kind === "page") {
-    // Peers before 0.11.0 would have the browser save a PDF that was stored without its type.
-    const sent = UNKNOWN.test(entry.type) && (await fetch(url ?? "", { method: "HEAD" })).headers.get("content-type");
-    if (sent && UNKNOWN.test(sent)) throw new Error("The browser cannot show this file.");
-    return h("iframe", { src: url, title: entry.name });
-  }
+  if (kind === "page") return h("iframe", { src: url, title: entry.name });
   const made = h(kind === "film" ? "video" : "audio", {
     src: url,
     controls: true,
