@@ -158,7 +158,9 @@ class Snapshot(MemberStates):
         if own is None or self.epoch.format_level >= READS:
             return None
         reports = [own, *(self.info(member.id).get("probation", own) for member in self.answering)]
-        blockers = {member for report in reports for member in report["blockers"]}
+        blockers = set(own["blockers"]).intersection(
+            *(report["blockers"] for report in reports)
+        )  # any peer may propose
         left_s = max(report["left_s"] for report in reports)
         return {"level": READS, "waits_for": self.display_names(blockers), "left_s": left_s}
 

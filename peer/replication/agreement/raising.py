@@ -39,24 +39,22 @@ _NOTE = b"probation"
 
 @dataclass(frozen=True, slots=True)
 class Probation:
-    """For how long one peer has run while all members read the newest level. Within it, an operator can go back."""
+    """For how long one peer has run since the last member was upgraded. Within it, an operator can go back."""
 
     ran_s: float = 0.0
     readers: frozenset[str] = frozenset()
     """The members whose last announcement was the newest level. Gossip forgets dead members, and this does not."""
 
     def after(self, elapsed_s: float, announced: Mapping[str, int]) -> Probation:
-        """`announced` has each member's level according to gossip, 0 if it knows none. A member with an earlier level
-        resets the count. One that was never heard of only halts it, as it may be joining."""
+        """`announced` has each member's level according to gossip, 0 if it knows none. The count begins anew with each
+        upgrade of a member. It goes on beside one that this peer never heard of, which others may know as a reader."""
         readers = frozenset(
             member
             for member, level in announced.items()
             if level >= READS or (not level and member in self.readers)
         )
-        if any(0 < level < READS for level in announced.values()):
-            return Probation(0.0, readers)
-        were_all_readers = readers == self.readers == announced.keys()
-        return Probation(self.ran_s + elapsed_s if were_all_readers else self.ran_s, readers)
+        begins_anew = readers - self.readers or any(0 < level < READS for level in announced.values())
+        return Probation(0.0 if begins_anew else self.ran_s + elapsed_s, readers)
 
 
 class Replica(Cluster, Protocol):
@@ -126,7 +124,7 @@ class Raising:
             self._probation = self._probation.after(min(now_s - looked_s, self._left_s), self._announced())
             looked_s = now_s
             await self.store()
-            if not self._left_s and await self._have_all_finished(epoch):
+            if not self._left_s and not self.blockers() and await self._have_all_finished(epoch):
                 await self._propose(epoch, READS)
             await self._env.sleep(max(RETRY_S, self.probation_s / LOOKS))
 
@@ -149,7 +147,7 @@ class Raising:
                 probation = reports.get(member.id, {}).get("probation")
                 if probation is None or probation["left_s"]:
                     return False
-        return not self.blockers()
+        return True
 
     async def _propose(self, epoch: Epoch, level: int) -> bool:
         """Try to raise `epoch`, and no later one, whose members may be others. Return whether it has a successor now."""

@@ -28,7 +28,7 @@ from ring.levels import FLOOR
 from ring.members import Member
 from tests.support.deploy.stand_in import LocalHost, LocalHosts
 from tools.cli.setup import steps
-from tools.cli.setup.host import observe_host
+from tools.cli.setup.host import Host, observe_host
 from tools.cli.setup.kit import CLUSTER
 from tools.cli.setup.versions import MIN_WIRE_LEVEL, Versions
 from tools.clikit import local_peer
@@ -160,3 +160,11 @@ def test_the_wait_for_a_restart_ends_if_an_old_peer_has_started(
         monkeypatch.setattr(local_peer, name, lambda *_, **__: connection)
     with stopped.machine._entered(), pytest.raises(Conflict, match="From an older version"):
         steps.wait_until_safe_to_stop(observe_host())
+
+
+def test_a_new_machine_does_not_join_a_ring_below_the_floor(stopped: Stopped) -> None:
+    """Goal: its join would begin a change of the ring, during which it could take no writes."""
+    newcomer = Host("nas-3", {})
+    Versions(newcomer, stopped._base, []).check()
+    with pytest.raises(Conflict, match="run `atoll ring upgrade`"):
+        Versions(newcomer, replace(stopped._base, format_level=FLOOR - 1), []).check()

@@ -160,6 +160,22 @@ def test_a_dead_member_blocks_the_newest_level_only_if_it_has_never_announced_it
     simulate(scenario, founded=False)
 
 
+def test_a_member_that_died_before_the_last_upgrade_does_not_block_the_newest_level() -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        await world.found(level=FLOOR)
+        await restart(c)
+        await restart(a)
+        await asyncio.sleep(DAY_S)
+        c.crash()
+        world.network.given_up |= {(a.id, c.id), (b.id, c.id)}
+        del world.network.levels[c.id]
+        await restart(b)
+        assert b.replica.raising.blockers() == [c.id]
+        await until(lambda: levels_of(a, b) == {READS}, WEEK_S + DAY_S)
+
+    simulate(scenario, founded=False)
+
+
 @given(
     st.lists(st.fixed_dictionaries({name: st.sampled_from([0, FLOOR, READS]) for name in "ab"}), max_size=12)
 )
@@ -175,4 +191,5 @@ def test_a_probation_never_exceeds_the_time_since_any_member_was_upgraded(
             elif level:
                 upgraded_at.pop(name, None)
         assert probation.readers == upgraded_at.keys()
-        assert probation.ran_s <= min(now - upgraded_at.get(name, now) for name in announced)
+        assert all(probation.ran_s <= now - then for then in upgraded_at.values())
+        assert FLOOR not in announced.values() or not probation.ran_s

@@ -583,11 +583,12 @@ def test_only_operators_are_told_the_buckets_whose_deny_binds_more() -> None:
     assert told(True)["verdict"] == "healthy" and "photos" not in str(told(False))
 
 
-def test_the_pending_level_names_a_member_that_only_another_peer_waits_for() -> None:
-    """Goal: a peer that never heard of a dead member does not count its week, so a countdown would never end."""
+def test_the_pending_level_waits_for_a_member_only_if_no_peer_knows_that_it_reads_it() -> None:
     cluster = Machines(1, 1, 1)
     cluster.epoch = cluster.epochs.current = replace(cluster.epoch, format_level=FLOOR)
     cluster.kill("m3")
     cluster.more["m1-1"] = {"probation": {"left_s": 0.0, "blockers": []}}
     cluster.more["m2-1"] = {"probation": {"left_s": 9.0, "blockers": [cluster.member("m3-1").id]}}
-    assert cluster.told()["pending_level"] == {"level": READS, "waits_for": ["m3"], "left_s": 9.0}
+    assert cluster.told()["pending_level"] == {"level": READS, "waits_for": [], "left_s": 9.0}
+    cluster.more["m1-1"] = cluster.more["m2-1"]
+    assert cluster.told()["pending_level"]["waits_for"] == ["m3"]

@@ -49,7 +49,7 @@ class Versions:
         if ring:  # a former member may still run
             peers = [peer for peer in peers if peer.member_id in {member.id for member in ring.everybody}]
         own_ids = {disk.member for disk in host.disks.values()}
-        self._ring = ring
+        self._ring, self._is_joining = ring, host.member_dir is None
         self._own = [peer for peer in peers if peer.member_id in own_ids]
         self._others = [peer for peer in peers if peer.member_id not in own_ids]
 
@@ -64,6 +64,11 @@ class Versions:
             )
         if hosts := {peer.address[0] for peer in self._others if peer.wire_level < MIN_WIRE_LEVEL}:
             raise Conflict(f"Atoll is too old on {names(sorted(hosts))}: {FROM_OLDER_VERSION}", code=OUTDATED)
+        if self._is_joining and self._ring is not None and self._ring.format_level < FLOOR:
+            raise Conflict(
+                "the cluster's storage format is too old for this version to join; run `atoll ring upgrade` on one of"
+                " its machines first"
+            )
 
     @property
     def _must_end_change(self) -> bool:
