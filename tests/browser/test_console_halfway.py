@@ -135,6 +135,9 @@ def test_an_editor_keeps_the_right_and_cannot_undo_a_deletion(
             assert ann.call("POST", "/v1/shares", json.dumps(terms).encode()).status == 201
         choose(page, "Trip")
         page.get_by_role("button", name="Share").first.click()
+        page.get_by_label("User name or e-mail").fill(f"{bob.name}b")
+        press(page, "Add")
+        until(page, "Nobody here has the name", "dialog")
         for typed, user in ((bob.name, bob.name), (mailed["email"], mailed["name"])):
             page.get_by_label("User name or e-mail").fill(typed)
             press(page, "Add")
@@ -183,6 +186,26 @@ def test_every_interrupted_upload_is_offered_whole(page: Page, ann: Owner, tmp_p
         expect(page.locator(".tray h2").first).to_have_text(f"{stored} file{'s' * (stored > 1)} stored")
     assert len(keys(ann)) == len(FILES) + 11
     assert page.evaluate(KEPT, ann.name) == 0
+
+
+def test_an_upload_that_is_interrupted_twice_is_still_offered_whole(
+    page: Page, ann: Owner, tmp_path: Path
+) -> None:
+    loose = write(tmp_path, *(f"{number}.txt" for number in range(8)))
+    page.evaluate(HOLD_UPLOADS)
+    upload(page, *loose)
+    until(page, "Uploading 8 files", ".tray")
+    assert page.evaluate(KEPT, ann.name) == 1
+    ann.store("6.txt", "7.txt", body=b"n.txt")
+    page.reload()
+    page.evaluate(HOLD_UPLOADS)
+    choose_again(page, "8 files", loose)
+    until(page, "Uploading 6 files", ".tray")
+    assert page.evaluate(KEPT, ann.name) == 1
+    page.reload()
+    assert "8 files in all" in until(page, "files in all")
+    choose_again(page, "8 files", loose[2:])
+    until(page, "Choose all 8 files", ".toasts")
 
 
 def test_a_folder_stays_in_place_during_its_upload(page: Page, ann: Owner, tmp_path: Path) -> None:

@@ -26,6 +26,7 @@ import { LARGE } from "./sizes.js";
  * @property {boolean} replace
  * @property {Map<string, Picked>} files Those that are not stored yet, by path.
  * @property {number} total How many files it has. Empty folders are sent, too, but never counted.
+ * @property {number} whole Its files, and those that were stored before it was interrupted.
  * @property {number} bytes Of all files.
  * @property {Signal<State>} state
  * @property {Signal<number>} sent Bytes.
@@ -172,8 +173,9 @@ function measure() {
 // --- rows
 
 /** Divides files into rows: one for each folder and each large file. More than five small files share a row.
- * @param {Picked[]} picked @returns {{name: string, folder: boolean, loose?: string, files: Picked[]}[]} */
-function rowsOf(picked) {
+ * @param {Picked[]} picked @param {number} whole
+ * @returns {{name: string, folder: boolean, loose?: string, files: Picked[]}[]} */
+function rowsOf(picked, whole) {
   /** @type {Map<string, Picked[]>} */
   const folders = new Map();
   const loose = [];
@@ -193,7 +195,12 @@ function rowsOf(picked) {
     ...[...folders].map(([name, files]) => ({ name, folder: true, files })),
     ...alone.map((one) => ({ name: one.path, folder: false, files: [one] })),
     ...(small.length > ALONE_MOST
-      ? [{ name: `${small.length.toLocaleString()} files`, folder: true, loose: random(4), files: small }]
+      ? [{
+        name: `${Math.max(small.length, whole).toLocaleString()} files`,
+        folder: true,
+        loose: random(4),
+        files: small,
+      }]
       : []),
   ];
 }
@@ -205,14 +212,16 @@ export const idOf = ({ bucket, prefix, name, folder, loose }) =>
 
 /** Adds rows for these files, and begins to send them. If no upload is running, first removes the rows that ended
  * without a problem.
- * @param {string} bucket @param {string} prefix @param {Picked[]} picked @param {boolean} replace Whether files that are there may be replaced. @param {string} [note] */
-export function add(bucket, prefix, picked, replace, note = "") {
+ * @param {string} bucket @param {string} prefix @param {Picked[]} picked @param {boolean} replace Whether files that are there may be replaced. @param {string} [note]
+ * @param {number} [whole] How many files the upload had that these continue. */
+export function add(bucket, prefix, picked, replace, note = "", whole = 0) {
   writes.any = true; // the worker sends its own requests
   if (!busy()) {
     moved.value = "";
     rows.value = rows.value.filter((row) => row.taken.value.length || row.failed.value.length || row.why.value);
   }
-  for (const { name, folder, loose = "", files } of rowsOf(picked)) {
+  for (const { name, folder, loose = "", files } of rowsOf(picked, whole)) {
+    const total = files.filter((one) => one.file).length;
     /** @type {Row} */
     const row = {
       id: next++,
@@ -223,7 +232,8 @@ export function add(bucket, prefix, picked, replace, note = "") {
       prefix,
       replace,
       files: new Map(files.map((one) => [one.path, one])),
-      total: files.filter((one) => one.file).length,
+      total,
+      whole: folder ? Math.max(total, whole) : total,
       bytes: files.reduce((sum, one) => sum + (one.file?.size ?? 0), 0),
       state: signal(/** @type {State} */ ("runs")),
       sent: signal(0),
@@ -242,10 +252,10 @@ export function add(bucket, prefix, picked, replace, note = "") {
  * until it has ended, as the cluster knows nothing of files that were not begun.
  * @param {Row} row @param {Picked[]} files */
 async function begin(row, files) {
-  const { id, name, folder, loose, bucket, prefix, replace, total } = row;
+  const { id, name, folder, loose, bucket, prefix, replace, whole } = row;
   const handles = handlesOf(files);
   const file = folder ? undefined : { bytes: row.bytes, modified: files[0]?.file?.lastModified ?? 0 };
-  keep({ id: idOf(row), user: owner, name, folder, loose, bucket, prefix, replace, files: total, file, handles });
+  keep({ id: idOf(row), user: owner, name, folder, loose, bucket, prefix, replace, files: whole, file, handles });
   const hand = uploadWorker();
   hand.postMessage(credentials());
   for (let at = 0; at < files.length; at += AT_ONCE) {

@@ -45,8 +45,11 @@ function withoutSystemFiles(picked) {
 /** Asks about names that exist and quotas that are too small, then adds the files to the uploads. Resolves before they
  * are sent. `resumed`: these files continue an earlier upload, so those that are stored already are left out.
  * `follows`: the id of an earlier row whose place this upload takes. The browser forgets that row, unless the user cancels.
- * @param {string} bucket @param {string} prefix @param {Picked[]} picked @param {{resumed?: boolean, replace?: boolean, note?: string, follows?: string}} [how] */
-export async function upload(bucket, prefix, picked, { resumed = false, replace = false, note = "", follows } = {}) {
+ * `whole`: how many files that row had. After another interruption, the user must choose all of them again.
+ * @param {string} bucket @param {string} prefix @param {Picked[]} picked @param {{resumed?: boolean, replace?: boolean, note?: string, follows?: string, whole?: number}} [how] */
+export async function upload(bucket, prefix, picked, how = {}) {
+  const { resumed = false, note = "", follows, whole } = how;
+  let { replace = false } = how;
   const { kept, omitted } = withoutSystemFiles(picked);
   checkNames(prefix, kept);
   if (!kept.length) return;
@@ -79,7 +82,7 @@ export async function upload(bucket, prefix, picked, { resumed = false, replace 
   const keys = wanted.map((one) => prefix + one.path);
   if (keys.length && !(await beforeStoring(bucket, keys, "upload", { bucket, prefix }))) return;
   if (follows) forget(follows);
-  if (wanted.length) add(bucket, prefix, wanted, replace, note);
+  if (wanted.length) add(bucket, prefix, wanted, replace, note, whole);
   if (omitted.length) {
     toast(`Left out ${counted(omitted.length, "system file")}: ${listed([...new Set(omitted)].sort())}`);
   }
@@ -250,7 +253,7 @@ export async function again(row, note = "") {
     left = left.map((one) => ({ ...one, ...anew(one), path: one.path }));
   }
   drop(row);
-  await upload(row.bucket, row.prefix, left, { replace: row.replace, note, follows: idOf(row) });
+  await upload(row.bucket, row.prefix, left, { replace: row.replace, note, follows: idOf(row), whole: row.whole });
 }
 
 ended.add(explain);

@@ -153,7 +153,7 @@ export async function resume(one) {
   if (one.folder) {
     if (!one.handles.length) checkChoice(one, picked);
     without(one);
-    const how = { resumed: true, replace: one.replace, follows: one.id };
+    const how = { resumed: true, replace: one.replace, follows: one.id, whole: one.files };
     return upload(one.bucket, one.prefix, picked, how).finally(reload); // the user may cancel
   }
   const file = /** @type {File} */ (first.file);
