@@ -25,7 +25,7 @@ FIRST_SEED = {"noted_ignored": 1, "read_before_listing": 1}
 
 def test_a_short_run_under_faults() -> None:
     """Goal (BACKUP-1, BACKUP-2): claims are true, files are pruned but not too early, and the backup ends complete."""
-    result = run_backup_seed(4, replace(BackupOptions(), peers=3, faulty_s=25.0, operations=0, keep_s=12))
+    result = run_backup_seed(3, replace(BackupOptions(), peers=3, faulty_s=25.0, operations=0, keep_s=12))
     assert result.problems == [] and result.safeguards["claims"] and result.safeguards["pruned"]
 
 

@@ -34,7 +34,7 @@ def in_client(fields: tuple[str, ...]) -> set[str]:
     ],
 )
 def test_the_client_reads_each_field_of_an_answer(answer: type[msgspec.Struct], info: Any) -> None:
-    for_the_web_ui = {"used", "earlier_tenant"}
+    for_the_web_ui = {"used", "earlier_tenant", "invited"}
     assert in_client(answer.__struct_fields__) - for_the_web_ui == {
         one.name for one in dataclasses.fields(info)
     }

@@ -46,7 +46,7 @@ async def link_to(it: CatalogPeer, folder: bytes, **options: Any) -> Link:
 
 
 def serve_links(it: CatalogPeer, monkeypatch: pytest.MonkeyPatch, *links: Link) -> None:
-    async def into(*_: object, fresh: bool) -> list[Link]:
+    async def into(*_: object) -> list[Link]:
         return list(links)
 
     monkeypatch.setattr(it.accounts.links, "into", into)
