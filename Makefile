@@ -1,6 +1,6 @@
 # `make run` shows a live three-peer cluster; `make test` runs the quick tests, `make test-rest` the others of CI.
 # The Pythons that Atoll is tested with. PYTHON is the first of them that works here and can make an environment.
-TESTED := 3.15 3.14 3.13 3.12 3.11
+TESTED := 3.14 3.15
 USABLE := import ensurepip, sqlite3, ssl, sys, sysconfig; sys.exit(sysconfig.get_config_var("Py_GIL_DISABLED") or 0)
 PYTHON ?= $(shell for one in $(TESTED:%=python%); do $$one -c '$(USABLE)' 2>/dev/null && echo $$one && exit; done; echo python3)
 VENV   := .venv
@@ -38,7 +38,7 @@ test check: $(DEV)
 
 test-rest: test-deps compiled
 	$(call tests,$(VENV),rest,$(ONLY))
-	$(if $(ONLY),,@$(MAKE) --no-print-directory test-pythons PYTHONS=$(firstword $(TESTED)))
+	$(if $(ONLY),,@$(MAKE) --no-print-directory test-pythons PYTHONS=$(lastword $(TESTED)))
 	$(if $(ONLY),,@$(MAKE) --no-print-directory test-newest ONLY=tests/cluster/console/test_previews.py::test_a_thumbnail_is_made)
 
 # What each worker would otherwise do anew after a checkout.
@@ -201,7 +201,7 @@ dist: $(DEV) .venv-dist/.installed
 	@touch $@
 
 # Newer versions for everybody: resolve them, then commit the files once `.ci/run` has passed.
-COMPILE := uv pip compile --universal --python-version 3.11 --generate-hashes \
+COMPILE := uv pip compile --universal --python-version 3.14 --generate-hashes \
   --no-annotate --custom-compile-command "make lock" --upgrade --quiet
 lock: $(DEV)
 	$(BIN)/$(COMPILE) pyproject.toml --group build --extra dev --extra media --output-file requirements-dev.txt
@@ -212,8 +212,8 @@ lock: $(DEV)
 	$(BIN)/$(COMPILE) --group fuzz --output-file requirements-fuzz.txt
 
 $(VENV)/bin/python:
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
-	  echo "Atoll needs Python 3.11 or newer; '$(PYTHON)' is $$($(PYTHON) -V). Try: make PYTHON=python$(firstword $(TESTED)) $(MAKECMDGOALS)"; exit 1; }
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 14))' || { \
+	  echo "Atoll needs Python 3.14 or newer; '$(PYTHON)' is $$($(PYTHON) -V). Try: make PYTHON=python$(firstword $(TESTED)) $(MAKECMDGOALS)"; exit 1; }
 	@echo "Creating $(VENV), a Python environment for Atoll alone, with $(PYTHON)."
 	@$(PYTHON) -m venv $(VENV)
 

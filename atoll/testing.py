@@ -166,7 +166,7 @@ class _Supervisor:
             return dict(json.loads(self._link.recv(1 << 16)))
         except TimeoutError:
             return {"error": f"it is not ready after {_ANSWER_S:g} s"}
-        except (ConnectionError, ValueError):
+        except ConnectionError, ValueError:
             return {"error": "its supervisor process has ended"}
 
     def _log_tail(self) -> str:

@@ -8,7 +8,7 @@ random member of the rest to the boundary, and moves the boundary behind it. Ove
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 
 class Rng(Protocol):
@@ -27,10 +27,7 @@ class Indexed(Protocol):
     index: int
 
 
-T = TypeVar("T", bound=Indexed)
-
-
-class Roster(Generic[T]):
+class Roster[T: Indexed]:
     """A set of items to draw from at random. `rng` is the source of its choices."""
 
     def __init__(self, rng: Rng) -> None:

@@ -146,7 +146,7 @@ def large_path(tmp_path: Path) -> Iterator[Path]:
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_sessionfinish(session: pytest.Session) -> Generator[None, None, None]:
+def pytest_sessionfinish(session: pytest.Session) -> Generator[None]:
     """After the summary, run the tests that need a guest."""
     yield
     reporter = session.config.pluginmanager.get_plugin("terminalreporter")

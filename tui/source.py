@@ -115,5 +115,5 @@ def recorded(path: Path) -> Iterator[tuple[float, Event]]:
             try:
                 entry = json.loads(line)
                 yield float(entry["at"]), Event(str(entry["event"]), dict(entry["data"]))
-            except (ValueError, KeyError, TypeError):
+            except ValueError, KeyError, TypeError:
                 raise ValueError(f"{path}, line {number}: this is no recorded event") from None

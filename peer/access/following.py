@@ -17,7 +17,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
 from contextvars import Context
-from typing import Any, Final, Literal, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, Literal, NamedTuple
 
 from peer.access.actions import Action
 from peer.access.facts import Facts, Params
@@ -40,9 +40,8 @@ MOVE_TIMEOUT_S: Final = 7 * 86_400
 SKEW_S: Final = 60
 TRIES: Final = 4
 
-Obstacle: TypeAlias = Literal["deleted", "version", "empty", "merged", "unreadable"]
-Objects: TypeAlias = list[tuple[bytes, Head]]
-T = TypeVar("T")
+Obstacle = Literal["deleted", "version", "empty", "merged", "unreadable"]
+type Objects = list[tuple[bytes, Head]]
 
 
 class LinkContext(NamedTuple):
@@ -249,7 +248,7 @@ async def received(ctx: LinkContext, caller: Caller, bucket: Bucket | None = Non
     return await map_links(if_valid, [await Follower.of(ctx, share) for share in found])
 
 
-async def map_links(
+async def map_links[T](
     work: Callable[[Follower], Awaitable[T | None]], followers: Sequence[Follower]
 ) -> list[T]:
     """Run `work` on several links concurrently. Omits None results, and links that are revoked meanwhile."""
@@ -279,6 +278,6 @@ def _is_added_marker(head: Head) -> bool:
     return head.is_implied and head.origin is None
 
 
-async def _isolated(work: Coroutine[Any, Any, T]) -> T:
+async def _isolated[T](work: Coroutine[Any, Any, T]) -> T:
     """Do work for another user, whose permits must not mix with those of the request (GATE-1)."""
     return await asyncio.create_task(work, context=Context())

@@ -203,7 +203,7 @@ def read(text: str, name: str, lacks: list[str] | None = None) -> tuple[Numbered
         document = json.loads(text)
     except json.JSONDecodeError as error:
         raise malformed(f"line {error.lineno}, column {error.colno}: no valid JSON: {error.msg}") from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise malformed("the policy is no valid JSON") from None
     if not isinstance(document, dict):
         raise malformed('line 1: a policy is a JSON object with the field "Statement"')

@@ -239,7 +239,7 @@ class Condition(NamedTuple):
         try:
             for value in wanted:
                 parsed.append(parse(value))
-        except (ValueError, KeyError):
+        except ValueError, KeyError:
             form = next(FORMS[start] for start in FORMS if base.startswith(start))
             raise malformed(
                 f"Invalid value in the condition {name[:80]} of {key[:80]}: write {form}, not {value[:80]!r}"
@@ -267,7 +267,7 @@ class Condition(NamedTuple):
         test = TESTS[self.operator]
         try:
             return any(map(partial(test.matches, test.parse_actual(actual)), self.parsed))
-        except (ValueError, KeyError):  # a malformed value matches nothing
+        except ValueError, KeyError:  # a malformed value matches nothing
             return False
 
     @property
@@ -452,7 +452,7 @@ def _document(text: str) -> dict[str, Any]:
         document = json.loads(text)
     except json.JSONDecodeError as error:
         raise malformed(f"No valid JSON in line {error.lineno}, column {error.colno}: {error.msg}") from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         document = None
     if not isinstance(document, dict):
         raise malformed("A policy is a JSON object with the field Statement")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 from peer.access.facts import Facts
 from peer.access.gate import Gate, Permit, separate_permits
@@ -13,10 +12,8 @@ from peer.objects.buckets import MAX_CHANGES, BucketChanged
 from peer.objects.deletions import Deletion
 from peer.objects.store import Deleted
 
-T = TypeVar("T")
 
-
-async def restarting(work: Callable[[], Awaitable[T]]) -> T:
+async def restarting[T](work: Callable[[], Awaitable[T]]) -> T:
     """Run `work`, and again after each BucketChanged, up to MAX_CHANGES times."""
     for _ in range(MAX_CHANGES):
         try:

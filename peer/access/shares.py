@@ -14,7 +14,7 @@ PEOPLE-7  An editor leads a link or share only within one folder that it may edi
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from peer.access.actions import Action
 from peer.access.facts import ACL_KEY, Ask, Facts
@@ -67,9 +67,9 @@ class Share(NamedTuple):
         return (ask.version is None or params.renames) and all(_is_plain(ask, part) for part in params.also)
 
 
-SharesOf: TypeAlias = Callable[[Principal, Bucket, Facts], Awaitable[Sequence[Share]]]
+type SharesOf = Callable[[Principal, Bucket, Facts], Awaitable[Sequence[Share]]]
 """Finds the shares that a sender has in a bucket (`received`)."""
-FindShares: TypeAlias = Callable[[Ask, Bucket], Awaitable[list[Share]]]
+type FindShares = Callable[[Ask, Bucket], Awaitable[list[Share]]]
 """Finds those of them that a request stays within."""
 
 

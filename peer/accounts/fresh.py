@@ -15,7 +15,7 @@ import asyncio
 import zlib
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from peer.base.caches import remember
 from peer.errors import AtollError, Unavailable
@@ -25,16 +25,14 @@ TTL_S: Final = 4.0
 REFRESH_AFTER_S: Final = 2.5
 MAX_CACHED: Final = 10_000
 
-R = TypeVar("R")
 
-
-class _Entry(NamedTuple, Generic[R]):
+class _Entry[R](NamedTuple):
     record: R
     sent_s: float
     stamp: int
 
 
-class RecordCache(Generic[R]):
+class RecordCache[R]:
     def __init__(self, env: Env, read: Callable[[bytes], Awaitable[R | None]]) -> None:
         """`read(key)` fetches a record from its owners."""
         self._env = env
@@ -101,7 +99,7 @@ class RecordCache(Generic[R]):
                 del self._reading[key]
 
 
-def _ignore_error(task: asyncio.Task[R | None]) -> None:
+def _ignore_error[R](task: asyncio.Task[R | None]) -> None:
     """Ignore a failed background refresh: the next request that needs the record reads it again."""
     if not task.cancelled() and task.exception() is not None:
         assert isinstance(task.exception(), AtollError)

@@ -459,5 +459,5 @@ def parse_link_id(text: str) -> bytes | None:
         return None
     try:
         return base64.b32decode(text.upper() + "======")
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return None

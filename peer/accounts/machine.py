@@ -26,6 +26,6 @@ def machine_secret(sealer: Sealer, now_s: int) -> str:
 def is_machine_secret(sealer: Sealer, secret: str, now_s: int) -> bool:
     try:
         issued_s = int.from_bytes(sealer.open_token(bytes.fromhex(secret), _ASSOCIATED_DATA), "big")
-    except (ValueError, Corrupt):
+    except ValueError, Corrupt:
         return False
     return -MAX_SKEW_S <= now_s - issued_s < LIFETIME_S

@@ -12,7 +12,7 @@ import unicodedata
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
-from typing import ClassVar, Final, Generic, TypeVar
+from typing import ClassVar, Final, TypeVar
 
 from peer.accounts.fresh import RecordCache
 from peer.accounts.records import Group, Policy
@@ -38,7 +38,7 @@ def name_key(tenant: bytes, name: str) -> bytes:
     return tenant.ljust(ID_BYTES, b"\0") + name.encode()
 
 
-class NamedRecords(ABC, Generic[R]):
+class NamedRecords[R: (Policy, Group)](ABC):
     noun: ClassVar[str]
     plural: ClassVar[str]
 

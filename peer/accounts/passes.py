@@ -73,7 +73,7 @@ class Passes:
         try:
             sealed = base64.urlsafe_b64decode(encoded + "=" * (-len(encoded) % 4))
             content = Pass(*msgpack.unpackb(self._sealer.open_token(sealed, ABOUT)))
-        except (binascii.Error, ValueError, Corrupt):
+        except binascii.Error, ValueError, Corrupt:
             raise Denied(
                 "this is no pass of this cluster; sign in again", code="SessionEnded", status=401
             ) from None

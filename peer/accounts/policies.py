@@ -9,7 +9,7 @@ INHERIT-2  The names in a key mean the policies of the tenant in which it was ma
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.fresh import RecordCache
@@ -27,7 +27,7 @@ MAX_MAKERS: Final = 6
 OWN: Final = "(own)"
 """The name of a key's inline policy. No stored policy can have it."""
 
-Sources: TypeAlias = list[tuple[RecordCache[Any], bytes, Any]]
+type Sources = list[tuple[RecordCache[Any], bytes, Any]]
 """(cache, row key, record) for each record that a cached result depends on; the record is None if it was missing."""
 
 

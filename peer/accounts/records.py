@@ -10,7 +10,7 @@ import base64
 import binascii
 import hashlib
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgpack
 
@@ -65,8 +65,6 @@ NO_USER: Final = bytes(ID_BYTES)
 ROOT_USER: Final = NO_USER
 """Stands for the root key in rows that belong to a user. The root key belongs to no user."""
 TOKEN_BYTES: Final = 32
-
-R = TypeVar("R", bound=tuple[Any, ...])
 
 
 class Limits(NamedTuple):
@@ -211,7 +209,7 @@ def value_of(record: Any, name: str) -> Any:
     return getattr(record, name) if hasattr(record, name) else (record.more or {}).get(name)
 
 
-def updated(record: R, fields: Mapping[str, Any]) -> R:
+def updated[R: tuple[Any, ...]](record: R, fields: Mapping[str, Any]) -> R:
     """The record with these fields. Those that its array lacks are in `more`, unless they are empty."""
     named: Any = record
     own, more = {}, dict(named.more or {})
@@ -520,7 +518,7 @@ def encode(record: tuple[Any, ...]) -> bytes:
     return bytes(msgpack.packb((1, *record)))
 
 
-def decode(kind: type[R], payload: bytes) -> R:
+def decode[R: tuple[Any, ...]](kind: type[R], payload: bytes) -> R:
     """Raises Corrupt for an unknown format or a wrong number of fields. Their types are not checked."""
     names: tuple[str, ...] = kind._fields  # type: ignore[attr-defined]
     fields = fields_in(payload, (len(names) + 1,), f"the record of a {kind.__name__.lower()}")
@@ -551,7 +549,7 @@ def key_in(access_key: str) -> tuple[bytes, bytes] | None:
         return None
     try:
         raw = base64.b32decode(access_key + "====")
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return None
     return raw[:ID_BYTES], raw[ID_BYTES:]
 

@@ -56,7 +56,7 @@ async def leave(accounts: Accounts, buckets: Buckets, user: User) -> None:
         return
     try:
         await delete_tenant(accounts, buckets, tenant)
-    except (Conflict, NotFound):
+    except Conflict, NotFound:
         pass  # it has buckets, somebody else is in it, or another request has deleted it
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache
-from typing import Annotated, Any, Final, Literal, TypeAlias, TypeVar
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType, convert, structs
 
@@ -26,9 +26,8 @@ MAX_LIFETIME_S: Final = 100 * 366 * 86_400
 CHECKS: Final[Mapping[str, Callable[[Any], Any]]] = {"email": check_email, "phone": check_phone}
 """Validators for fields whose type is not enough. Each returns the value to store, or raises Invalid."""
 
-S = TypeVar("S", bound=Struct)
-Role: TypeAlias = Annotated[str, about(enum=ROLES)]
-NewName: TypeAlias = Annotated[
+Role = Annotated[str, about(enum=ROLES)]
+NewName = Annotated[
     str,
     about(
         "Letters and digits, with dots, hyphens, underscores or spaces between them. Case is ignored.",
@@ -36,15 +35,13 @@ NewName: TypeAlias = Annotated[
         maxLength=64,
     ),
 ]
-NewPassword: TypeAlias = Annotated[str, about(minLength=8, maxLength=1024)]
-Factors: TypeAlias = Annotated[
+NewPassword = Annotated[str, about(minLength=8, maxLength=1024)]
+Factors = Annotated[
     list[str],
     about("The kinds of the user's second factors. If there are any, one of them is needed to sign in."),
 ]
-Names: TypeAlias = Annotated[list[str], about(maxItems=MAX_ATTACHED)]
-Text: TypeAlias = Annotated[
-    str, about("An IAM policy without principals, as a string that contains its JSON.")
-]
+Names = Annotated[list[str], about(maxItems=MAX_ATTACHED)]
+Text = Annotated[str, about("An IAM policy without principals, as a string that contains its JSON.")]
 
 
 class Limits(Struct, frozen=True):
@@ -320,7 +317,7 @@ def requested(
     return given | {name: value.over(limits) for name, value in given.items() if isinstance(value, Limits)}
 
 
-def shown(kind: type[S], record: Any, **own: Any) -> S:
+def shown[S: Struct](kind: type[S], record: Any, **own: Any) -> S:
     """Build a response of type `kind` from `own` and the record's fields of the same names.
 
     Their types are checked, so a field that means something else in the record, such as a password's hash, is never sent.

@@ -124,7 +124,7 @@ class Shares:
         try:
             tenant = (await self._tenants.find(of)).id if slash else own_tenant
             return Recipient.of_group(await self._groups.get(tenant, name))
-        except (NotFound, Invalid):
+        except NotFound, Invalid:
             raise NotFound(
                 f"there is no group {named[:80]!r}; give its exact name, and TENANT/NAME for one of another tenant",
                 code="NoSuchGroup",

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from peer.accounts import links
 from peer.accounts.audit import RETENTION_S
@@ -43,11 +43,9 @@ SHARDS_PER_STEP: Final = 16
 KEY_SHOWN_S: Final = 7 * 86_400
 """An access key is listed for this long after it has expired; a given one until it is revoked (GIVEN-2)."""
 
-R = TypeVar("R", bound=tuple[Any, ...])
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Rule(Generic[R]):
+class Rule[R: tuple[Any, ...]]:
     """When the records of a table are removed."""
 
     table: Table[R]

@@ -31,7 +31,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from peer.accounts.records import (
     AccessKey,
@@ -61,15 +61,13 @@ from ring.epoch import Epoch
 SHARDS: Final = 64
 READ_CONCURRENCY: Final = 16
 
-A = TypeVar("A")
-T = TypeVar("T")
 R = TypeVar("R", bound=tuple[Any, ...])
 Change = Callable[[R | None], R | AtollError | None]
 """Gets the present record, or None, and returns the new one. None deletes the record; the same record changes nothing; an
 error is raised. The function must be pure, because it may run several times."""
 
 
-async def in_batches(work: Callable[[A], Awaitable[T]], items: Sequence[A]) -> list[T]:
+async def in_batches[A, T](work: Callable[[A], Awaitable[T]], items: Sequence[A]) -> list[T]:
     """Do `work` for each item, READ_CONCURRENCY at a time, and return the results in the same order."""
     results: list[T] = []
     for at in range(0, len(items), READ_CONCURRENCY):
@@ -77,14 +75,14 @@ async def in_batches(work: Callable[[A], Awaitable[T]], items: Sequence[A]) -> l
     return results
 
 
-class Page(NamedTuple, Generic[R]):
+class Page[R: tuple[Any, ...]](NamedTuple):
     """Records in the order of their keys. `next`: the start of the next page, None at the end."""
 
     records: list[R]
     next: bytes | None
 
 
-class Table(Generic[R]):
+class Table[R: tuple[Any, ...]]:
     """The records of one kind."""
 
     def __init__(self, replica: Replica, space: int, kind: type[R], first: int | None = ID_BYTES) -> None:

@@ -190,7 +190,7 @@ class TemporaryKeys:
             if not hmac.compare_digest(url_text(sealed), token):
                 raise ValueError("another spelling")
             content = self._sealer.open_token(sealed, self._about(access_key))
-        except (ValueError, Corrupt):
+        except ValueError, Corrupt:
             raise Denied(
                 f"this cluster has not issued this session token with {access_key}: it is cut short or changed, or"
                 " belongs to another key or cluster, or the cluster key was replaced since",

@@ -22,6 +22,6 @@ def token_row_key(token: str, secret_bytes: int) -> bytes | None:
         return None
     try:
         secret = base64.b64decode(token + "=" * (-len(token) % 4), b"-_", validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return None
     return secret_row_key(secret)

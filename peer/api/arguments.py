@@ -118,7 +118,7 @@ def _has_struct(kind: Any) -> bool:
 def _convert(value: Any, kind: Any, what: str, name: str) -> Any:
     try:
         return msgspec.convert(value, kind)
-    except (msgspec.ValidationError, UnicodeError, OverflowError):
+    except msgspec.ValidationError, UnicodeError, OverflowError:
         expected = _type_text(types.type_info(kind))
         subject = f"{what}: {name}" if name else what
         codes = [meta.extra["too_long"] for meta in bare(kind)[1] if meta.extra and _exceeds(value, meta)]

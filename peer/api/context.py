@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Final, TypeAlias
+from typing import Final
 
 from peer.alerts.service import Alerts
 from peer.backup.configurator import BackupConfigurator
@@ -140,7 +140,7 @@ class ApiContext(context.Context):
     previews: Previews = field(default_factory=Previews)
 
 
-Call: TypeAlias = context.Call[ApiContext]
+Call = context.Call[ApiContext]
 """One request to the API."""
 
 

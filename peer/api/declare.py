@@ -16,9 +16,7 @@ from typing import (
     Annotated,
     Any,
     Final,
-    Generic,
     NamedTuple,
-    TypeAlias,
     TypeVar,
     get_args,
     get_origin,
@@ -35,9 +33,9 @@ from peer.base.shapes import about
 from peer.errors import invalid_argument
 
 T_co = TypeVar("T_co", covariant=True)
-Handler: TypeAlias = Callable[..., Awaitable[Any]]
+Handler = Callable[..., Awaitable[Any]]
 HandlerT = TypeVar("HandlerT", bound=Handler)
-Media: TypeAlias = Mapping[str, Any]
+Media = Mapping[str, Any]
 """Media type -> the type of the content, its JSON Schema as a dict, or None for any bytes."""
 JSON: Final = "application/json"
 LINKS: Final = "/s/"
@@ -81,15 +79,15 @@ class Raw(NamedTuple):
 
 
 @dataclass(slots=True)
-class Reply(Generic[T_co]):
+class Reply[T]:
     """A handler's result with headers, or with a status other than the route's first."""
 
-    body: T_co
+    body: T
     status: int = 0
     headers: Mapping[str, str] | None = None
 
 
-Later: TypeAlias = Callable[[], Awaitable[T_co]]
+Later = Callable[[], Awaitable[T_co]]
 """A JSON body that is read and decoded when the handler calls for it."""
 
 
@@ -147,7 +145,7 @@ class Route:
     def __post_init__(self) -> None:
         self.method, self.path = self.request.split()
 
-    def __call__(self, handler: HandlerT) -> HandlerT:
+    def __call__[HandlerT: Handler](self, handler: HandlerT) -> HandlerT:
         self.handler = handler
         DECLARED.append(self)
         return handler

@@ -347,7 +347,7 @@ def _field_texts(kind: type) -> dict[str, str]:
 def _classes(module: str) -> dict[str, ast.ClassDef]:
     try:
         tree = ast.parse(inspect.getsource(sys.modules[module]))
-    except (OSError, SyntaxError):  # installed without its source, or being replaced
+    except OSError, SyntaxError:  # installed without its source, or being replaced
         return {}
     return {node.name: node for node in tree.body if isinstance(node, ast.ClassDef)}
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import Meta
 
@@ -10,11 +10,11 @@ from peer.base.shapes import about
 from peer.errors import invalid_argument
 
 MAX_PAGE_SIZE: Final = 1000
-After: TypeAlias = Annotated[str, about("Where to continue: the `next` of the previous page.")]
-Limit: TypeAlias = Annotated[
+After = Annotated[str, about("Where to continue: the `next` of the previous page.")]
+Limit = Annotated[
     int, Meta(ge=1, le=MAX_PAGE_SIZE), about("The maximum number of records that are examined for a page.")
 ]
-Next: TypeAlias = Annotated[
+Next = Annotated[
     str | None,
     about("The `after` of the next page; null on the last page. A page may be empty although more follow."),
 ]

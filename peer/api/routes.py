@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Mapping
 from functools import cache
 from importlib import import_module
 from pkgutil import iter_modules
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
 from aiohttp import web
@@ -35,7 +35,7 @@ MODULES: Final = [
 for _name in MODULES:
     import_module(f"peer.api.{_name}")
 
-Methods: TypeAlias = Mapping[str, Route]
+Methods = Mapping[str, Route]
 """The routes of one path."""
 
 _PRIVILEGED: Final = (Action.Operate, Action.ViewCluster)

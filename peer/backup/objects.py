@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from peer.backup.items import NOTHING_NOTED, Item, Page, VersionChanged, items_of
 from peer.backup.target.store import Retry, retried
@@ -38,8 +38,6 @@ MAX_READ_ATTEMPTS: Final = 3
 BLOCK_BYTES: Final = 1024 * 1024
 _BUCKET_ID: Final = slice(3, 11)
 """Where a row's key has the id of the bucket."""
-
-T = TypeVar("T")
 
 
 def key_of_row(row: bytes) -> tuple[bytes, bytes] | None:
@@ -185,7 +183,7 @@ class BucketArea:
                 yield entry.key, await retried(make, retry)
             after = page.next
 
-    async def _in_bucket(self, action: Callable[[Bucket], Awaitable[T]]) -> T | None:
+    async def _in_bucket[T](self, action: Callable[[Bucket], Awaitable[T]]) -> T | None:
         """Run `action` with the bucket's record. Return None if the bucket does not exist."""
         with as_system():
             try:

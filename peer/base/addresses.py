@@ -79,7 +79,7 @@ def is_own(host: str) -> bool:
         with socket.socket(family_of(host), socket.SOCK_DGRAM) as probe:
             probe.bind((host, 0))
             probe.connect(probe.getsockname())  # with `ip_nonlocal_bind`, only this fails
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return True
 

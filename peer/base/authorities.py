@@ -16,10 +16,9 @@ def expires_soon(left_s: float, lifetime_s: float = math.inf) -> bool:
 
 
 def as_named(context: ssl.SSLContext) -> ssl.SSLContext:
-    """Make a context take its authorities as curl does, on every Python.
+    """Make a context take its authorities as curl does.
 
-    From 3.13 on, a default context refuses an authority without `keyUsage`, which `openssl req -x509` leaves out. Before,
-    it refuses an intermediate one whose root is not given.
+    A default context refuses an authority without `keyUsage`, which `openssl req -x509` leaves out.
     """
     context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
     return context

@@ -20,7 +20,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.failures import caught
@@ -37,8 +37,6 @@ TAGS_BYTES = 1024
 
 _malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None) if sys.platform == "linux" else None
 _NO_BYTES = memoryview(b"")
-T = TypeVar("T")
-F = TypeVar("F", bound=asyncio.Future[Any])
 
 
 def release_heap() -> None:
@@ -148,7 +146,7 @@ class Lease:
             self._loan[0]._share(self._loan[1])
         return lease
 
-    def until(self, done: Callable[[Lease, T], object]) -> Callable[[T], None]:
+    def until[T](self, done: Callable[[Lease, T], object]) -> Callable[[T], None]:
         """Hand the lease on to the returned callback, for an operation that uses the buffer until it calls back. The
         callback calls `done(lease, result)`, in a `with` block of the lease."""
         lease = self.hand_on()
@@ -159,7 +157,7 @@ class Lease:
 
         return ended
 
-    def during(self, start: Callable[[Lease], F]) -> F:
+    def during[F: asyncio.Future[Any]](self, start: Callable[[Lease], F]) -> F:
         """Hand the lease on to the task that `start(lease)` returns. It ends with the task at the latest, even with one
         that is cancelled before it begins."""
         lease = self.hand_on()

@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import TypeVar
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
-def remember(cache: OrderedDict[K, V], key: K, value: V, most: int) -> V:
+def remember[K, V](cache: OrderedDict[K, V], key: K, value: V, most: int) -> V:
     """Put a value into a cache of at most `most` entries, and return the value. If the cache is full, a new key evicts
     the entry that was added first."""
     if len(cache) >= most and key not in cache:

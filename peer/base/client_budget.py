@@ -21,7 +21,6 @@ BUDGET-3  A client that stalls with a place is cut off if others wait for one.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Hashable
-from typing import TypeVar
 
 from peer.base.memory import PLENTY, Budget
 from peer.base.turns import Turns
@@ -41,8 +40,6 @@ MIN_READ_BYTES, ALL_READ_BYTES = 4096, 4 << 20
 """Connections divide ALL_READ_BYTES among them, but each reads at least MIN_READ_BYTES at once."""
 KEPT_BYTES = 32 << 20
 """What idle connections may retain together (`may_keep`)."""
-
-T = TypeVar("T")
 
 
 class ClientBudget:
@@ -67,7 +64,7 @@ class ClientBudget:
         """Whether a connection may stay open after a head or a write of this size, whose memory it would retain."""
         return self.connections <= FEW_CONNECTIONS or size_bytes * self.connections <= KEPT_BYTES
 
-    async def work(self, user: Hashable, do: Callable[[], Awaitable[T]]) -> T:
+    async def work[T](self, user: Hashable, do: Callable[[], Awaitable[T]]) -> T:
         """Run `do` in the user's turn. It must wait only for disks and peers (BUDGET-2). Raises Unavailable (TURN-3)."""
         end_turn = await self._work.take(user)
         try:

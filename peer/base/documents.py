@@ -13,14 +13,11 @@ import tomllib
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import accumulate
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from peer.base.textfile import MAX_BYTES
 from peer.base.uncoded import TOML_LINE, TOML_TWICE
 from peer.errors import AtollError, Invalid
-
-_Entry = TypeVar("_Entry")
-_Read = TypeVar("_Read")
 
 MAX_DEPTH: Final = 32
 MAX_VALUES: Final = 100_000
@@ -202,7 +199,7 @@ def located(place: str) -> Iterator[None]:
         raise
 
 
-def read_each(noun: str, entries: Iterable[_Entry], read: Callable[[_Entry], _Read]) -> list[_Read]:
+def read_each[Entry, Read](noun: str, entries: Iterable[Entry], read: Callable[[Entry], Read]) -> list[Read]:
     """Apply `read` to each entry of a list. An error begins with the entry's place, such as `rule 2`."""
     results = []
     for number, entry in enumerate(entries, 1):

@@ -131,7 +131,9 @@ def _matrix(have: tuple[int, ...], want: tuple[int, ...]) -> bytes:
         found = next(row for row in range(column, k) if table[row][column])
         table[column], table[found] = table[found], table[column]
         pivot = table[column].translate(_times(_inverse(table[column][column])))
-        table = [bytes(map(int.__xor__, row, pivot.translate(_times(row[column])))) for row in table]
+        table = [
+            bytes(map(int.__xor__, row, pivot.translate(_times(row[column])), strict=False)) for row in table
+        ]
         table[column] = pivot
     return bytes(row[k + wanted] for wanted in range(len(want)) for row in table)
 

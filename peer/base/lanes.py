@@ -9,11 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from peer.errors import AtollError
-
-T = TypeVar("T")
 
 EVERY_KEY = b"\xff\xff\xff every key"
 """Deleting this key empties its table, also of rows that no search finds. Other writes of the transaction may survive."""
@@ -36,7 +34,7 @@ class RowCache(Protocol):
     def cold(self) -> bool:
         """Whether reads have lately waited for the disk. Then `fetch` before reading on the loop."""
 
-    def impatiently(self, read: Callable[[], T]) -> T:
+    def impatiently[T](self, read: Callable[[], T]) -> T:
         """The result of `read`, on the loop. Raises Cold soon after it has first waited for the disk."""
 
     def fetch(

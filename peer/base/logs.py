@@ -126,7 +126,7 @@ class ThreadHandler(logging.StreamHandler[TextIO]):
             try:
                 self.stream.write(line)
                 self.stream.flush()
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 continue  # the disk is full, or the reader of a pipe has gone; the next line may succeed
             if self._dropped:
                 dropped, self._dropped = self._dropped, 0

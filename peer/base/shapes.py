@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 from msgspec import Meta
 
@@ -16,6 +16,6 @@ NOT_NULL: Final = Meta(extra={"null": False})
 """For a field that limits something. Elsewhere a request's null counts as a missing field, which would lift the limit."""
 
 _TIME = r"^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}\.[0-9]{6}Z$"
-Time: TypeAlias = Annotated[str, about(format="date-time", pattern=_TIME)]
+Time = Annotated[str, about(format="date-time", pattern=_TIME)]
 """In answers: ISO 8601, in UTC, with microseconds."""
-Count: TypeAlias = Annotated[int, about(minimum=0)]
+Count = Annotated[int, about(minimum=0)]

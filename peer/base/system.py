@@ -75,7 +75,7 @@ def signal_if(pid: int, number: signal.Signals, proven: Callable[[], bool]) -> b
     that gets the same pid just after the proof receives nothing."""
     try:
         handle = os.pidfd_open(pid) if hasattr(signal, "pidfd_send_signal") else None
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         handle = None
     try:
         if not proven():
@@ -109,7 +109,7 @@ def filter_system_calls(program: bytes) -> bool:
 
 
 def exists(path: Path) -> bool:
-    """As `Path.exists`, but raises OSError if the disk fails or access is denied. From Python 3.14 on, that method and
+    """As `Path.exists`, but raises OSError if the disk fails or access is denied. That method and
     its siblings answer False then, and what is there would be taken for lost."""
     return _mode(path) != 0
 

@@ -32,7 +32,7 @@ def tcp_info(sock: socket.socket) -> TcpInfo:
     """All zeros if the socket is closed, or not TCP."""
     try:
         raw = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _FIELDS.size)
-    except (OSError, ValueError):  # uvloop raises ValueError for a closed socket
+    except OSError, ValueError:  # uvloop raises ValueError for a closed socket
         return TcpInfo()
     mss, in_flight, present_us, deviation_us, offered_mss, acknowledged, received, unsent, least_us = (
         _FIELDS.unpack(raw.ljust(_FIELDS.size, b"\0"))

@@ -82,7 +82,7 @@ class Turns:
                         f"too many {self._what} at once, and none advances; retry later", code="SlowDown"
                     )
                 await asyncio.wait([request.granted], timeout=left_s)
-        except (Unavailable, asyncio.CancelledError):
+        except Unavailable, asyncio.CancelledError:
             if request.granted.done():
                 self._end(user, request.amount)
             else:

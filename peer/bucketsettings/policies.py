@@ -66,7 +66,7 @@ async def _id_of(parts: Parts, name: str) -> str:
         found = await accounts.users.find(user)
         if kind == "user" and found.tenant == tenant.id:
             return f"{owner_of(cluster, tenant.id)}/{found.id.hex()}"
-    except (NotFound, Invalid, UnicodeEncodeError):  # JSON can hold half of a character, which no name has
+    except NotFound, Invalid, UnicodeEncodeError:  # JSON can hold half of a character, which no name has
         pass
     raise malformed(
         f"Invalid principal in policy: {name[:80]}; name one that exists, as arn:aws:iam::TENANT:user/NAME or TENANT"

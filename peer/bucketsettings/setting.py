@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from msgspec import Struct
 
@@ -15,8 +15,6 @@ from peer.objects.callers import begin_change
 from peer.objects.heads import Bucket
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
-
-T = TypeVar("T")
 
 
 class Parts(Protocol):
@@ -58,7 +56,7 @@ class OwnJson(NamedTuple):
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
-class Setting(Generic[T]):
+class Setting[T]:
     """One setting of buckets, whose value is a T."""
 
     name: str

@@ -8,7 +8,7 @@ import ssl
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Collection, Mapping, Sequence
 from datetime import datetime
 from types import TracebackType
-from typing import Any, Self, TypeVar, overload
+from typing import Any, Self, overload
 
 import aiohttp
 from yarl import URL
@@ -36,8 +36,6 @@ from peer.client.transfers.aio_uploading import AsyncUploading
 from peer.client.transfers.transfer import Incoming, check_stored, is_small, same_bytes
 from peer.client.trust import for_aiohttp, refusal
 from peer.errors import AtollError, Unavailable
-
-T = TypeVar("T")
 
 IDLE_S = 10.0
 CONNECTIONS = 256
@@ -81,7 +79,7 @@ class AsyncClient(AllOperations, CoroutineClient):
         self._tls = tls
         self._loop: asyncio.AbstractEventLoop | None = None
         self._session: aiohttp.ClientSession | None = None
-        self._ending: AsyncGenerator[None, None] | None = None
+        self._ending: AsyncGenerator[None] | None = None
         self._learning: asyncio.Lock | None = None
         self._closed = False
         self._most = most_connections(CONNECTIONS)
@@ -386,7 +384,9 @@ class AsyncClient(AllOperations, CoroutineClient):
             self._ending = close_with_loop(self._session)
         return self._session
 
-    async def _run(self, call: Call[T], body: AsyncMetered | None = None, preferred: Sequence[str] = ()) -> T:
+    async def _run[T](
+        self, call: Call[T], body: AsyncMetered | None = None, preferred: Sequence[str] = ()
+    ) -> T:
         """Run one call, with retries at other peers, and return its parsed answer.
 
         `body`: the bytes of a put. `preferred`: the peers to try first. Raises the final AtollError (`attempts`), or
@@ -414,7 +414,7 @@ class AsyncClient(AllOperations, CoroutineClient):
                 self._core.tell(call.request, attempts, pause_s)
                 await asyncio.sleep(pause_s)
 
-    async def _run_steps(self, steps: Steps[T]) -> T:
+    async def _run_steps[T](self, steps: Steps[T]) -> T:
         """Run the steps of an operation one after the other, and return its result. Steps that are functions run in a
         thread. An AtollError of a step is thrown into the generator."""
         try:

@@ -15,14 +15,12 @@ import os
 import sys
 import weakref
 from collections.abc import Callable
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 _begin_anew: weakref.WeakKeyDictionary[Any, Callable[[Any], None]] = weakref.WeakKeyDictionary()
 
 
-def in_child(owner: T, begin_anew: Callable[[T], None]) -> None:
+def in_child[T](owner: T, begin_anew: Callable[[T], None]) -> None:
     """Call `begin_anew(owner)` in every process that is forked while `owner` exists, before other code runs there. It
     must not wait for a lock that existed before the fork. A second call for the same owner replaces the first."""
     _begin_anew[owner] = begin_anew

@@ -644,7 +644,7 @@ def parse_http_date(text: str) -> datetime:
     """Parse a Last-Modified header. A malformed one becomes 1970."""
     try:
         return email.utils.parsedate_to_datetime(text)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return _EPOCH
 
 

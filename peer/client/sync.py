@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime
 from types import TracebackType
-from typing import Any, Self, TypeVar, overload
+from typing import Any, Self, overload
 
 from peer.client.common import AllOperations
 from peer.client.content.bodies import BodyError, Data, Progress, source_of
@@ -28,8 +28,6 @@ from peer.client.protocol.wire import Repeat
 from peer.client.transfers.download import Download
 from peer.client.transfers.transfer import Incoming, check_stored, is_small, same_bytes
 from peer.errors import AtollError
-
-T = TypeVar("T")
 
 
 class Client(AllOperations, BlockingClient):
@@ -323,7 +321,7 @@ class Client(AllOperations, BlockingClient):
         finally:
             self._learning.release()
 
-    def _run(self, call: Call[T], body: Metered | None = None, preferred: Sequence[str] = ()) -> T:
+    def _run[T](self, call: Call[T], body: Metered | None = None, preferred: Sequence[str] = ()) -> T:
         """Run one call, with retries at other peers, and return its parsed answer.
 
         `body`: the bytes of a put. `preferred`: the peers to try first. Raises the final AtollError (`attempts`), or
@@ -356,7 +354,7 @@ class Client(AllOperations, BlockingClient):
                 self._core.tell(call.request, attempts, pause_s)
                 self._sleep(pause_s)
 
-    def _run_steps(self, steps: Steps[T]) -> T:
+    def _run_steps[T](self, steps: Steps[T]) -> T:
         """Run the steps of an operation one after the other, and return its result. An AtollError of a step is thrown
         into the generator."""
         try:

@@ -118,5 +118,5 @@ def parse_date(header: str | None) -> int | None:
     try:
         date = email.utils.parsedate_to_datetime(header)
         return int(date.replace(tzinfo=date.tzinfo or UTC).timestamp())
-    except (ValueError, TypeError, OverflowError):
+    except ValueError, TypeError, OverflowError:
         return None

@@ -63,15 +63,17 @@ HEADER_KEYS = {"aws:referer": "Referer", "aws:useragent": "User-Agent"}
 CONNECTION_KEYS = {name.lower(): name for name in (SOURCE_IP, "aws:SecureTransport", "s3:TlsVersion")}
 Subject = tuple[str, bytes, str | None]
 """Bucket, key and version."""
-ContextT_co = TypeVar("ContextT_co", bound=Context, covariant=True)
 
 
 class SlowBody(Exception):
     """Makes the server restart a request, reusing the body that it has read (see SLOW_BODY_S)."""
 
 
+ContextT_co = TypeVar("ContextT_co", bound=Context, covariant=True)
+
+
 @dataclass(slots=True)
-class Call(Generic[ContextT_co]):
+class Call(Generic[ContextT_co]):  # noqa: UP046 - `context` never changes, but would be inferred as invariant
     """One request, decoded. `operation` is the name under which it is counted (`accounting`), once that is known."""
 
     is_s3: ClassVar[bool] = False

@@ -151,7 +151,7 @@ class Outflow:
         return not self.has_room or (info.acknowledged > 0 and not info.is_delivered)
 
     def break_tls(self) -> None:
-        """Make the client's next read fail. The `ssl` module of Python 3.11 treats a reset as a normal EOF."""
+        """Make the client's next read fail. Clients on Python 3.11 treat a reset as a normal EOF."""
         if self._is_encrypted:
             with suppress(OSError):
                 self._check_open()

@@ -178,7 +178,7 @@ class Sender(Transfer):
         found: Found,
         start: int,
         stop: int,
-        begun: tuple[Lease, AsyncGenerator[Lease, None]] | None = None,
+        begun: tuple[Lease, AsyncGenerator[Lease]] | None = None,
     ) -> None:
         """Send bytes [start, stop) of an object. If reading has started, `begun` is the first piece and the rest."""
         try:
@@ -202,7 +202,7 @@ class Sender(Transfer):
                 self.outflow.abort(reset=False)
             raise
 
-    async def _send_round(self, first: Lease, rest: AsyncGenerator[Lease, None]) -> int:
+    async def _send_round(self, first: Lease, rest: AsyncGenerator[Lease]) -> int:
         """Send pieces until they end or the client is too slow, and close `rest`. Return how many bytes were sent."""
         transfers, sent, copy = self._transfers, 0, b""
         piece: Lease | None = first

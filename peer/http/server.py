@@ -15,7 +15,7 @@ from contextlib import suppress
 from email.utils import formatdate
 from functools import partial
 from time import monotonic, perf_counter
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import Any, ClassVar
 
 from aiohttp import hdrs, web
 from multidict import istr
@@ -57,10 +57,8 @@ BACKLOG = 1024
 MAX_SKIPPED_BYTES = 256 * 1024
 SKIP_S = 1.0  # how long to wait for the rest of a body that is discarded
 
-ContextT = TypeVar("ContextT", bound=Context)
 
-
-class Server(ABC, Generic[ContextT]):
+class Server[ContextT: Context](ABC):
     """The HTTP server of one port."""
 
     port_name: ClassVar[str]

@@ -204,7 +204,7 @@ class SharedPort:
                 break
             try:
                 sock, address = self.socket.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 break
             except OSError as error:
                 if error.errno != errno.EINVAL:  # else the port was shut, as the machine stops

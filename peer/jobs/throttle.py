@@ -12,13 +12,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TypeVar
 
 from peer.errors import AtollError
 from peer.jobs.bandwidth import Bandwidth
 from peer.jobs.env import Env
-
-T = TypeVar("T")
 
 BYTES_PER_S = 200_000_000
 SHARE = 0.5
@@ -110,7 +107,7 @@ class Throttle:
             return most
         return 1 if self.disk_waits() else max(1, most // 2)
 
-    async def each(
+    async def each[T](
         self, items: Iterable[T], act: Callable[[T], Awaitable[None]], most: int, *, rests: bool = True
     ) -> None:
         """Call `act` for every item, for up to `most` items at once, or half as many while the peer is busy. With

@@ -305,7 +305,7 @@ class PassWorker(Worker):
         the job is left to the next pass."""
         try:
             await job()
-        except (Conflict, NotFound):
+        except Conflict, NotFound:
             pass  # a client was faster
         except AtollError as error:
             self._failed(error)

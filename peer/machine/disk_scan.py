@@ -243,7 +243,7 @@ def _is_marked_failed(scan: DiskScan, path: Path) -> bool:
         )
     except FileNotFoundError:
         return False
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return True  # the failing disk stored the file's name, but not its content
 
 

@@ -83,7 +83,7 @@ def read_record(file: Path) -> DiskRecord | None:
     """Return None if the file is missing or damaged. The next start rewrites it. Other faults raise OSError."""
     try:
         return msgspec.json.decode(file.read_bytes(), type=DiskRecord)
-    except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
+    except FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError:
         return None
 
 
@@ -95,7 +95,7 @@ def read_state_copy(state: Path | None) -> Roster | None:
         return msgspec.json.decode((state / NOTE_FILE).read_bytes(), type=Roster)
     except FileNotFoundError:
         return None
-    except (OSError, msgspec.DecodeError, UnicodeDecodeError):
+    except OSError, msgspec.DecodeError, UnicodeDecodeError:
         return Roster()
 
 

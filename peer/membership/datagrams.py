@@ -92,7 +92,7 @@ class Datagrams:
                 return count
             try:
                 data, source = self._socket.recvfrom(DATAGRAM_BYTES + 1)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return count
             except OSError:
                 self.counters["receive_errors"] += 1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from peer.access.actions import Action
 from peer.access.facts import NO_PARAMS, Ask
@@ -25,10 +25,10 @@ from peer.objects.heads import Bucket
 
 _TRASH = re.compile(rb"(?i)(^|/)(\.Trash(-\d+|es)?|\$RECYCLE\.BIN)/")
 """The trash folders of desktop systems."""
-Stage: TypeAlias = Literal["plan", "begin", "end"]
-Steps: TypeAlias = Mapping[bytes, bytes | None]
+Stage = Literal["plan", "begin", "end"]
+type Steps = Mapping[bytes, bytes | None]
 """The new name of each file or folder; None if it is deleted."""
-Planned: TypeAlias = tuple[Follower, Obstacle | None]
+type Planned = tuple[Follower, Obstacle | None]
 
 
 async def reached(ctx: LinkContext, sender: Principal, name: str) -> Bucket:

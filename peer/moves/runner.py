@@ -8,7 +8,7 @@ import logging
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple
 
 from peer.access.following import Follower, map_links
 from peer.access.gate import separate_permits
@@ -38,8 +38,8 @@ RETRY_FILE_S: Final = 600.0
 MAX_PAUSE_S: Final = 4.0
 MAX_PROBLEMS: Final = 20
 
-Outcome: TypeAlias = Literal["moved", "was public", "gone", "stopped"] | Problem
-OnFile: TypeAlias = Callable[[Sender, bytes, bytes, AtollError | None], None]
+Outcome = Literal["moved", "was public", "gone", "stopped"] | Problem
+type OnFile = Callable[[Sender, bytes, bytes, AtollError | None], None]
 """Called with the old and the new key of each file, and the error if it was not moved."""
 
 

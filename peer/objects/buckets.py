@@ -28,7 +28,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgpack
 
@@ -67,8 +67,6 @@ TENANTS_ID = (8).to_bytes(8, "big")
 TENANT_SHARDS = 64
 RIGHTS = "rights"
 """The optional field of a bucket's record that names its rights (`peer.objects.rights`)."""
-
-T = TypeVar("T")
 
 
 class BucketChanged(Unavailable):
@@ -257,7 +255,7 @@ class Buckets:
         if await self._decide(marked) is not None:
             raise _not_empty(name)
 
-    async def update(self, name: str, change: Callable[[Bucket], Awaitable[T]]) -> T:
+    async def update[T](self, name: str, change: Callable[[Bucket], Awaitable[T]]) -> T:
         """Call `change` with the present record, and again whenever another change of the settings came first."""
         for _ in range(MAX_CHANGES):
             bucket = await self.find(name)

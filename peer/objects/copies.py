@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from peer.errors import AtollError, Conflict, Lost, NotFound, invalid_argument
 from peer.objects import callers, fields
@@ -30,8 +30,6 @@ from peer.objects.versions.locks import UNLOCKED, Lock
 from peer.objects.writes import Writes
 from peer.replication.ballot import NONE
 from peer.replication.registers.coordinator import Keep
-
-T = TypeVar("T")
 
 
 class Changes(NamedTuple):
@@ -85,7 +83,7 @@ class Copies:
         self._writes = writes
         self._report_loss = report_loss
 
-    async def _reporting_loss(self, source: Found, work: Awaitable[T]) -> T:
+    async def _reporting_loss[T](self, source: Found, work: Awaitable[T]) -> T:
         try:
             return await work
         except Lost as error:
@@ -177,7 +175,7 @@ class Copies:
             try:
                 deletion = HeadChange(None, None, unchanged, operation, moves=not deletes)
                 await self._writes.commit(source.bucket, source.key, deletion, attempts)
-            except (Conflict, NotFound):
+            except Conflict, NotFound:
                 return Moved(head, False)
         return Moved(head, True)
 

@@ -181,7 +181,7 @@ class Damage:
             return b""
         return None
 
-    async def _names(self, known: Bucket, head: Head) -> AsyncGenerator[bytes, None]:
+    async def _names(self, known: Bucket, head: Head) -> AsyncGenerator[bytes]:
         """Yield the names of all chunks that are needed to read the version."""
         if head.key_number and head.size:
             yield await self._writes.rekeying.keys.chunk_of(KeyId(known.id, head.key_number))
@@ -238,11 +238,11 @@ class Damage:
                 async with aclosing(self._names(known, head)) as names:
                     async for name in names:
                         (await self._chunks.get(name)).release()
-        except (Corrupt, Unavailable):
+        except Corrupt, Unavailable:
             return True
         return False
 
-    async def chunks_of(self, entry: Entry) -> AsyncGenerator[bytes, None]:
+    async def chunks_of(self, entry: Entry) -> AsyncGenerator[bytes]:
         """Yield the chunk names of a listed version, up to the first error."""
         with suppress(AtollError):
             known = await self._writes.buckets.find(entry.bucket, cached=True)

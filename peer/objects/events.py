@@ -31,7 +31,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgpack
 
@@ -48,7 +48,6 @@ from peer.replication.replica import Replica
 from peer.replication.value import last_operations, operations_since, without_payload
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 CLIENT: Final = "client"
 """The optional field of an event with the IP address of the client that changed the object."""
@@ -161,7 +160,7 @@ class Events:
         is "" for the current one. An empty `kind` queues nothing."""
         return await self._around(known, key, kind, version, change, _updated_head)
 
-    async def _around(
+    async def _around[T](
         self, known: Bucket, key: bytes, kind: str, version: str, change: Callable[[], Awaitable[T]],
         changed: Callable[[T], Head | None],
     ) -> T:  # fmt: skip
@@ -209,7 +208,7 @@ class Announcement:
         """Return the target that gets events of this kind for the key; "" if there is none."""
         return next((rule.target for rule in rules_of(self._known) if rule.fits(kind, self._key)), "")
 
-    async def around(self, change: Callable[[], Awaitable[T]]) -> T:
+    async def around[T](self, change: Callable[[], Awaitable[T]]) -> T:
         """Run `change` and record its outcome. It must call `announce`, and check `is_late` before it proposes a head."""
         try:
             done = await change()

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from enum import Flag, auto
-from typing import TYPE_CHECKING, Any, Final, Generic, NewType, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NewType, TypeVar
 
 T = TypeVar("T")
 Name = NewType("Name", object)
 if TYPE_CHECKING:
-    More: TypeAlias = Mapping[Name, object]
+    More = Mapping[Name, object]
 else:
     More = dict[str, Any]  # what msgspec checks when it decodes a head
 
@@ -41,7 +41,7 @@ class By(Flag):
 FIELDS: Final[dict[Name, Field[Any]]] = {}
 
 
-class Field(Generic[T]):
+class Field[T]:
     """One optional field. An empty value is not stored."""
 
     def __init__(self, name: str, carried: By) -> None:

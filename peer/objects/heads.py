@@ -153,7 +153,7 @@ class Head(NamedTuple):
         """Raises Corrupt for an unsettled head; use `decode_head` where one can occur."""
         try:  # a listing decodes thousands, and msgspec builds the tuple itself
             return _decode_typed(_WITHOUT_FORMAT[payload[:2]] + payload[2:])
-        except (KeyError, msgspec.DecodeError, ValueError, TypeError, OverflowError, RecursionError):
+        except KeyError, msgspec.DecodeError, ValueError, TypeError, OverflowError, RecursionError:
             return Head(*fields_in(payload, (9, 15), "an object's head"))
 
     @property
@@ -308,7 +308,7 @@ def place_in(version: str) -> bytes | None:
         return None
     try:
         return base64.b32hexdecode(version, casefold=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return None
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from peer.objects.callers import JUDGED
 from peer.objects.heads import Bucket, Head
@@ -31,11 +31,8 @@ Current = Callable[[Bucket, bytes], Coroutine[Any, Any, Head | None]]
 Position = tuple[bytes, str]
 """A key and one of its versions or uploads, or "" for all of them. Or a common prefix and ""."""
 
-E = TypeVar("E")
-V = TypeVar("V")
 
-
-class PageBuilder(Generic[E]):
+class PageBuilder[E]:
     """Collects up to `limit` entries and common prefixes. `next` is set once another page must follow."""
 
     def __init__(self, env: Env, prefix: bytes, delimiter: bytes, limit: int) -> None:
@@ -125,7 +122,7 @@ class PageBuilder(Generic[E]):
             self.behind = prefix_end(common) or key + b"\0"
         return True
 
-    def add_all(self: PageBuilder[tuple[bytes, V]], entries: Sequence[tuple[bytes, V]]) -> None:
+    def add_all[V](self: PageBuilder[tuple[bytes, V]], entries: Sequence[tuple[bytes, V]]) -> None:
         """Add as many (key, value) entries as fit. This is only for listings without a delimiter."""
         taken = entries[: self.left]
         if taken:

@@ -475,9 +475,7 @@ class Objects:
             )
         raise DeleteMarker(stored.head, message, version)
 
-    async def read(
-        self, found: Found, start: int, stop: int, *, ahead: bool = True
-    ) -> AsyncGenerator[Lease, None]:
+    async def read(self, found: Found, start: int, stop: int, *, ahead: bool = True) -> AsyncGenerator[Lease]:
         """Yield leases on the verified bytes [start, stop). Each lease ends when the generator advances or is closed.
 
         `stop` must not exceed the size, and `found` must include any inline bytes. `ahead` enables read-ahead.
@@ -510,7 +508,7 @@ class Objects:
         parts = [(part.size, part.envelope) for part in await self.multipart.parts_of(found.head)]
         return Keystream(found.customer, parts or [(found.head.size, found.head.envelope)])
 
-    async def _fetches(self, found: Found, start: int, stop: int) -> AsyncGenerator[Fetch, None]:
+    async def _fetches(self, found: Found, start: int, stop: int) -> AsyncGenerator[Fetch]:
         load = self._manifests.load if stop - start < found.head.size else self.chunks.load
         pieces = Pieces(load, found.head, self.chunk_bytes, start)
         cipher = await self.keys.cipher(KeyId(found.bucket_id, found.head.key_number))

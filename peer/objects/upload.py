@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from hashlib import md5
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from blake3 import blake3
 
@@ -55,7 +55,6 @@ TAGGED_DISCOUNT = 4
 """Tagged chunks may be this many times as large as others before they are decrypted in a thread. For 1 MiB, which takes
 0.36 ms, the thread would add 0.1 ms and three wake-ups."""
 EMPTY_ETAG = etag_of_digests(())
-T = TypeVar("T")
 
 
 class Body(Protocol):
@@ -161,7 +160,7 @@ class Queues:
         self.disks = Turns(env.now, budget.chunks_at_once * pool.chunk_bytes, reserve=pool.chunk_bytes)
         self.clients = ClientBudget(env.now, budget)
 
-    def list_in_turn(self, page: Callable[[Bucket], Awaitable[T]], known: Bucket) -> Awaitable[T]:
+    def list_in_turn[T](self, page: Callable[[Bucket], Awaitable[T]], known: Bucket) -> Awaitable[T]:
         """A user's listings count as another user, so that they need not wait for that user's downloads."""
         return self.clients.work((CALLER.get(), "listing"), partial(page, known))
 

@@ -103,7 +103,7 @@ def weigh(row: bytes, value: bytes) -> Weight | None:
             return Weight((kept, ALL_KEPT), fields[_SIZE], 1)
         labels = (bucket, ALL_HEADS) if table == OBJECT else (bucket, history, ALL_HISTORY)
         return _weight(labels, fields[_SIZE], 1, fields[_MORE_OF_HEAD], fields[_LAYOUT_OF_HEAD])
-    except (ValueError, TypeError, LookupError, Corrupt):
+    except ValueError, TypeError, LookupError, Corrupt:
         return None
 
 

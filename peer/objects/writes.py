@@ -9,7 +9,6 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from peer.errors import AtollError, Conflict, Corrupt, NotFound
 from peer.objects import callers
@@ -37,8 +36,6 @@ GATE_TRIES = 4
 MAX_TIDYING = 2048
 """The limit on background tidy tasks; upkeep handles the overflow. It exceeds the concurrency of `deletions`."""
 
-T = TypeVar("T")
-
 
 class Writes:
     def __init__(
@@ -60,7 +57,7 @@ class Writes:
 
     # --- the bucket
 
-    async def in_bucket(self, name: str, act: Callable[[Bucket], Awaitable[T]]) -> T:
+    async def in_bucket[T](self, name: str, act: Callable[[Bucket], Awaitable[T]]) -> T:
         """Call `act` with the cached bucket record. If a gate refuses that, retry with a fresh one."""
         tries = 0
         while True:
@@ -80,7 +77,7 @@ class Writes:
         keys, known = self.rekeying.keys, await self.buckets.find(name, cached=True)
         try:
             return known, await keys.cipher(KeyId.of(known)) if known.key_number else None
-        except (NotFound, Corrupt, MissingMaster):
+        except NotFound, Corrupt, MissingMaster:
             # The record may be that of a deleted bucket, and no gate has had the chance to say so.
             known = await self.buckets.find(name)
             return known, await keys.cipher(KeyId.of(known))

@@ -186,7 +186,7 @@ class Flow:
             packed = self._accounts.sealer.open_token(
                 base64.urlsafe_b64decode(f"{text}=="), _ABOUT + browser.encode()
             )
-        except (ValueError, Corrupt):
+        except ValueError, Corrupt:
             why = "it began in another browser" if browser else "the browser has not sent the cookie"
             raise Denied(why, code="SignInExpired") from None
         return State(*msgpack.unpackb(packed)[: len(State._fields)])

@@ -13,7 +13,7 @@ import math
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 from urllib.parse import parse_qsl, quote
 
 import aiohttp
@@ -37,8 +37,6 @@ STALE_S: Final = 3600.0
 """And for this long while the provider cannot be reached."""
 AGAIN_S: Final = 5.0
 """Tokens make a peer ask for the keys at most this often."""
-
-T = TypeVar("T")
 
 
 class Down(Unavailable):
@@ -73,7 +71,7 @@ def refusal_of(url: str, local: bool) -> str:
     return ""
 
 
-class _Fetched(Generic[T]):
+class _Fetched[T]:
     """The last result of `fetch`. Callers at the same time share one request."""
 
     def __init__(self, env: Env, fetch: Callable[[], Awaitable[T]]) -> None:
@@ -217,7 +215,7 @@ class Remote:
             return status, dict(parse_qsl(body.decode(errors="replace").partition("?")[2]))
         try:
             answer = json.loads(body)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             answer = None
         return status, answer if isinstance(answer, dict) else None
 

@@ -87,7 +87,7 @@ def _of_address(provider: Provider) -> str:
     try:
         if provider.ca:
             ssl.create_default_context(cadata=provider.ca)
-    except (ssl.SSLError, ValueError, TypeError):
+    except ssl.SSLError, ValueError, TypeError:
         return "`ca` holds no certificate in the format PEM"
     return ""
 

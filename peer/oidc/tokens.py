@@ -50,7 +50,7 @@ def parse(text: str) -> Unchecked:
         header, claims = (json.loads(base64.urlsafe_b64decode(f"{part}==")) for part in parts)
         if isinstance(header, dict) and isinstance(claims, dict):
             return Unchecked(text, header, claims)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         pass
     raise invalid("is no signed JSON Web Token")
 
@@ -99,7 +99,7 @@ def signing_keys(keys: Sequence[dict[str, Any]], kid: object = None) -> list[Any
             try:
                 with warnings.catch_warnings(action="ignore", category=SecurityWarning):
                     key = import_key(fields)
-            except (JoseError, ValueError, TypeError, KeyError):
+            except JoseError, ValueError, TypeError, KeyError:
                 continue  # the provider's other keys still serve
             if not isinstance(key, RSAKey) or key.public_key.key_size >= RSA_BITS:
                 found.append(key)
@@ -116,7 +116,7 @@ def _is_signed(token: Unchecked, keys: Sequence[dict[str, Any]]) -> bool:
         try:
             with warnings.catch_warnings(action="ignore", category=SecurityWarning):  # about the name EdDSA
                 jws.deserialize_compact(token.text, key, registry=registry)
-        except (JoseError, ValueError, TypeError):
+        except JoseError, ValueError, TypeError:
             continue
         return True
     return False

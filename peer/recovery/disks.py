@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from itertools import groupby, repeat
 from pathlib import Path
-from typing import Generic, NamedTuple, Self, TypeVar
+from typing import NamedTuple, Self
 
 from peer.base.system import is_dir
 from peer.errors import AtollError, Corrupt, NotFound
@@ -25,8 +25,6 @@ from peer.storage.records import Extent
 from ring.epoch import Epoch
 
 PROBLEMS_KEPT = 100
-
-D = TypeVar("D")
 
 
 class Disk:
@@ -119,7 +117,7 @@ def chunk_by_rows(
     return restored(name, found(fragment_names(name, epoch.code.k if epoch.code else 0)))
 
 
-class Register(NamedTuple, Generic[D]):
+class Register[D](NamedTuple):
     """A row key, and the intact copies of its row on the disks that hold the highest ballot; none if all are damaged."""
 
     row: bytes
@@ -131,7 +129,7 @@ class Register(NamedTuple, Generic[D]):
         return next((payload_of(accepted.value) for accepted in self.newest.values()), None)
 
 
-class Copies(Generic[D]):
+class Copies[D]:
     """The registers that several disks hold together."""
 
     def __init__(

@@ -66,7 +66,7 @@ def judge(data: Path, *, in_place: bool) -> Verdict:
     try:
         alone = _position(database, ignore_log=True, in_place=True)
         with_log = _position(database, ignore_log=False, in_place=in_place)
-    except (NotFound, Unavailable):  # a new database, or a fault that opening it will report
+    except NotFound, Unavailable:  # a new database, or a fault that opening it will report
         return Verdict.APPLY
     return decide(watermark.read(data / "segments"), alone, with_log)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from peer.base.lanes import Cold, Lane, RowCache
 from peer.errors import AtollError
@@ -20,8 +20,6 @@ from peer.jobs.env import Env as Env
 from peer.jobs.env import Signal as Signal
 from peer.replication.messages import Reply as Reply
 from ring.epoch import Epoch
-
-T = TypeVar("T")
 
 Done = Callable[[Any], None]
 """Called with a result or an AtollError."""
@@ -69,11 +67,11 @@ class Work(Protocol):
     """Runs a computation on `size` bytes, a long one in a thread. The computation has ended when the call ends, even if the
     call is cancelled."""
 
-    async def __call__(self, size: int, work: Callable[[], T]) -> T:
+    async def __call__[T](self, size: int, work: Callable[[], T]) -> T:
         """Return the result of `work`. `size`: how many bytes it processes, which decides whether it gets a thread."""
 
 
-async def here(size: int, work: Callable[[], T]) -> T:
+async def here[T](size: int, work: Callable[[], T]) -> T:
     """The `Work` that uses no thread: call `work` on the event loop, whatever `size` is, and return its result."""
     return work()
 
@@ -170,7 +168,7 @@ async def durable(env: Env, commit: Callable[[Callable[[AtollError | None], None
         raise error
 
 
-async def read_rows(
+async def read_rows[T](
     env: Env, rows: RowStore, read: Callable[[], T], *, touch: Callable[[], object] | None = None
 ) -> T:
     """The result of `read`, which reads rows and changes nothing (COLD-2), without making the loop wait for the disk. The
@@ -205,7 +203,7 @@ def all_rows(
         start = page[-1][0] + b"\0"
 
 
-def once(reply: Callable[[T], None]) -> Callable[[T], None]:
+def once[T](reply: Callable[[T], None]) -> Callable[[T], None]:
     """Wrap a reply so that only its first call counts."""
     waits = True
 
@@ -218,7 +216,7 @@ def once(reply: Callable[[T], None]) -> Callable[[T], None]:
     return first
 
 
-def answer_later(
+def answer_later[T](
     env: Env, work: Callable[[Reply[T]], Coroutine[Any, Any, None]], reply: Reply[T], name: str
 ) -> None:
     """Run `work(reply)` in a new task called `name`; `work` must answer the message. If it raises before it has

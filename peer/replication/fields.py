@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from typing import Annotated, Any, Generic, TypeVar, get_type_hints
+from typing import Annotated, Any, get_type_hints
 
 from peer.errors import ProtocolError
 from peer.replication.ballot import BALLOT_BYTES
@@ -173,11 +173,10 @@ EncodedEpoch = Annotated[bytes, epoch]
 
 # --- records
 
-R = TypeVar("R", covariant=True)
 _new: Callable[..., Any] = tuple.__new__
 
 
-class Decoder(Generic[R]):
+class Decoder[R]:
     """Makes records of one type, a `Record` or NamedTuple whose fields are annotated with readers. Fields with a
     default may be missing at a message's end. With `grows`, fields after the known ones are ignored; otherwise such a
     message is refused."""

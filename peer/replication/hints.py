@@ -406,5 +406,5 @@ class Hints:
         True also if the rows cannot be read, so that the chunk stays until the garbage collector checks it."""
         try:
             return any(self._rows.get("hints", bytes.fromhex(one) + item) is not None for one in self.kept)
-        except (Corrupt, Unavailable):
+        except Corrupt, Unavailable:
             return True

@@ -14,13 +14,11 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Sequence
 from functools import lru_cache
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import mmh3
 
 from ring.hashing import partition_of
-
-T = TypeVar("T")
 
 SYSTEM = 1
 GATE = 2
@@ -111,7 +109,7 @@ TABLES = (SYSTEM, GATE, OBJECT, HISTORY, UPLOAD, PART)
 """The tables of registers, in key order. A shard's gate comes before its rows."""
 
 
-def scan_ranges(
+def scan_ranges[T](
     scan: Callable[[bytes, bytes, int], list[tuple[bytes, T]]],
     ranges: Sequence[tuple[bytes, bytes]],
     start: bytes,

@@ -11,7 +11,7 @@ error instead of a reply, it is unknown whether anything changed.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Annotated, Any, Generic, Literal, Protocol, Self, TypeAlias, TypeVar, get_args, get_origin
+from typing import Annotated, Any, Literal, Protocol, Self, TypeVar, get_args, get_origin
 
 from peer.errors import AtollError, Full, ProtocolError, ReadOnly
 from peer.replication import fields as f
@@ -92,7 +92,7 @@ class Ack(Record, code=OK):
 ACK = Ack()
 
 
-class Items(Record, Generic[T], code=OK):
+class Items[T](Record, code=OK):
     items: Sequence[T]
 
 
@@ -163,7 +163,7 @@ def refusal_in(array: Array) -> Refusal:
 
 # --- requests
 
-Answer: TypeAlias = T | Refusal | AtollError
+type Answer[T] = T | Refusal | AtollError
 Reply = Callable[[Answer[T]], None]
 """Takes the answer to a request whose OK reply is T; call it once."""
 Handler = Callable[[M, Reply[R]], None]
@@ -176,7 +176,7 @@ GROW: set[int] = set()
 are refused if they have unknown fields."""
 
 
-class Request(Record, Generic[R]):
+class Request[R: Record](Record):
     """A request whose OK reply is R."""
 
     tag: f.Tag

@@ -20,20 +20,19 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from itertools import chain
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from peer.errors import AtollError, Unavailable
 from peer.replication import messages
 from peer.replication.ballot import is_ceiling
 from peer.replication.env import Cancellable, Done, Env
 from peer.replication.messages import ABSTAIN, NO_ROOM, OK, OK_REPLIES, WORDS, R, ReadOk, Refusal, Request
-from peer.replication.record import Array
+from peer.replication.record import Array, Record
 
 HEDGE_S = 0.12
 """An owner that has not answered after this time is late, and others are asked as well."""
 
 Send = Callable[[str, tuple[Any, ...], float, Done], None]
-F = TypeVar("F", bound=Refusal)
 _new = tuple.__new__  # `Record.of` without its call, for the replies to every put and get
 _CONFLICTS = messages.Conflict, messages.Queued
 
@@ -88,7 +87,7 @@ class Answers:
         ballots = (reply.ballot for _, reply in self.refusals if isinstance(reply, _CONFLICTS))
         return max(ballots, default=None)
 
-    def refused(self, kind: type[F]) -> list[F]:
+    def refused[F: Refusal](self, kind: type[F]) -> list[F]:
         """The refusals of this kind, in the order of their arrival."""
         return [reply for _, reply in self.refusals if isinstance(reply, kind)]
 
@@ -120,7 +119,7 @@ class Answers:
             self._hedge = None
 
 
-class Round(Answers, Generic[R]):
+class Round[R: Record](Answers):
     """Sends one message to owners until `need` of them have said OK, or too few are left that still can.
 
     `await round.future` returns whether enough owners said OK. It does not raise for any reply: `oks`, `refusals` and
@@ -230,7 +229,7 @@ class Round(Answers, Generic[R]):
         return len(self.oks) + self._left < self._need
 
 
-class JointRound(Round[R]):
+class JointRound[R: Record](Round[R]):
     """A round that needs a majority of each of two sets of owners."""
 
     def __init__(
@@ -404,7 +403,7 @@ def accept_round(
     return AcceptRound(env, send, message, owners.need, deadline_s, late, missed)
 
 
-class Poll(Round[R]):
+class Poll[R: Record](Round[R]):
     """Asks all members and waits for all answers. They are in `oks`, `refusals` and `silent`."""
 
     def __init__(

@@ -633,7 +633,7 @@ class Replica:
         """Try to fetch the sender's newer epoch, then handle its message. Answer STALE if the two epochs still differ."""
         try:
             await self.epochs.catch_up(message.tag, sender)
-        except (AtollError, ValueError):
+        except AtollError, ValueError:
             pass  # this peer still has the older epoch, and says so below
         finally:
             self._waiting -= 1

@@ -18,15 +18,13 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable, Collection
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from peer.base.requestid import CURRENT
 from peer.errors import Unavailable
 from peer.replication.env import Cancellable, Cluster, Env, Reply, answer_later
 from peer.replication.messages import Wake, WakeOk
 from peer.replication.quorum import answer_of
-
-T = TypeVar("T")
 
 ANSWER_S, NEXT_ANSWER_S = 1.0, 3.0
 """The deadline of WAKE, which a peer answers without waiting for its disk; and that for a peer that has just answered."""
@@ -84,7 +82,7 @@ class SpinUps:
         now and then meanwhile."""
         await self._wait(members, self._inquire(members, spin=True, wakes_all=_for_client()), on_wait)
 
-    async def read(
+    async def read[T](
         self, attempt: Callable[[], Awaitable[T]], members: Collection[str] = (), *, is_last: bool = False
     ) -> T:
         """The result of `attempt`, which reads from these members, by default from any (SPIN-2). `is_last`: the request

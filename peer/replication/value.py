@@ -86,7 +86,7 @@ def is_marker(payload: bytes) -> bool:
         return payload.startswith(_EMPTY_HEAD) and bool(
             msgpack.unpackb(payload, raw=True)[_FLAGS_AT] & _MARKER
         )
-    except (ValueError, TypeError):  # whoever lists it decodes it, and says what is wrong
+    except ValueError, TypeError:  # whoever lists it decodes it, and says what is wrong
         return False
 
 

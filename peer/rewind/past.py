@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from peer.access.actions import Action
 from peer.access.facts import Params
@@ -31,8 +31,6 @@ MAX_RENAMES: Final = 32
 SMALL_PAGE: Final = 32
 """The size of the first page of versions, where a few will probably suffice."""
 _SKIP_PREFIX: Final = b"\xff"  # no key contains it
-
-T = TypeVar("T")
 
 
 class Earlier(NamedTuple):
@@ -196,7 +194,7 @@ class Past:
             after = page.next[1]
         raise Invalid("its new name has got too many versions to look through", code="TooManyVersions")
 
-    async def each(self, items: Sequence[T], work: Callable[[T], Awaitable[None]]) -> int:
+    async def each[T](self, items: Sequence[T], work: Callable[[T], Awaitable[None]]) -> int:
         """Run `work` concurrently on the items, in order, until the request runs out of time. Return how many were done."""
         started = 0
 

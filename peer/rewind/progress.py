@@ -8,13 +8,13 @@ REWIND-6  A rewind adds before it removes. A first pass changes nothing, and mea
 from __future__ import annotations
 
 import zlib
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from msgspec import Struct, field
 
 from peer.objects.heads import Head
 
-Kind: TypeAlias = Literal["returns", "changes", "goes"]
+Kind = Literal["returns", "changes", "goes"]
 KINDS: Final[tuple[Kind, ...]] = ("returns", "changes", "goes")
 MAX_UNRESTORED: Final = 1000
 """Once this many contents could not be restored, every content is assumed to be one of them."""

@@ -165,7 +165,7 @@ class Rewinder:
                 Action.ListBucketVersions, name.bucket, params=Params(prefix=name.key)
             )
             known = await permit.objects.buckets.find(name.bucket, cached=True)
-        except (Denied, NotFound):
+        except Denied, NotFound:
             return None
         if line.was_written or line.is_cut or not line.later:
             return None

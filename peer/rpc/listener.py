@@ -151,7 +151,7 @@ class Listener:
         except AtollError as e:
             self.stats.malformed += 1
             log.warning("dropped on the peer port: %s", e)
-        except (EOFError, OSError):
+        except EOFError, OSError:
             pass  # the other side closed the connection; a port scan looks like this
         return None
 

@@ -174,7 +174,7 @@ class Peers:
             if member_id == self._hello().member_id and error.code in ("SameMember", "Self"):
                 return True  # a process that runs as the same member as this one
             return error.code in ("Busy", OUTDATED)  # checked last, so it is this member
-        except (NotListening, ProtocolError):
+        except NotListening, ProtocolError:
             return False
         except AtollError:
             return None

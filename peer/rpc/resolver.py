@@ -58,7 +58,7 @@ def _address(query: tuple[Any, ...]) -> Found:
     host, port, family, kind, protocol, flags = query
     try:
         return socket.getaddrinfo(host, port, family, kind, protocol, flags | socket.AI_NUMERICHOST)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return []
 
 

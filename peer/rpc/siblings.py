@@ -40,7 +40,7 @@ class Siblings:
         try:
             slot = self._board.listeners.tolist().index(int(member_id, 16))
             ours, theirs = socket.socketpair()
-        except (ValueError, OSError):
+        except ValueError, OSError:
             return None
         with theirs:
             try:

@@ -86,7 +86,7 @@ def known_cluster(data: Path) -> Known:
             str(kept["id"]), seeds, zone, weight, kept.get("book"), *ring, *leave, str(kept.get("code", "")),
             tuple(map(int, kept.get("epoch", ()))), frozenset(map(str, kept.get("members", ()))),
         )  # fmt: skip
-    except (AttributeError, TypeError, KeyError, ValueError):
+    except AttributeError, TypeError, KeyError, ValueError:
         raise StartupError(
             f"{data / CLUSTER_FILE} is damaged: remove it, and name a peer with --join"
         ) from None
@@ -116,7 +116,7 @@ def address_book(directory: DataDir) -> AddressBook:
         kept = known_cluster(directory.path).book
         if kept is not None:
             book.restore(kept)
-    except (StartupError, AttributeError, KeyError, TypeError, ValueError):
+    except StartupError, AttributeError, KeyError, TypeError, ValueError:
         log.warning("%s is damaged, and written anew", directory.path / CLUSTER_FILE)
     return book
 

@@ -89,7 +89,7 @@ def _stored_lineages(directory: DataDir, me: str) -> Lineages:
                 return {}
             heard = lineages.stored(rows)
             own_starts = StartHistory.of(rows, rows.sequence).lineage
-    except (AtollError, OSError):
+    except AtollError, OSError:
         return {}
     last_boot = mark.start[0]
     ours = {member: lineage for member, (boot, lineage) in heard.items() if boot <= last_boot}

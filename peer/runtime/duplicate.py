@@ -104,7 +104,7 @@ class Search:
             reply = decode(self._cluster_id, await self._exchange(other, self._request, CALL_S))
         except Refused as error:
             return (other, True) if error.code == "SameMember" else None
-        except (AtollError, GossipError, OSError):
+        except AtollError, GossipError, OSError:
             return None
         for entry in reply.entries:
             if entry.record.id == self._me:

@@ -289,7 +289,7 @@ def certificate_names(
 def _addresses(url: str) -> set[object]:
     try:
         return {entry[4][0] for entry in socket.getaddrinfo(host_of(url), None)}
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return set()
 
 

@@ -17,7 +17,7 @@ import secrets
 import socket
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from gossip.record import Record
 from peer import __version__
@@ -76,7 +76,6 @@ FOUNDER_KEY = b"founder"
 NAMED_MOST = 20
 _OTHER_RING = ("WrongRing", "WrongPartitionPower")
 _WRONG_KEY = "WrongKey"
-T = TypeVar("T")
 
 
 class Caller(Protocol):
@@ -202,7 +201,7 @@ async def _ask_in_turn(
         await asyncio.sleep(JOIN_PAUSE_S)
 
 
-async def or_from_voters(
+async def or_from_voters[T](
     asking: Awaitable[T], peers: Caller, seeds: Sequence[tuple[str, int]], me: str
 ) -> T | Epoch:
     """Return the result of `asking` for admission, unless a seed or a voter shows a ring with the member `me` sooner."""
@@ -319,7 +318,7 @@ async def check_seeds(
                 refused = f"{_key_rejected(seed, config)}. Only if that peer is of another cluster, {other}"
             else:
                 refused = f"{seed} refused this peer: {error}; {other}"
-        except (AtollError, OSError):
+        except AtollError, OSError:
             continue
     if refused:
         raise StartupError(f"{config.data} belongs to cluster {cluster_id}, and {refused}")

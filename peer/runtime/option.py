@@ -5,11 +5,10 @@ from __future__ import annotations
 import re
 from dataclasses import field
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from peer.errors import Invalid
 
-T = TypeVar("T")
 AUTO = "auto"
 _NO_FILES = ("off", "on", "none", "no", "yes", "false", "true", "stdout")
 
@@ -65,7 +64,7 @@ class Option(NamedTuple):
             raise Invalid(f"{typed}: variables are not expanded; write the name out")
 
 
-def declare(default: T, option: Option, *, in_repr: bool = True) -> T:
+def declare[T](default: T, option: Option, *, in_repr: bool = True) -> T:
     return field(default=default, repr=in_repr, metadata={Option: option})
 
 

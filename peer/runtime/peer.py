@@ -11,7 +11,6 @@ import logging
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 from peer import __version__
 from peer.accounts.signin.first import create_first_operator
@@ -53,7 +52,6 @@ from ring.epoch import Epoch
 
 log = logging.getLogger("atoll.peer")
 
-T = TypeVar("T")
 
 SAFE_EVERY_S = 1.0
 LAST_WRITE_S = 15.0
@@ -219,7 +217,7 @@ class Peer:
             parts.vitals.flag([(TLS, True)])
             parts.env.spawn_loop(found.watch, "certificates")
 
-    def _with_tls_options(self, make: Callable[..., T]) -> T:
+    def _with_tls_options[T](self, make: Callable[..., T]) -> T:
         parts, keys = self._parts, self._parts.cluster_keys
         return make(
             parts.machine_config, [keys.in_use, *keys.new], self._replica.epoch.cluster_id, self._directory.path,

@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 from peer.base.buffers import Buffer
 from peer.base.failures import caught, in_short
@@ -33,7 +33,6 @@ COPIED_BYTES = 640 * 1024
 GROUP_MOST = 64
 """The most small appends that share one sync."""
 
-T = TypeVar("T")
 
 _Append = tuple[Buffer, int, bytes, Callable[[Extent | AtollError], None]]
 
@@ -114,7 +113,7 @@ class DiskThreads:
         self.segments = files.segments
         self.adopt, self.adopted = files.adopt, files.adopted
 
-    async def work(self, size: int, work: Callable[[], T]) -> T:
+    async def work[T](self, size: int, work: Callable[[], T]) -> T:
         """Return the result of `work`, a computation on `size` bytes (`replication.env.Work`). It runs on the loop
         up to SMALL_BYTES, otherwise in a thread. If cancelled, still wait for the thread."""
         if size <= SMALL_BYTES:
@@ -246,7 +245,7 @@ class DiskThreads:
         else:
             self._run(cached, tried)
 
-    def _on_loop(self, cached: Callable[[], T]) -> T | AtollError:
+    def _on_loop[T](self, cached: Callable[[], T]) -> T | AtollError:
         result = _outcome(cached)
         self.after_loop_read()
         return result
@@ -317,7 +316,7 @@ class DiskThreads:
             threads.shutdown(wait=True)
 
 
-def _outcome(work: Callable[[], T]) -> T | AtollError:
+def _outcome[T](work: Callable[[], T]) -> T | AtollError:
     """The result of a disk operation, or its error. An unexpected exception is logged and becomes an AtollError, as the
     caller waits for an answer whatever happens."""
     try:

@@ -95,7 +95,7 @@ def pending(directory: DataDir) -> Return | None:
     try:
         generation = int(kept["generation"]) if "generation" in kept else 0
         return Return(str(kept["id"]), str(kept["former"]), bool(kept["keep"]), generation)
-    except (TypeError, KeyError, ValueError):
+    except TypeError, KeyError, ValueError:
         raise StartupError(f"{directory.path / RETURN_FILE} is damaged: remove it") from None
 
 

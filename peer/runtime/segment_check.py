@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import cache, partial
 from itertools import chain, islice
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from peer.errors import Full, ReadOnly
 from peer.recovery.watermark import may_be_copy
@@ -25,8 +25,6 @@ from peer.runtime.assembly import Assembly
 from peer.storage.records import Extent, described
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 class Opened(NamedTuple):
@@ -154,7 +152,7 @@ def _other_disk(rows: RowStore, segments: Path) -> bool:
     return 2 * sum(extent.segment not in found for extent in page) > len(page)
 
 
-async def in_thread(work: Callable[[], T]) -> T:
+async def in_thread[T](work: Callable[[], T]) -> T:
     """Run `work` in a thread. If the task is cancelled, still wait for the thread, because the caller then closes what
     the thread reads."""
     task = asyncio.ensure_future(asyncio.to_thread(work))

@@ -345,13 +345,13 @@ def remembered(data: Path) -> dict[str, Any]:
     path = data / PEER_FILE
     try:
         kept = json.loads(path.read_bytes())
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return {}
     except OSError as problem:
         raise StartupError(
             f"cannot read {path}: {problem.strerror}; run as the user the data belongs to"
         ) from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         kept = None
     if not isinstance(kept, dict):
         raise StartupError(damaged_message(path))

@@ -287,7 +287,7 @@ def _decode_policy(text: str) -> tuple[float, list[Any]]:
             return datetime.fromisoformat(policy["expiration"]).timestamp(), policy["conditions"]
     except BadDocument as error:
         raise S3Error("InvalidPolicyDocument", f"Invalid Policy: {error}.") from None
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         pass
     raise _malformed_policy()
 

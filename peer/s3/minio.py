@@ -58,7 +58,7 @@ async def _is_public_object(call: S3Call) -> bool:
         async with asyncio.timeout(LOOKUP_TIMEOUT_S):
             permit = await call.need(Action.GetObject, BUCKET, call.key)
             await permit.objects.find(BUCKET, call.key, inline=False)
-    except (AtollError, TimeoutError):
+    except AtollError, TimeoutError:
         return False
     return True
 

@@ -13,7 +13,7 @@ A new operation is an entry here and a handler in the module of its subject. Buc
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 from urllib.parse import unquote_plus
 
 from aiohttp import web
@@ -29,7 +29,7 @@ from peer.s3.harmless import STORES, UNCONDITIONAL, WRITES, is_harmless
 from peer.s3.headers import is_argument
 from peer.s3.subresources import acls, encryption, locks, policies, settings, tagging, unset
 
-Handler: TypeAlias = Callable[[S3Call], Awaitable[web.StreamResponse]]
+type Handler = Callable[[S3Call], Awaitable[web.StreamResponse]]
 READS = ("GET", "HEAD")
 
 

@@ -303,7 +303,7 @@ def _lock(path: Path) -> int:
         os.close(fd)
         try:
             owner = f"pid {int((path / PID_FILE).read_text())}"
-        except (OSError, ValueError):
+        except OSError, ValueError:
             owner = "pid unknown, it is just starting"
         raise StartupError(
             f"{path} is in use by a running peer ({owner}); stop it, or give another directory"

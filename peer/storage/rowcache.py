@@ -23,15 +23,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from time import monotonic, process_time, thread_time
-from typing import TypeVar
 
 from peer.base.lanes import Cold, Lane
 from peer.base.memory import memory_bytes
 from peer.errors import AtollError, Unavailable
 from peer.storage.monitor import bytes_read, counts_cached_reads
 from peer.storage.sqlite_connections import PAGE_BYTES
-
-T = TypeVar("T")
 
 WAITED_S = 0.002
 """A read that takes less is cheaper on the loop than in a thread, even if it misses the cache of an SSD."""
@@ -109,7 +106,7 @@ class PageCache:
         self._missed()
         return True
 
-    def impatiently(self, read: Callable[[], T]) -> T:
+    def impatiently[T](self, read: Callable[[], T]) -> T:
         outer, self.impatient = self.impatient, True
         self._checked_s, self._bytes = self.clock(), bytes_read()
         try:

@@ -310,7 +310,7 @@ def names_in(certificate: x509.Certificate) -> list[str]:
 
     try:
         found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError):
+    except x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError:
         return []
     return [str(name.value) for name in found if isinstance(name, x509.DNSName | x509.IPAddress)]
 

@@ -86,7 +86,7 @@ def refused(*words: str) -> bool:
     """Whether `atoll peer` refuses these arguments."""
     try:
         decided(*words)
-    except (click.UsageError, Invalid):
+    except click.UsageError, Invalid:
         return True
     return False
 

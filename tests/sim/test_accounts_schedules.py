@@ -7,7 +7,6 @@ import base64
 import random
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
 import pytest
 
@@ -28,8 +27,6 @@ OPERATIONS = 25
 NAMES = ("ann", "bob", "eve")
 EMAILS = ("a@example.org", "b@example.org", "c@example.org")
 ROUGH = Weather(loss=0.02, duplicate=0.02, straggle=0.1, straggle_s=1.0)
-
-T = TypeVar("T")
 
 
 @dataclass
@@ -55,7 +52,7 @@ class Clients:
         self.keys: list[Credential] = []
         self.served = 0
 
-    async def ask(self, work: Callable[[Accounts], Awaitable[T]], peer: Peer | None = None) -> T | None:
+    async def ask[T](self, work: Callable[[Accounts], Awaitable[T]], peer: Peer | None = None) -> T | None:
         """Run `work` on a peer, a random one by default. Return None if it failed or the peer died."""
         peer = peer or self.rng.choice(self.world.peers)
 

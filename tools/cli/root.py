@@ -415,7 +415,7 @@ def run(arguments: Sequence[str] | None = None) -> int:
     except click.ClickException as problem:
         click.echo(f"atoll: {problem.format_message()}", err=True)
         return problem.exit_code
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         click.echo("atoll: interrupted", err=True)
         return INTERRUPTED
     except BrokenPipeError:

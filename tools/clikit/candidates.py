@@ -129,7 +129,7 @@ def _asked(context: click.Context, find: Callable[[Client], list[str]]) -> list[
             with connect(settings) as client:
                 client.on_trouble(lambda said: None)
                 found.extend(find(client))
-        except (AtollError, OSError):
+        except AtollError, OSError:
             pass
 
     # Runs in a thread, as a DNS lookup cannot be interrupted. The thread ends with the process.

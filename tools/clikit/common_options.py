@@ -141,7 +141,7 @@ def profile_names(context: click.Context, param: click.Parameter, incomplete: st
     return sorted(name for name in (*found.usable, *found.broken) if name.startswith(incomplete))
 
 
-def _shared(*names: str, **attributes: Any) -> Callable[[F], F]:
+def _shared[F: Callable[..., Any]](*names: str, **attributes: Any) -> Callable[[F], F]:
     """A click option whose value is stored in `Settings` instead of being passed to the command."""
     return click.option(*names, expose_value=False, callback=remember, **attributes)
 
@@ -157,7 +157,7 @@ def cluster_options() -> list[str]:
     return [word for option, value in values.items() if value is not None for word in (option, str(value))]
 
 
-def connects(command: F) -> F:
+def connects[F: Callable[..., Any]](command: F) -> F:
     """Add the options that say which cluster a command uses, and with which keys."""
     command = excludes("--credentials-file", "--access-key", "--secret-key-file")(command)
     for option in reversed(
@@ -194,13 +194,13 @@ def connects(command: F) -> F:
     return command
 
 
-def lists(command: F) -> F:
+def lists[F: Callable[..., Any]](command: F) -> F:
     """Add the option for the form in which a command prints records."""
     forms = click.Choice(["table", "json", "jsonl", "name"])
     return _shared("-o", "--output", type=forms, default=None, help="The output format.  [table]")(command)
 
 
-def confirms(command: F) -> F:
+def confirms[F: Callable[..., Any]](command: F) -> F:
     """Add --yes and --no-input, for commands that ask for confirmation."""
     command = _shared(
         "--no-input", is_flag=True, default=None, help="Never ask; fail if a confirmation is needed."

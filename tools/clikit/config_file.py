@@ -223,7 +223,7 @@ def _subcommand(group: click.Command, name: str) -> click.Command | None:
     assert isinstance(group, click.Group)
     try:
         command = group.get_command(click.Context(group), name)
-    except (ImportError, click.ClickException):
+    except ImportError, click.ClickException:
         return None
     return command if command is not None and command.params else None
 

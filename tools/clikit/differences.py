@@ -6,15 +6,10 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import TypeVar
 
 from peer.client.model import ObjectInfo
 from tools.clikit.folders import folded
 from tools.clikit.localtree import LocalFile, Unmappable
-
-K = TypeVar("K", str, bytes)
-L = TypeVar("L")
-R = TypeVar("R")
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +85,7 @@ def pairs(source: Iterable[Entry], target: Iterable[Entry]) -> Iterator[tuple[En
     return (both for _, both in merged(*sides))
 
 
-def merged(
+def merged[K: (str, bytes), L, R](
     left: Iterable[tuple[K, L]], right: Iterable[tuple[K, R]]
 ) -> Iterator[tuple[K, tuple[L | None, R | None]]]:
     """Merge two sequences that are ordered by key. Yields each key with both values, None where a side lacks it."""

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from peer.errors import Invalid
 from tools.clikit.output import count_text, size_text
 
-F = TypeVar("F", bound=Callable[..., Any])
 NONE = "none"
 LIMITS = ("--quota", "--quota-objects")
 
@@ -48,7 +47,7 @@ class Count(click.ParamType):  # type: ignore[type-arg]  # not generic in all ve
         return int(text)
 
 
-def limits(command: F) -> F:
+def limits[F: Callable[..., Any]](command: F) -> F:
     """Add the options --quota and --quota-objects, which become `max_bytes` and `max_objects`."""
     command = click.option(
         "--quota-objects",

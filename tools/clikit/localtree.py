@@ -266,7 +266,7 @@ class LocalTree:
                     self._path.mkdir(parents=True, exist_ok=True)
                     if sys.platform != "win32":
                         self._root = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY)
-                except (FileExistsError, NotADirectoryError):
+                except FileExistsError, NotADirectoryError:
                     raise Invalid(f"{self._path} cannot be a folder: a file has that name") from None
             return self._root
 

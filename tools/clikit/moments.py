@@ -48,7 +48,7 @@ def read_moment(text: str, now: datetime) -> datetime:
         moment = _ago(words, now) or _on_calendar(words, now)
         if moment.astimezone(UTC).year >= 1970:
             return moment
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         pass
     raise Invalid(f"{text!r} is not a time; write it like {FORMS}")
 

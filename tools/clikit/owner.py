@@ -30,7 +30,7 @@ def _pid_in(file: Path) -> int | None:
     """The process id in a file; None if there is none."""
     try:
         pid = int(file.read_bytes().split()[0])
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return None
     return pid if 0 < pid < 1 << 31 else None
 

@@ -10,14 +10,12 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from itertools import islice
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from peer.base.system import HANG_UP
 from peer.errors import AtollError, Unavailable
 from tools.clikit.exits import OTHER, PARTLY, code_of, remedy, sentence
 
-J = TypeVar("J")
-R = TypeVar("R")
 _stopped: ContextVar[threading.Event] = ContextVar("stopped")
 
 PAGE = 250
@@ -27,7 +25,7 @@ HOPELESS = 3
 
 
 @dataclass(frozen=True, slots=True)
-class JobResult(Generic[J, R]):
+class JobResult[J, R]:
     """The result of one job, or its error."""
 
     job: J
@@ -35,9 +33,9 @@ class JobResult(Generic[J, R]):
     error: Exception | None
 
 
-def run_parallel(
+def run_parallel[J, R](
     jobs: Iterable[J], work: Callable[[J], R], *, workers: int, stop: Callable[[], None]
-) -> Generator[JobResult[J, R], None, None]:
+) -> Generator[JobResult[J, R]]:
     """Run `work` for the jobs in `workers` threads, and yield each outcome as it comes. At most two jobs per worker are
     taken from `jobs` in advance.
 
@@ -81,7 +79,7 @@ def check_stopped() -> None:
         raise AtollError("the command was stopped")
 
 
-def pages(items: Iterable[J]) -> Iterator[Sequence[J]]:
+def pages[J](items: Iterable[J]) -> Iterator[Sequence[J]]:
     """Split the items into lists of PAGE; the last may be shorter."""
     rest = iter(items)
     while page := list(islice(rest, PAGE)):

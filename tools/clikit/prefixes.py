@@ -19,7 +19,7 @@ def check_place(client: Client, bucket: str, key: str) -> None:
         return
     try:
         client.stat(bucket, key)
-    except (NotFound, Denied):
+    except NotFound, Denied:
         raise Invalid(
             f"no object {key!r} was found in {bucket}; write '{key}/' for the folder, or '{key}*' for all names that"
             " begin like that"

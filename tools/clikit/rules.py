@@ -17,12 +17,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import wraps
-from typing import Any, Literal, TypeVar, cast
+from typing import Any, Literal, cast
 
 import click
 from click.core import ParameterSource
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,18 +73,18 @@ class Rule:
                 click.echo(f"warning: {other.text} has no effect with {subject.text}, {source}", err=True)
 
 
-def needs(subject: str | Case, *one_of: str | Case) -> Callable[[F], F]:
+def needs[F: Callable[..., Any]](subject: str | Case, *one_of: str | Case) -> Callable[[F], F]:
     """`subject` works only together with at least one of the others."""
     return _ruled(Rule("needs", _case(subject), tuple(map(_case, one_of))))
 
 
-def excludes(subject: str | Case, *others: str | Case) -> Callable[[F], F]:
+def excludes[F: Callable[..., Any]](subject: str | Case, *others: str | Case) -> Callable[[F], F]:
     """`subject` works with none of the others. If neither side is on the command line, `subject` wins: name the safer
     one first."""
     return _ruled(Rule("excludes", _case(subject), tuple(map(_case, others))))
 
 
-def overrides(subject: str | Case, *others: str | Case) -> Callable[[F], F]:
+def overrides[F: Callable[..., Any]](subject: str | Case, *others: str | Case) -> Callable[[F], F]:
     """As `excludes`, for a mode such as --dry-run, which must hold wherever it comes from. The command has to ignore the
     others in that mode."""
     return _ruled(Rule("overrides", _case(subject), tuple(map(_case, others))))
@@ -101,7 +99,7 @@ def _case(term: str | Case) -> Case:
     return Case(term, option=term) if isinstance(term, str) else term
 
 
-def _ruled(rule: Rule) -> Callable[[F], F]:
+def _ruled[F: Callable[..., Any]](rule: Rule) -> Callable[[F], F]:
     def add(function: F) -> F:
         @wraps(function)
         def checked(*arguments: Any, **values: Any) -> Any:

@@ -23,7 +23,7 @@ def ask(path: str) -> dict[str, Any] | None:
             return _ask_at(scheme, host, port, path)
         except TimeoutError:
             break
-        except (OSError, HTTPException, ValueError):
+        except OSError, HTTPException, ValueError:
             continue
     return None
 

@@ -476,7 +476,7 @@ class DevCluster:
             ) as answer:
                 document = await answer.json(content_type=None)
                 return answer.status, document if isinstance(document, dict) else {}
-        except (aiohttp.ClientError, TimeoutError, OSError, ValueError):
+        except aiohttp.ClientError, TimeoutError, OSError, ValueError:
             return 0, {}
 
     def _set(self, peer: Peer, state: str, detail: str, *, quietly: bool = False) -> None:

@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -27,8 +27,6 @@ from tools.clikit.output import size_text, write
 from tools.dev.cluster import DevCluster, Peer
 from tools.dev.layout import DevError, Layout, check_ports, free_port
 from tools.dev.run import signals, unless
-
-T = TypeVar("T")
 
 PEERS = COPIES = 3
 FILE, FILE_BYTES = "holiday.mp4", 12 << 20
@@ -305,7 +303,7 @@ class _Tour:
         return key.access_key, key.secret_key or ""
 
 
-async def observe(ask: Callable[[], Awaitable[T]], holds: Callable[[T], object], problem: str) -> T:
+async def observe[T](ask: Callable[[], Awaitable[T]], holds: Callable[[T], object], problem: str) -> T:
     """Ask until `holds` accepts an answer, and return that answer. Raises DevError with `problem` after CHANGE_S."""
     try:
         async with asyncio.timeout(CHANGE_S):

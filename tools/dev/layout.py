@@ -95,7 +95,7 @@ class Place:
         """A JSON file of the peer's directory; empty if it cannot be read."""
         try:
             return dict(json.loads((self.directory / name).read_bytes()))
-        except (OSError, ValueError, TypeError):
+        except OSError, ValueError, TypeError:
             return {}
 
     def stays_out(self, member_ids: Sequence[str], all_have_folders: bool) -> bool:

@@ -199,7 +199,7 @@ class BucketSync:
                     row = _Seen(_stamp(at_source[-1]), at_source[-1].etag, bool(at_target) or copy_deleted)
                     seen.write(json.dumps([key, *row]) + "\n")
                     matches = len(at_source) == len(at_target) and all(
-                        map(looks_copied, at_source, at_target)
+                        map(looks_copied, at_source, at_target, strict=False)
                     )
                     if copy_deleted:
                         self._report.key(key, DELETED_HERE)

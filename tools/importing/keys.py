@@ -134,7 +134,7 @@ class KeySync:
             head = source.place.ask("head_object", Bucket=source.bucket, Key=key)
         except NotFound:
             return []
-        except (Denied, Invalid):
+        except Denied, Invalid:
             if last_etag is not None:
                 raise
             return []  # nothing will be deleted; the source may refuse the name of a client's object

@@ -29,7 +29,11 @@ class Matcher:
 
         Unless `thorough`, the listings are trusted if the target's history looks like a prefix of the source's.
         """
-        if not thorough and len(target) <= len(source) and all(map(looks_copied, source, target)):
+        if (
+            not thorough
+            and len(target) <= len(source)
+            and all(map(looks_copied, source, target, strict=False))
+        ):
             return [*target, *[None] * (len(source) - len(target))]
         matches: list[int | None] = [None] * len(source)
 

@@ -6,7 +6,7 @@ import zipfile
 import zlib
 from datetime import datetime
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -16,7 +16,6 @@ from peer.errors import Invalid, invalid_argument
 MAX_BYTES: Final = 64 << 20
 """The limit for the zip, and for each file in it."""
 FOLDER: Final = "iam-assets/"
-T = TypeVar("T")
 
 
 class _Redacted(Struct, rename="camel"):
@@ -71,7 +70,7 @@ def read_export(path: Path) -> Export:
     try:
         with zipfile.ZipFile(path) as archive:
             return _Reader(path, archive).export()
-    except (zipfile.BadZipFile, zlib.error, EOFError, ValueError, NotImplementedError):
+    except zipfile.BadZipFile, zlib.error, EOFError, ValueError, NotImplementedError:
         raise _refused(path, "it is no zip, or a damaged one") from None
 
 
@@ -102,7 +101,7 @@ class _Reader:
         named = {holder: {*map(str.strip, row.policy.split(","))} - {""} for holder, row in rows.items()}
         return {holder: sorted(policies) for holder, policies in named.items() if policies}
 
-    def _file(self, name: str, shape: type[T]) -> T:
+    def _file[T](self, name: str, shape: type[T]) -> T:
         matches = [info for info in self._unread if f"/{info.filename}".endswith(f"/{FOLDER}{name}")]
         if len(matches) != 1:
             raise _refused(self._path, f"it has {'more than one' if matches else 'no'} {FOLDER}{name}")

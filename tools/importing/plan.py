@@ -79,7 +79,7 @@ def is_seaweedfs(source: Place, bucket: str) -> bool:
     replication with a listing, which boto3 reads as an empty configuration."""
     try:
         answer = source.ask("get_bucket_replication", Bucket=bucket)
-    except (Denied, Invalid, NotFound):
+    except Denied, Invalid, NotFound:
         answer = source.find("get_bucket_versioning", bucket)
     server = answer.get("ResponseMetadata", {}).get("HTTPHeaders", {}).get("server", "")
     return server.startswith("SeaweedFS") or answer.get("ReplicationConfiguration") == {}

@@ -150,7 +150,7 @@ def _statements(answer: Json) -> Parts:
         statements = as_list(json.loads(answer.get("Policy") or "{}").get("Statement") or [])
         for statement in statements:
             _normal_statement(statement)
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         raise Invalid("it is no policy of S3") from None
     return statements
 

@@ -226,7 +226,7 @@ class TargetBucket:
         self._write_mark()
         try:
             self.send(setting, parts)
-        except (Denied, Invalid):
+        except Denied, Invalid:
             self.mark.record(setting.name, self._present_form(setting))
             self._write_mark()
             raise

@@ -381,7 +381,7 @@ class Objects(Page):
         try:
             async with asyncio.timeout(VERSIONING_S):
                 versioning = (await client.bucket(info.bucket)).versioning
-        except (AtollError, TimeoutError):
+        except AtollError, TimeoutError:
             versioning = ""
         shown = Text(name, style="bold", overflow="fold")
         lines: list[str | Text] = [shown, deletion_words(info.size, versioning)]
@@ -424,5 +424,5 @@ async def _usage(client: AsyncClient) -> list[UsageInfo]:
     try:
         async with asyncio.timeout(USAGE_S):
             return await client.usage()
-    except (AtollError, TimeoutError):
+    except AtollError, TimeoutError:
         return []

@@ -92,7 +92,7 @@ def _sorted_anew(groups: Groups) -> list[Run]:
         before, after = rest.pop(0)
         runs.append(Run(before, after, list(groups[before, after])))
         # The most similar group comes next, so that runs of one colour continue.
-        differences = {key: sum(map(ne, key[0] + key[1], before + after)) for key in rest}
+        differences = {key: sum(map(ne, key[0] + key[1], before + after, strict=False)) for key in rest}
         rest.sort(key=differences.__getitem__)
     return runs
 
@@ -106,7 +106,7 @@ def _split(drawn: Sequence[Run], groups: Groups) -> list[Run]:
         for partition in old.partitions:
             by_group[group_of[partition]].append(partition)
         parts = [_in_bands_of(old, Run(*key, partitions)) for key, partitions in by_group.items()]
-        for part in sorted(parts, key=lambda run: list(map(ne, run.after, old.after))):
+        for part in sorted(parts, key=lambda run: list(map(ne, run.after, old.after, strict=False))):
             if runs and (runs[-1].before, runs[-1].after) == (part.before, part.after):
                 runs[-1].partitions.extend(part.partitions)
             else:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar, Generic, TypeVar
+from typing import ClassVar
 
 from rich.cells import cell_len, set_cell_size
 from rich.segment import Segment
@@ -23,7 +23,6 @@ from textual.strip import Strip
 
 from tui.clean import clean
 
-T = TypeVar("T")
 Cell = tuple[str, str]
 """Text and its style ("" is the terminal's own)."""
 
@@ -33,7 +32,7 @@ def lines_text(lines: Iterable[Cell]) -> Text:
 
 
 @dataclass(frozen=True, slots=True)
-class Column(Generic[T]):
+class Column[T]:
     """If not all columns fit, those with the highest `keep` are left out first; 0 always stays. A column that `grows`
     takes a part of the spare width. One that `fits` widens to its widest cell; a table may have only one such column."""
 
@@ -46,7 +45,7 @@ class Column(Generic[T]):
     fits: bool = False
 
 
-def fitting(columns: Sequence[Column[T]], width: int) -> list[tuple[Column[T], int]]:
+def fitting[T](columns: Sequence[Column[T]], width: int) -> list[tuple[Column[T], int]]:
     """The columns that fit into `width` cells with a blank between them, and the width of each."""
     chosen = list(columns)
     while sum(column.width + 1 for column in chosen) - 1 > width:
@@ -62,7 +61,7 @@ def fitting(columns: Sequence[Column[T]], width: int) -> list[tuple[Column[T], i
     return [(column, column.width + extra.get(id(column), 0)) for column in chosen]
 
 
-class Rows(ScrollView, Generic[T], can_focus=True):
+class Rows[T](ScrollView, can_focus=True):
     """`key` identifies a row. `empty` is shown while there are no rows."""
 
     COMPONENT_CLASSES: ClassVar[set[str]] = {"rows--cursor"}

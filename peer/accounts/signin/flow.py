@@ -16,7 +16,7 @@ import hashlib
 from collections.abc import Awaitable
 from contextlib import nullcontext, suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from peer.accounts.audit import Audit
 from peer.accounts.keys import AccessKeys
@@ -48,8 +48,6 @@ LINK_S: Final = 900
 INVITED_S: Final = 7 * 86_400
 MAX_RESET_REQUESTS: Final = 100
 """Requests for a new password that a network may send within an hour."""
-
-T = TypeVar("T")
 
 
 class SignIn:
@@ -266,7 +264,7 @@ class SignIn:
         if user.state != ACTIVE or tenant is None or tenant.state != ACTIVE:
             raise Denied("this account is disabled; ask an operator", code="AccountDisabled")
 
-    async def _audited(self, kind: str, user: User | None, origin: Origin, work: Awaitable[T]) -> T:
+    async def _audited[T](self, kind: str, user: User | None, origin: Origin, work: Awaitable[T]) -> T:
         """Await `work`, and audit its success or AtollError before the client gets a response."""
         who, id = (UNKNOWN, b"") if user is None else (user.name, user.id)
         try:

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import cache
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol
 
 from peer.errors import Invalid, Unavailable, invalid_argument
 
@@ -31,8 +31,6 @@ NICE: Final = 5
 MAX_QUEUED: Final = 50
 MIN_CHARACTERS: Final = 8
 MAX_PASSWORD_BYTES: Final = 1024
-
-T = TypeVar("T")
 
 
 class Hasher(Protocol):
@@ -76,10 +74,10 @@ class Argon2:
             self._dummy_hash = _hasher().hash("nobody's")
         try:
             return _hasher().verify(hashed or self._dummy_hash, password) and bool(hashed)
-        except (VerificationError, InvalidHashError):
+        except VerificationError, InvalidHashError:
             return False
 
-    async def _run(self, work: Callable[[], T]) -> T:
+    async def _run[T](self, work: Callable[[], T]) -> T:
         if self._waiting >= HASH_THREADS + MAX_QUEUED:
             raise Unavailable("too many people are signing in; try again in a few seconds", code="SlowDown")
         self._waiting += 1

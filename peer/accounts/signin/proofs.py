@@ -91,7 +91,7 @@ class Proofs:
         """Return the row that a ticket names. Raises Denied if there is none, or it has expired."""
         try:
             secret = base64.b32decode(ticket.strip().upper())
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             secret = b""
         proof = await self.get(secret[:ID_BYTES], kind, _id(secret)) if len(secret) == TICKET_BYTES else None
         if proof is None:

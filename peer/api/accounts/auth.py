@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from aiohttp import web
 from msgspec import UNSET, Struct, UnsetType
@@ -23,9 +23,9 @@ from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.errors import NotFound
 
-Password: TypeAlias = Annotated[str, about(maxLength=1024)]
-Account: TypeAlias = Annotated[str, about("A user name or an e-mail address.", maxLength=254)]
-Kind: TypeAlias = Annotated[
+Password = Annotated[str, about(maxLength=1024)]
+Account = Annotated[str, about("A user name or an e-mail address.", maxLength=254)]
+Kind = Annotated[
     str,
     about(
         "How the user gets codes: by mail, from an authenticator app, or through the operators' hook, which may send"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, TypeAlias, TypeVar
+from typing import Annotated, Any
 
 from msgspec import UNSET, Struct, UnsetType
 
@@ -22,8 +22,7 @@ from peer.base.shapes import about
 from peer.base.times import iso_time
 from peer.errors import Conflict, Denied, Invalid, NotFound, invalid_argument
 
-AccessKeyId: TypeAlias = Annotated[str, about("The access key, without its secret.")]
-K = TypeVar("K", bound=AccessKey)
+AccessKeyId = Annotated[str, about("The access key, without its secret.")]
 
 
 class AccessKeys(Struct):
@@ -235,7 +234,7 @@ async def _list_entry(call: Call, key: records.AccessKey, owner: records.User) -
     return _entry(AccessKey, key, owner.name, lapsed=lapsed or UNSET)
 
 
-def _entry(kind: type[K], key: records.AccessKey, user: str, **extra: Any) -> K:
+def _entry[K: AccessKey](kind: type[K], key: records.AccessKey, user: str, **extra: Any) -> K:
     grants = key.grants and [Grant(g.bucket or None, g.prefix, g.read, g.write) for g in key.grants]
     expires = iso_time(key.until_us) if key.until_us else None
     return shown(kind, key, access_key=key.id, user=user, expires=expires, grants=grants, **extra)

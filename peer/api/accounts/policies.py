@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from contextlib import suppress
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import UNSET, Struct, UnsetType
 
@@ -21,8 +21,8 @@ from peer.base.times import iso_time
 from peer.errors import AtollError, NotFound
 
 MAX_LISTED_MEMBERS: Final = 1000
-Name: TypeAlias = Annotated[str, about("The name, which is case-sensitive.", maxLength=MAX_NAME_BYTES)]
-InTenant: TypeAlias = Annotated[str | None, about("For operators: use this tenant instead of your own.")]
+Name = Annotated[str, about("The name, which is case-sensitive.", maxLength=MAX_NAME_BYTES)]
+InTenant = Annotated[str | None, about("For operators: use this tenant instead of your own.")]
 
 
 class Policy(Struct):

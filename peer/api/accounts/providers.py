@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
@@ -25,10 +25,10 @@ from peer.oidc.people import People
 MAX_RULES: Final = 200
 MAX_RECORD_BYTES: Final = 48 << 10
 _OWN_ACCOUNT: Final = "OwnAccount: the sender could not sign in as an operator any more."
-ProviderName: TypeAlias = Annotated[str, about("A provider's name.")]
-Text: TypeAlias = Annotated[str, Meta(max_length=255)]
-Word: TypeAlias = Annotated[str, Meta(min_length=1, max_length=255)]
-Words: TypeAlias = Annotated[list[Word], Meta(max_length=20)]
+ProviderName = Annotated[str, about("A provider's name.")]
+Text = Annotated[str, Meta(max_length=255)]
+Word = Annotated[str, Meta(min_length=1, max_length=255)]
+Words = Annotated[list[Word], Meta(max_length=20)]
 
 
 class ProviderRule(Struct):

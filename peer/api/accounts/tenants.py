@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 from msgspec import Struct
 
@@ -18,7 +18,7 @@ from peer.base.shapes import about
 from peer.errors import Conflict, invalid_argument
 from peer.objects.callers import OPERATORS
 
-TenantName: TypeAlias = Annotated[str, about("A tenant's name.")]
+TenantName = Annotated[str, about("A tenant's name.")]
 
 
 class Tenants(Struct):

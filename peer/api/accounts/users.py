@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 from msgspec import UNSET, Struct
 
@@ -53,7 +53,7 @@ from peer.objects.callers import OPERATORS
 from peer.objects.weights import user_label
 from peer.oidc.people import overruled
 
-UserName: TypeAlias = Annotated[str, about("A user name or an e-mail address.")]
+UserName = Annotated[str, about("A user name or an e-mail address.")]
 _PLAIN: Final = tuple(name for name in USER_FIELDS if name not in ("email", "role", "tenant"))
 """The fields that can be changed without a separate step."""
 

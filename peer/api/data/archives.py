@@ -285,7 +285,7 @@ def _unpack_names(packed: str) -> tuple[str, ...]:
         if not stream.eof:
             raise ValueError
         return tuple(name.replace(ESCAPED_ZERO, b"\0").decode() for name in text.split(b"\0"))
-    except (binascii.Error, zlib.error, ValueError):
+    except binascii.Error, zlib.error, ValueError:
         raise invalid_argument("the address is damaged; get a new one with POST /v1/archives") from None
 
 

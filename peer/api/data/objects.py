@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -71,25 +71,25 @@ _DELETED: Final = Header(
 _MARKER: Final = Header("x-atoll-delete-marker", f"true if {VERSION.name} is a delete marker.", "^true$")
 _OPERATION: Final = re.compile(OPERATION.pattern)
 
-ETag: TypeAlias = Annotated[str, about("The ETag, without quotes.", pattern=ETAG.pattern.replace('"', ""))]
-VersionId: TypeAlias = Annotated[
+ETag = Annotated[str, about("The ETag, without quotes.", pattern=ETAG.pattern.replace('"', ""))]
+VersionId = Annotated[
     str | None,
     about(
         "A version id, or `null` for the version that was stored without versioning. By default the current version."
     ),
 ]
-Prefix: TypeAlias = Annotated[bytes, about("List only object names that begin with this text.")]
-Delimiter: TypeAlias = Annotated[
+Prefix = Annotated[bytes, about("List only object names that begin with this text.")]
+Delimiter = Annotated[
     bytes,
     about(
         "Group the object names that contain this text after the prefix. Each group is listed as one common prefix,"
         " which ends with the first occurrence of the text."
     ),
 ]
-After: TypeAlias = Annotated[
+After = Annotated[
     bytes, about("Continue after this object name or common prefix, which the previous page gives.")
 ]
-Limit: TypeAlias = Annotated[
+Limit = Annotated[
     int, Meta(ge=0, le=MAX_LIMIT, description="The maximum number of entries and prefixes on a page.")
 ]
 

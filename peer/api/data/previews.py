@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from aiohttp import web
 
@@ -19,7 +19,7 @@ from peer.http.headers import http_time
 from peer.objects.heads import Found
 from peer.objects.metadata import split
 
-PreviewSize: TypeAlias = Annotated[
+PreviewSize = Annotated[
     Size | None,
     about(
         "Send a preview instead of the object. For a picture or video, that is an upright JPEG or WebP without"

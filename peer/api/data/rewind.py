@@ -137,7 +137,7 @@ def _parse_progress(call: Call, after: str, purpose: bytes) -> Progress:
     try:
         sealed = base64.urlsafe_b64decode(token + "==")
         return msgpack.decode(call.context.accounts.sealer.open_token(sealed, purpose), type=Progress)
-    except (ValueError, Corrupt):
+    except ValueError, Corrupt:
         raise invalid_argument("after is from another rewind, preview or cluster key; begin again") from None
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
@@ -50,10 +50,8 @@ SHA256: Final = "sha256"
 MAX_BUCKETS_PER_PAGE: Final = 50
 _PATH: Final = "/v1/buckets/{bucket}/uploads/{key}"
 
-UploadId: TypeAlias = Annotated[str, Meta(min_length=1, description="The upload's id.")]
-AfterUpload: TypeAlias = Annotated[
-    str, about("With `after`: continue after this upload of that object name.")
-]
+UploadId = Annotated[str, Meta(min_length=1, description="The upload's id.")]
+AfterUpload = Annotated[str, about("With `after`: continue after this upload of that object name.")]
 
 
 class Upload(Struct):
@@ -163,7 +161,7 @@ async def list_own_uploads(
                 name, after_key=after, after_upload=after_upload, limit=limit - len(uploads),
                 user=call.principal.caller.user, shows=partial(shows, name),
             )  # fmt: skip
-        except (NotFound, Forbidden, BucketClosed):  # NotFound: the bucket was deleted meanwhile
+        except NotFound, Forbidden, BucketClosed:  # NotFound: the bucket was deleted meanwhile
             continue
         finally:
             after, after_upload = b"", ""

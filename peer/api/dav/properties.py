@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from aiohttp import web
 
@@ -32,7 +32,7 @@ from peer.http.headers import http_time
 from peer.http.urls import decode_name
 from peer.objects.heads import Bucket
 
-Properties: TypeAlias = dict[str, str]
+Properties = dict[str, str]
 """Tag -> content, as XML."""
 MAX_TREE_ENTRIES: Final = 5000
 MAX_TREE_FOLDERS: Final = 200

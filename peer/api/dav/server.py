@@ -54,7 +54,7 @@ async def answer(call: Call, path: str) -> web.StreamResponse:
     try:
         async with failures.noted(call):
             return await _handle(call, path)
-    except (AtollError, ConnectionError, SlowBody):
+    except AtollError, ConnectionError, SlowBody:
         raise
     except Exception as error:
         if not quirks.MISREADS_ERRORS.applies(call):

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from typing import TypeAlias
 
 from peer.access.actions import Action
 from peer.access.facts import NO_PARAMS, Params
@@ -28,7 +27,7 @@ from peer.objects.names import MAX_KEY_BYTES
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.store import DeleteMarker
 
-Child: TypeAlias = tuple[bytes, Head | None]
+Child = tuple[bytes, Head | None]
 """A key with its head, or the prefix of a folder with None."""
 
 

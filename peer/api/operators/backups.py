@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, NotRequired, TypeAlias, cast
+from typing import Annotated, NotRequired, cast
 
 from msgspec import Struct
 
@@ -21,8 +21,8 @@ from peer.reports.backups import BackupReport
 from peer.reports.report import Report
 from peer.status.backups import BackupHealth, evaluate_backups
 
-BackupName: TypeAlias = Annotated[str, about("A backup's name.", pattern=f"^{NAME.pattern}$")]
-AtTarget: TypeAlias = Annotated[
+BackupName = Annotated[str, about("A backup's name.", pattern=f"^{NAME.pattern}$")]
+AtTarget = Annotated[
     bool,
     about(
         "Read `copied_up_to` from the target itself, as a restore would; it may be null. Asking has the value at the"

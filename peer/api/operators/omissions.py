@@ -20,7 +20,7 @@ async def omission_notes(call: Call) -> list[records.Reason]:
     try:
         async with asyncio.timeout(LIST_TIMEOUT_S):
             omission = await backups.omission(list(backups.known.values()))
-    except (AtollError, TimeoutError):
+    except AtollError, TimeoutError:
         message = "The buckets cannot be listed now, so some may be without a backup."
     else:
         message = _omission_text(omission) if omission else ""

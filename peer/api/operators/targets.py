@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import json
 import secrets
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 from msgspec import UNSET, Struct, UnsetType
 
@@ -21,13 +21,11 @@ from peer.base.times import iso_time
 from peer.notifications import targets as stored
 from peer.objects.callers import OPERATORS
 
-TargetName: TypeAlias = Annotated[str, about("The name of a webhook target.")]
-Local: TypeAlias = Annotated[
+TargetName = Annotated[str, about("The name of a webhook target.")]
+Local = Annotated[
     bool, about("Whether the webhook may have an address of the peers' own machines, or a link-local one.")
 ]
-Owner: TypeAlias = Annotated[
-    str | None, about("The tenant whose buckets may use the webhook; null for all tenants.")
-]
+Owner = Annotated[str | None, about("The tenant whose buckets may use the webhook; null for all tenants.")]
 
 
 class Target(Struct):

@@ -15,7 +15,7 @@ import contextlib
 import zlib
 from collections.abc import Awaitable
 from functools import partial
-from typing import Annotated, Final, NamedTuple, TypeAlias
+from typing import Annotated, Final, NamedTuple
 from urllib.parse import parse_qs, quote, unquote
 
 from aiohttp import web
@@ -137,15 +137,15 @@ _UPLOAD_ERRORS: Final = (
 )
 _FORM: Final = {"type": "object", "required": ["password"], "properties": {"password": {"type": "string"}}}
 
-Token: TypeAlias = Annotated[str, about("The secret in the link's address.")]
-RelativeKey: TypeAlias = Annotated[
+Token = Annotated[str, about("The secret in the link's address.")]
+RelativeKey = Annotated[
     bytes,
     about(
         "The object's name relative to the folder of the shared prefix. With the prefix `a/b`, `bc` means the object"
         " `a/bc`."
     ),
 ]
-Opened: TypeAlias = web.StreamResponse | Reply[Listing]
+Opened = web.StreamResponse | Reply[Listing]
 
 
 class _StaleLink(Unavailable):
@@ -296,7 +296,7 @@ def _password(header: str | None) -> str | None:
         return None
     try:
         return base64.b64decode(encoded.strip(), validate=True).partition(b":")[2].decode("utf-8", "replace")
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return None
 
 

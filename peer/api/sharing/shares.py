@@ -342,7 +342,7 @@ async def _could_create(call: Call, share: Link) -> bool:
             await call.need(Action.ListBucket, share.bucket, params=Params(prefix=share.key, delimiter=b"/"))
         else:
             await call.need(Action.GetObject, share.bucket, share.key)
-    except (Denied, NotFound):
+    except Denied, NotFound:
         return False
     return True
 

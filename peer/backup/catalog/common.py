@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Iterator, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgpack
 import msgspec
@@ -50,7 +50,6 @@ LEFT_OUT: Final = {
 
 CatalogState = dict[str, Any]
 """The JSON that a backup stores for one entity."""
-T = TypeVar("T")
 
 
 def catalog_item(state: CatalogState, changed_us: int) -> Item:
@@ -85,7 +84,7 @@ def from_json(value: Any) -> Any:
     )
 
 
-def check_types(value: Any, expected: type[T]) -> T:
+def check_types[T](value: Any, expected: type[T]) -> T:
     """Validate and convert a value from a backup, so that a restore stores no row that a peer could not read later."""
     return msgspec.convert(msgpack.unpackb(msgpack.packb(value)), expected, builtin_types=(bytes,))
 
@@ -109,7 +108,7 @@ def reject_malformed(subject: str) -> Iterator[None]:
         ) from None
 
 
-def without(mapping: Mapping[str, T] | None, *names: str) -> dict[str, T]:
+def without[T](mapping: Mapping[str, T] | None, *names: str) -> dict[str, T]:
     return {name: value for name, value in (mapping or {}).items() if name not in names}
 
 

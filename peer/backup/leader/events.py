@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
 
 from peer.backup.journal import Cursor
 from ring.epoch import Epoch
 
-Areas: TypeAlias = frozenset[str]
+type Areas = frozenset[str]
 """The empty set means all areas."""
 EVERYTHING: Final[Areas] = frozenset()
 
@@ -101,7 +101,7 @@ class FileLost(Struct):
     damaged: Sequence[str] = ()
 
 
-Event: TypeAlias = (
+type Event = (
     RoundBegan | JournalRead | JournalBroke | RoundEnded | ChangesMissed | GapFilled
     | KeysCopied | ClaimWritten | ClaimStored | TargetGone | TargetRolledBack | FileLost
 )  # fmt: skip
@@ -151,7 +151,7 @@ class StoreWithdrawal(Struct):
     """Erase the stored claim and journal positions, so that a later leader would compare everything."""
 
 
-Action: TypeAlias = (
+type Action = (
     FillGap
     | CompareIfDue
     | CaughtUp

@@ -122,7 +122,7 @@ class AccountsRestore:
             return Outcome("there")
         try:
             await self._require_master_keys()
-        except (MissingMaster, Conflict):
+        except MissingMaster, Conflict:
             warning = (
                 "new buckets will not be encrypted, as a master key is missing; see `atoll encryption on`"
             )

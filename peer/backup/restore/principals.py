@@ -54,7 +54,7 @@ class PrincipalTranslator:
                     return owner_of(self._replica.epoch.cluster_id, tenant) + slash + user
         return id
 
-    async def _candidate_tenants(self, principal: str) -> AsyncGenerator[bytes, None]:
+    async def _candidate_tenants(self, principal: str) -> AsyncGenerator[bytes]:
         """Yield the ids of all tenants, the likely ones first."""
         yield OPERATORS
         with contextlib.suppress(NotFound):

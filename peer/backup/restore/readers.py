@@ -14,7 +14,7 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from peer.access.layers import layers_of
 from peer.access.places import ALL, LISTING, READING, Place, Rule, allowed, gained, lacking, rules_at
@@ -29,7 +29,7 @@ from peer.backup.catalog.common import CatalogState, from_json, reject_malformed
 from peer.backup.restore.steps import Reader
 from peer.objects.heads import ACL, Bucket
 
-KeyRange: TypeAlias = tuple[str, bool]
+type KeyRange = tuple[str, bool]
 """A key or a prefix, relative to the restored folder, and whether it is a prefix."""
 
 

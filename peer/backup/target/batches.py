@@ -14,9 +14,8 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import ContextVar
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
-File = TypeVar("File")
 MIN_BYTES, FIRST_BYTES, MAX_BYTES = 1 << 20, 32 << 20, 128 << 20
 """The range and the initial value of a batch's size limit."""
 COMMIT_S: Final = 15.0
@@ -39,7 +38,7 @@ CURRENT_WRITER: Final = ContextVar[BatchWriter | None]("writer", default=None)
 """Set by a task whose puts may wait for a batch. Other puts are synced at once."""
 
 
-class Batches(Generic[File]):
+class Batches[File]:
     """Collects the next batch while the previous one is being committed."""
 
     def __init__(self, commit: Callable[[Sequence[File]], Awaitable[None]]) -> None:

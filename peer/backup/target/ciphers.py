@@ -149,7 +149,7 @@ def _for_ssh(pem: bytes) -> Cipher:
         raise invalid_argument(
             "the SSH key is protected by a passphrase; remove that from a copy, with `ssh-keygen -p -N '' -f COPY`"
         ) from None
-    except (ValueError, UnsupportedAlgorithm, pyrage.IdentityError, pyrage.RecipientError):
+    except ValueError, UnsupportedAlgorithm, pyrage.IdentityError, pyrage.RecipientError:
         raise invalid_argument(
             "the identity file is not a whole SSH key of the kind Ed25519 or RSA"
         ) from None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -16,7 +16,6 @@ ROOT: Final = ".atoll/"
 TRIAL: Final = f"{ROOT}trial/"
 """A scratch folder for test writes. Files that are left in it have no meaning."""
 MAX_MARK_BYTES: Final = 1 << 20
-T = TypeVar("T")
 
 
 async def try_writing(store: Store) -> None:
@@ -62,7 +61,7 @@ async def delete_all(store: Store, names: list[str]) -> None:
             return
 
 
-def decode_mark(data: bytes, struct_type: type[T], subject: str) -> T:
+def decode_mark[T](data: bytes, struct_type: type[T], subject: str) -> T:
     try:
         check_format(data, "the backup at the target")
         return msgspec.json.decode(data, type=struct_type)

@@ -65,7 +65,7 @@ class EscapingStore:
     async def duplicate(self, source: str, name: str, size: int) -> None:
         await self._store.duplicate(await self._to_stored(source), await self._to_stored(name), size)
 
-    async def get(self, name: str) -> AsyncGenerator[bytes, None]:
+    async def get(self, name: str) -> AsyncGenerator[bytes]:
         blocks = self._store.get(await self._to_stored(name))
         try:
             async for block in blocks:

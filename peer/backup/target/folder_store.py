@@ -31,14 +31,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Any, BinaryIO, Final, TypeVar
+from typing import Any, BinaryIO, Final
 
 from peer.backup.target.batches import CURRENT_WRITER, Batches, BatchWriter
 from peer.backup.target.folder_walk import ABSENT, Steps, Walk, children, read_window
 from peer.backup.target.prefetching import prefetch_files, prefetch_folders
 from peer.backup.target.store import Entry, Retry, TargetError, read_all, read_at_least, split_name
 
-T = TypeVar("T")
 CONTROL_FOLDER, INCOMING, PRUNED = b".atoll", b".incoming", b"pruned"
 DEADLINE_S: Final = 120.0
 """For one blocking step, such as a write or a page of a listing."""
@@ -93,10 +92,10 @@ class _Operation:
             self._worker = _WorkerThread(idle)
         self.thread = self._worker.thread
 
-    async def run(self, step: Callable[..., T], *arguments: Any) -> T:
+    async def run[T](self, step: Callable[..., T], *arguments: Any) -> T:
         return await self._wait_for(self._submit(lambda: step(*arguments)), DEADLINE_S)
 
-    async def run_once(self, step: Callable[[ExitStack], T]) -> T:
+    async def run_once[T](self, step: Callable[[ExitStack], T]) -> T:
         """Run the operation's only step and its cleanup together, which saves a switch to the thread."""
 
         def step_and_cleanup() -> T:
@@ -109,8 +108,8 @@ class _Operation:
 
         return await self.run(step_and_cleanup)
 
-    async def pages(
-        self, steps: Generator[T | None, None, None], on_late: Callable[[], Awaitable[None]] | None = None
+    async def pages[T](
+        self, steps: Generator[T | None], on_late: Callable[[], Awaitable[None]] | None = None
     ) -> AsyncIterator[list[T]]:
         """Run a blocking generator, with a deadline for each page of its results. If `on_late` returns, a page that has
         missed its deadline gets another."""
@@ -154,7 +153,7 @@ class _Operation:
             with suppress(_DiskError):
                 await self._wait_for(closed, CLOSE_DEADLINE_S)
 
-    def _submit(self, step: Callable[[], T]) -> asyncio.Future[T]:
+    def _submit[T](self, step: Callable[[], T]) -> asyncio.Future[T]:
         loop = asyncio.get_running_loop()
         done: asyncio.Future[T] = loop.create_future()
 
@@ -173,7 +172,7 @@ class _Operation:
         self._worker.steps.put(run)
         return done
 
-    async def _wait_for(self, done: asyncio.Future[T], deadline_s: float) -> T:
+    async def _wait_for[T](self, done: asyncio.Future[T], deadline_s: float) -> T:
         try:
             async with asyncio.timeout(deadline_s):
                 return await done
@@ -375,7 +374,7 @@ class FolderStore:
         for draft in drafts:
             draft.ended.set()
 
-    async def get(self, name: str) -> AsyncGenerator[bytes, None]:
+    async def get(self, name: str) -> AsyncGenerator[bytes]:
         def begin() -> tuple[BinaryIO, bytes, int]:
             """Open the file and read its first block. A small file needs no further step."""
             file, size = self._open(operation.cleanup, name)
@@ -427,7 +426,7 @@ class FolderStore:
                 await walk.close()
 
     async def folders(self, prefix: str) -> builtins.list[str]:
-        def steps() -> Generator[str | None, None, None]:
+        def steps() -> Generator[str | None]:
             with ExitStack() as cleanup:
                 if self._is_folder(cleanup, prefix):
                     yield from (
@@ -494,7 +493,7 @@ class FolderStore:
         async with self._operation("read", "") as operation:
             return await operation.run_once(touch)
 
-    async def examine(self, function: Callable[[Path], T]) -> T:
+    async def examine[T](self, function: Callable[[Path], T]) -> T:
         """Call a blocking function with the folder's path. Raises TargetError if its disk is not mounted."""
 
         def step(cleanup: ExitStack) -> T:
@@ -945,7 +944,7 @@ def _sync_folders(synced_by: _SyncedFolders, draft: _Draft) -> None:
                 _change_folder(draft.folder_fd, b"..")
 
 
-def _next_page(entries: Iterator[T | None]) -> tuple[list[T], bool]:
+def _next_page[T](entries: Iterator[T | None]) -> tuple[list[T], bool]:
     """Collect entries for up to a second. Return them, and whether more may follow."""
     page: list[T] = []
     deadline = time.monotonic() + 1

@@ -18,14 +18,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Itera
 from contextlib import ExitStack, suppress
 from itertools import groupby
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from peer.backup.target.store import Entry, TargetError
 from peer.errors import AtollError
 from peer.jobs.sorting import Sorter
 from peer.storage.scratch import ScratchFile
 
-T = TypeVar("T")
 WINDOW_FOLDERS: Final = 16_384
 WINDOW_FILES: Final = 32_768
 """Each takes about 500 bytes of memory."""
@@ -49,7 +48,7 @@ class Child(NamedTuple):
         return self.name.endswith("/")
 
 
-Steps = Generator[Entry | Child | None, None, None]
+Steps = Generator[Entry | Child | None]
 """Files and subfolders, with None after other system calls, so that the consumer can keep a deadline."""
 
 
@@ -102,7 +101,7 @@ class Walk:
             yield files
 
 
-async def _sorting(step: Awaitable[T]) -> T:
+async def _sorting[T](step: Awaitable[T]) -> T:
     try:
         async with asyncio.timeout(SCRATCH_DEADLINE_S):
             return await step

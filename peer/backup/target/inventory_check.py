@@ -20,7 +20,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 from zlib import crc32
 
 from blake3 import blake3
@@ -72,9 +72,6 @@ class FolderLines(Protocol):
 
     @property
     def lines(self) -> list[Line]: ...
-
-
-Listed = TypeVar("Listed", bound=FolderLines)
 
 
 class _ExpectedLines:
@@ -187,7 +184,9 @@ class InventoryCheck:
         """Yield each listed folder and each loss. Raises TargetError if the inventory is deleted during the check."""
         return self.run_with(self._list_folders)
 
-    async def run_with(self, listing: Callable[[], AsyncIterator[Listed]]) -> AsyncIterator[Listed | Loss]:
+    async def run_with[Listed: FolderLines](
+        self, listing: Callable[[], AsyncIterator[Listed]]
+    ) -> AsyncIterator[Listed | Loss]:
         """Like `run`, with a listing that began after the inventory was written. It is repeated only for lack of room."""
         passes = 1 + self._line_count // MAX_HASHES
         scratch = BufferedScratch(self._lister.scratch_file())

@@ -15,7 +15,7 @@ import weakref
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -64,7 +64,6 @@ _IS_IN_RANGE: Final = """(changes.slot, changes.time_us) > (:after_slot, :after_
 Position = tuple[str, int]
 """The slot and the time of a change."""
 _Parameters = Sequence[object] | Mapping[str, object]
-T = TypeVar("T")
 
 
 class ListingDatabase:
@@ -238,7 +237,7 @@ class ListingDatabase:
     async def _write(self, statement: str, runs: Sequence[_Parameters]) -> None:
         await self._query(object, statement, runs)
 
-    async def _query(self, shape: type[T], query: str, runs: Sequence[_Parameters]) -> T:
+    async def _query[T](self, shape: type[T], query: str, runs: Sequence[_Parameters]) -> T:
         """Run a statement in a thread, once for each set of parameters in `runs`. Return all rows as the type `shape`."""
         self._is_busy = True
         try:

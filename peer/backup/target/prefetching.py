@@ -18,7 +18,7 @@ MAX_KEPT_FILE_BYTES: Final = 256 << 10
 _BLOCK_BYTES: Final = 1 << 20
 
 
-def prefetch_folders(root: bytes, names: Sequence[str]) -> Generator[None, None, None]:
+def prefetch_folders(root: bytes, names: Sequence[str]) -> Generator[None]:
     inodes = {}
     for name in names:
         with suppress(OSError):
@@ -31,7 +31,7 @@ def prefetch_folders(root: bytes, names: Sequence[str]) -> Generator[None, None,
 
 def prefetch_files(
     open_file: Callable[[ExitStack, str], tuple[BinaryIO, int]], names: Sequence[str], *, keeps: bool
-) -> Generator[tuple[str, bytes] | None, None, None]:
+) -> Generator[tuple[str, bytes] | None]:
     """With `keeps`, yield the name and bytes of each small file.
 
     Does nothing unless the file system tells where files lie. That excludes network and FUSE mounts, which might

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import pairwise
-from typing import Final, TypeVar
+from typing import Final
 
 from blake3 import blake3
 
@@ -24,7 +24,6 @@ RESERVE_BYTES: Final = 512 << 10
 MAX_REFUSALS: Final = 100
 """A pruning run gives up after this many refused deletes in a row."""
 _PRUNED: Final = f"{ROOT}pruned/"
-Item = TypeVar("Item")
 
 
 class Pruning:
@@ -63,7 +62,7 @@ class Pruning:
             self._refused_in_a_row = 0
         return len(names)
 
-    async def each(self, items: Sequence[Item], prune: Callable[[Item], Awaitable[int | None]]) -> int:
+    async def each[Item](self, items: Sequence[Item], prune: Callable[[Item], Awaitable[int | None]]) -> int:
         """Prune `at_once` items at a time, and add up the results. An error is raised once the others have ended."""
         total = 0
         for start in range(0, len(items), self.at_once):

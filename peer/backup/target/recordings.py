@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import zlib
 from collections.abc import AsyncIterator, Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -21,8 +21,6 @@ MEMORY_BYTES: Final = 4 << 20
 BLOCK_BYTES: Final = 128 << 10
 """Before compression."""
 _MSGPACK_ARRAY: Final = b"\xdd"
-
-T = TypeVar("T")
 
 
 class BufferedScratch:
@@ -51,7 +49,7 @@ class BufferedScratch:
             await self._file.clear()
 
 
-class Recording(Generic[T]):
+class Recording[T]:
     """`add` the items, and call `end`. Until then, and once the scratch file has failed, `replay` calls `list_again`."""
 
     def __init__(

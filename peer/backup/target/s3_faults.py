@@ -132,7 +132,7 @@ class Refusal(NamedTuple):
 def server_time_s(headers: Mapping[str, str]) -> float | None:
     try:
         return parsedate_to_datetime(headers.get("Date", "")).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

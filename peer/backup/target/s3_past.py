@@ -87,7 +87,7 @@ class PastStore(S3Store):
         async with aclosing(self._list_past(prefix)) as pages:
             return await anext(pages, [])
 
-    async def _list_past(self, prefix: str) -> AsyncGenerator[builtins.list[Entry], None]:
+    async def _list_past(self, prefix: str) -> AsyncGenerator[builtins.list[Entry]]:
         """List the files as they were at `at_us` (ASITWAS-1).
 
         S3 lists the versions of a name newest first, and they may continue on the next page.

@@ -128,7 +128,7 @@ class S3Store:
                 await self._discard(name)  # a service that ignores the copy header has created an empty file
                 raise
 
-    async def get(self, name: str) -> AsyncGenerator[bytes, None]:
+    async def get(self, name: str) -> AsyncGenerator[bytes]:
         """Stream a file. A broken download is resumed with a range request, provided that the file is still the same."""
         received, size, delays = 0, None, iter(s3_requests.RETRY_DELAYS_S)
         with self._operation("read", name):
@@ -448,7 +448,7 @@ async def _parse_xml(response: Response, tag: str) -> tuple[Element, str]:
                 await asyncio.sleep(0)
             parser.feed(body[offset : offset + SLICE_BYTES])
         root: Element = parser.close()
-    except (ElementTree.ParseError, LookupError, ValueError):
+    except ElementTree.ParseError, LookupError, ValueError:
         raise Fault(NOT_S3) from None
     if root.tag.rpartition("}")[2] != tag:
         raise Fault(NOT_S3)

@@ -7,12 +7,11 @@ import posixpath
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Final, Literal, NamedTuple, Protocol, TypeVar
+from typing import Final, Literal, NamedTuple, Protocol
 from urllib.parse import quote, unquote, urlsplit
 
 from peer.errors import AtollError, Invalid, invalid_argument
 
-T = TypeVar("T")
 Cause = Literal[
     "unreachable", "unavailable", "tls", "keys", "forbidden", "no-bucket", "full", "slow", "throttled", "missing",
     "damaged", "archived", "refused", "other",
@@ -105,7 +104,7 @@ class Store(Protocol):
     async def close(self) -> None: ...
 
 
-async def retried(step: Callable[[], Awaitable[T]], retry: Retry | None) -> T:
+async def retried[T](step: Callable[[], Awaitable[T]], retry: Retry | None) -> T:
     while True:
         try:
             return await step()
@@ -138,7 +137,7 @@ async def read_at_least(blocks: AsyncIterator[bytes], min_bytes: int) -> tuple[b
     return b"".join(chunks), size < min_bytes
 
 
-async def read_all(blocks: AsyncGenerator[bytes, None], max_bytes: int, name: str) -> bytes:
+async def read_all(blocks: AsyncGenerator[bytes], max_bytes: int, name: str) -> bytes:
     """Implements `Store.read` on top of `Store.get`."""
     chunks, size = [], 0
     try:

@@ -58,7 +58,7 @@ def open_stream(path: Path) -> BinaryIO | None:
     try:
         if stat.S_ISREG(path.stat().st_mode):
             return None
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     return os.fdopen(os.open(path, os.O_WRONLY | getattr(os, "O_NOCTTY", 0)), "wb", buffering=0)
 

@@ -5,15 +5,13 @@ from __future__ import annotations
 import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Literal, TypeVar
+from typing import Literal
 from urllib.parse import quote
 
 from peer.client.methods.operations import Operation
 from peer.client.protocol import wire
 from peer.client.protocol.calls import Call, read, revoke, send
 from peer.client.protocol.wire import Repeat
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +113,7 @@ def _body(bucket: str, steps: Mapping[str, str], to_bucket: str | None, replace:
     return {"bucket": bucket, "to_bucket": to_bucket or bucket, "steps": listed}
 
 
-def _as(kind: type[T], answer: object) -> T:
+def _as[T](kind: type[T], answer: object) -> T:
     import msgspec  # most commands start without it
 
     return msgspec.convert(answer, kind)

@@ -9,7 +9,7 @@ import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 from peer.client.methods import past
@@ -49,7 +49,6 @@ from peer.client.protocol.calls import (
 from peer.client.protocol.wire import Repeat, Request, parse_json
 from peer.errors import Conflict, invalid_argument
 
-T = TypeVar("T")
 Conditions = tuple[str | None, str | None]
 """The ETags for If-Match and If-None-Match."""
 _KEPT = [name.replace("_", "-").title() for name in ("content_type", *DESCRIBED)]
@@ -478,7 +477,7 @@ def uploads_page(
     return read(path, f"uploads to {name}/{prefix}", parse)
 
 
-def _copying(
+def _copying[T](
     verb: str,
     source: tuple[str, str],
     target: tuple[str, str],

@@ -15,17 +15,14 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Sequence
 from functools import wraps
 from inspect import isgeneratorfunction
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
+from typing import Any, Concatenate, Self, overload
 
 from peer.client.profile import Profile, load_profile
 from peer.client.protocol.calls import Call, Steps
 from peer.client.protocol.core import Core
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-class Operation(Generic[P, T]):
+class Operation[**P, T]:
     """A decorator: makes a function that returns a call, or a generator of steps, a method of both clients."""
 
     def __init__(self, make: Callable[Concatenate[Any, P], Call[T] | Steps[T]]) -> None:
@@ -61,7 +58,7 @@ def _add_methods(client: type, method: Callable[[Callable[..., Any], str], Calla
         if isinstance(member, Operation):
             make = member.make
             made = wraps(make)(method(make, "_run_steps" if isgeneratorfunction(make) else "_run"))
-            made.__annotations__ = make.__annotations__  # from 3.14 on, `wraps` copies the unchanged ones
+            made.__annotations__ = make.__annotations__  # `wraps` copies the unchanged ones
             setattr(client, name, made)
 
 
@@ -109,10 +106,10 @@ class BlockingClient(ClientBase):
         super().__init_subclass__(**options)
         _add_methods(cls, _blocking)
 
-    def _run(self, call: Call[T], body: Any = None) -> T:
+    def _run[T](self, call: Call[T], body: Any = None) -> T:
         raise NotImplementedError
 
-    def _run_steps(self, steps: Steps[T]) -> T:
+    def _run_steps[T](self, steps: Steps[T]) -> T:
         raise NotImplementedError
 
 
@@ -124,10 +121,10 @@ class CoroutineClient(ClientBase):
         super().__init_subclass__(**options)
         _add_methods(cls, _coroutine)
 
-    async def _run(self, call: Call[T], body: Any = None) -> T:
+    async def _run[T](self, call: Call[T], body: Any = None) -> T:
         raise NotImplementedError
 
-    async def _run_steps(self, steps: Steps[T]) -> T:
+    async def _run_steps[T](self, steps: Steps[T]) -> T:
         raise NotImplementedError
 
 

@@ -6,7 +6,7 @@ import unicodedata
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 from urllib.parse import quote
 
 from peer.client.methods.operations import Operation
@@ -14,8 +14,6 @@ from peer.client.model import Record
 from peer.client.protocol import wire
 from peer.client.protocol.calls import Call, Steps, Trace, every, remove, send
 from peer.errors import invalid_argument
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,7 +150,7 @@ def path_of(kind: str, name: str, tenant: str | None = None) -> str:
     return f"/v1/{kind}/{quote(name, safe='')}" + wire.query({"tenant": tenant})
 
 
-def _set(
+def _set[T](
     kind: str,
     name: str,
     tenant: str | None,

@@ -115,14 +115,14 @@ class Connector(aiohttp.TCPConnector):
             super().__del__(*arguments)
 
 
-def close_with_loop(session: aiohttp.ClientSession) -> AsyncGenerator[None, None]:
+def close_with_loop(session: aiohttp.ClientSession) -> AsyncGenerator[None]:
     """Close a session when the running event loop is shut down, as `asyncio.run` does.
 
     To close it before, call `aclose()` of the result. Keep the result, because the session is also closed when the result is
     garbage-collected.
     """
 
-    async def wait() -> AsyncGenerator[None, None]:
+    async def wait() -> AsyncGenerator[None]:
         """Stay suspended until this generator is closed, then close the session."""
         try:
             yield

@@ -23,7 +23,7 @@ class AsyncWatcher:
         self._pulse = pulse
         self._tls = tls
         self._session: aiohttp.ClientSession | None = None
-        self._ending: AsyncGenerator[None, None] | None = None
+        self._ending: AsyncGenerator[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._probes: set[asyncio.Task[None]] = set()
         self._closed = False
@@ -74,7 +74,7 @@ class AsyncWatcher:
                 ) as response:
                     alive = response.status < 500
                     waking = says_waking(await response.content.read(MAX_PROBE_BYTES))
-        except (aiohttp.ClientError, OSError):  # includes TimeoutError
+        except aiohttp.ClientError, OSError:  # includes TimeoutError
             pass  # the peer is not alive
         finally:
             self._pulse.probed(url, alive=alive, waking=waking)

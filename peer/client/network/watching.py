@@ -75,7 +75,7 @@ class Watcher:
             with connection.getresponse() as response:
                 alive = response.status < 500
                 waking = says_waking(response.read(MAX_PROBE_BYTES))
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             pass  # the peer is not alive
         finally:
             connection.close()

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Generator, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 from peer.client.protocol import wire
 from peer.client.protocol.wire import Repeat, Request, parse_json
@@ -45,7 +45,7 @@ def _has(found: Any, wanted: Any) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class Call(Generic[T]):
+class Call[T]:
     """A request, and how to read its answer. `ok`: the HTTP statuses for which `parse` is called; others are errors."""
 
     request: Request
@@ -67,7 +67,7 @@ A step is a call, a pause in seconds, or a function that reads files. An AtollEr
 """
 
 
-def read(
+def read[T](
     path: str, what: str, parse: Callable[[dict[str, Any]], T], patience_s: float | None = None
 ) -> Call[T]:
     """Build a GET call whose answer is JSON, read by `parse`. `what` is the request in words, for messages. With
@@ -78,12 +78,12 @@ def read(
     return Call(request, lambda status, headers, body: parse(parse_json(body, what)))
 
 
-def without_retries(call: Call[T]) -> Call[T]:
+def without_retries[T](call: Call[T]) -> Call[T]:
     """The call, tried at most once at each known peer."""
     return replace(call, request=replace(call.request, patience_s=0.0))
 
 
-def every(
+def every[T](
     path: str, what: str, field: str, parse: Callable[[Mapping[str, Any]], T], **asked: str | None
 ) -> Steps[list[T]]:
     """All records of a list that peers return page by page. `field`: the field of the answer that has them. `asked`: the
@@ -114,7 +114,7 @@ def json_request(
     return Request(method, path, what, repeat, headers, content, silence_s=silence_s)
 
 
-def send(
+def send[T](
     method: str,
     path: str,
     what: str,
@@ -132,7 +132,7 @@ def send(
     )
 
 
-def patch(path: str, what: str, body: Mapping[str, Any], parse: Callable[[dict[str, Any]], T]) -> Call[T]:
+def patch[T](path: str, what: str, body: Mapping[str, Any], parse: Callable[[dict[str, Any]], T]) -> Call[T]:
     """A call that changes the fields in `body` of the record at `path`."""
     return send("PATCH", path, what, body, parse, trace=having(path, body))
 
@@ -154,7 +154,7 @@ def nothing(status: int, headers: Headers, body: bytes) -> None:
     return None
 
 
-def directly(call: Call[T]) -> Call[T]:
+def directly[T](call: Call[T]) -> Call[T]:
     """The same call, without a refresh of the list of peers before it."""
     return replace(call, learns=False)
 

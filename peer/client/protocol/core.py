@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from peer.base.etag import DEFAULT_CHUNK_BYTES, EtagHasher
 from peer.client.content.bodies import AsyncSource, Bytes, Progress, Source
@@ -17,9 +17,6 @@ from peer.client.protocol.peers import PeerBook
 from peer.client.protocol.pulse import Pulse, Waiting
 from peer.client.protocol.wire import PROXY, Request, error_of, retry_after_s
 from peer.errors import AtollError, Invalid, Unavailable
-
-T = TypeVar("T")
-SourceT_co = TypeVar("SourceT_co", bound=Source | AsyncSource, covariant=True)
 
 OWNER_LOOKUP_BYTES = 1024 * 1024
 """Larger objects are sent to one of their owners, and read from one. For smaller ones, asking for the owners takes longer
@@ -209,7 +206,7 @@ class Core:
             headers["Authorization"] = self._authorization
         return headers
 
-    def judge(
+    def judge[T](
         self, call: Call[T], status: int, headers: Mapping[str, str], body: bytes, attempts: Attempts
     ) -> T:
         """Parse the answer to `call`, and return its result. For an error answer, raises AttemptError if a retry may
@@ -246,10 +243,10 @@ def retryable(error: AtollError, headers: Mapping[str, str]) -> AttemptError | N
     return AttemptError(Fate.ANSWERED, error, pause_s=retry_after_s(headers)) if error.retry else None
 
 
-class Meter(Generic[SourceT_co]):
+class Meter[SourceT: Source | AsyncSource]:
     """Counts and hashes the bytes that are read from a source, beginning anew with each attempt."""
 
-    def __init__(self, source: SourceT_co, chunk_bytes: int, progress: Progress | None) -> None:
+    def __init__(self, source: SourceT, chunk_bytes: int, progress: Progress | None) -> None:
         """`chunk_bytes`: the cluster's chunk size, for the ETag. `progress` gets the size of each block that is read."""
         self._source = source
         self._chunk_bytes = chunk_bytes

@@ -9,17 +9,14 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
-from typing import TypeVar
 
 from peer.client.protocol.calls import Call, Steps, nothing
 from peer.client.protocol.peers import PeerBook
 from peer.client.protocol.wire import Repeat, Request, parse_json
 from peer.errors import AtollError, Invalid, UnknownOutcome
 
-T = TypeVar("T")
 
-
-def once(call: Call[T], book: PeerBook) -> Steps[T]:
+def once[T](call: Call[T], book: PeerBook) -> Steps[T]:
     """The steps of a call with Repeat.ONCE."""
     what, peer = call.request.what, None
     if len(book.urls()) > 1:

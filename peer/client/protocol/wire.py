@@ -325,7 +325,7 @@ def error_of(status: int, headers: Mapping[str, str], body: bytes, what: str) ->
         retry = bool(details["retry"]) if "retry" in details else None
         request_id = str(details.get("request_id") or request_id)
         unknown = str(details.get("unknown") or "")
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         message = unquote(headers.get("x-atoll-refusal", "")) or words or f"the answer was HTTP {status}"
         if status in _OF_PROXY and (body or not request_id) and not body.startswith(b"<?xml"):
             code, message = PROXY, f"a proxy in between answered HTTP {status}: it {_OF_PROXY[status]}"

@@ -20,7 +20,7 @@ class AsyncUploading(UploadBase[CoroutineClient]):
     async def run(self) -> Stored | Source | AsyncSource:
         """Send the body in parts, as `Uploading.run` does."""
         pieces = self._every()
-        first = await anext(pieces, None) or EMPTY  # `anext` of Python 3.11 fails on a tuple as default
+        first = await anext(pieces, EMPTY)
         if self._needs_no_parts(first):
             return first.source
         await self._client._run_steps(self._begin(first))

@@ -16,7 +16,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from peer.base.etag import EtagHasher, etag_of_parts
 from peer.client.content.parts import RULE, part_bytes
@@ -27,8 +27,6 @@ from peer.client.protocol import wire
 from peer.client.protocol.calls import Call, Headers, Steps
 from peer.client.protocol.wire import Repeat, Request, parse_json
 from peer.errors import AtollError, Corrupt, Denied
-
-T = TypeVar("T")
 
 _OF_FILE = f"{META_PREFIX}mtime"
 """The header with a file's time of modification, which `atoll put` adds."""
@@ -84,7 +82,7 @@ class Assembly:
 
     # requests
 
-    def _call(
+    def _call[T](
         self, method: str, query: Mapping[str, object], parse: Callable[[dict[str, Any]], T], **more: Any
     ) -> Call[T]:
         """A call about uploads to this key, whose answer is JSON. It may be repeated freely, because no object changes

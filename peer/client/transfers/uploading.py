@@ -6,7 +6,7 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from itertools import chain
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from peer.base.etag import EtagHasher
 from peer.client.content.bodies import AsyncSource, MemorySource, Progress, Source
@@ -19,14 +19,13 @@ from peer.client.transfers.assembly import Assembly, Part, is_gone, is_whole
 from peer.client.transfers.transfer import check_put
 from peer.errors import AtollError, Unavailable
 
-ClientT = TypeVar("ClientT", bound=ClientBase)
 OF_STREAM = 2
 """Only this many parts of a stream are sent at a time, because each is kept in memory until it is stored."""
 EMPTY = Piece(1, 0, MemorySource(b""))
 """Stands for the first part of an empty body."""
 
 
-class UploadBase(Generic[ClientT]):
+class UploadBase[ClientT: ClientBase]:
     """What `Uploading` and `AsyncUploading` have in common: all but sending the parts.
 
     `at_once`: how many parts are sent at a time; of a stream at most OF_STREAM. `resume`: whether to look for an

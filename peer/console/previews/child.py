@@ -108,7 +108,7 @@ def _work(
         try:
             preview = make(_unpacked(data, unpacked_bytes) if unpacked_bytes else data, size)
             outcome = MADE if os.write(made, preview) == len(preview) else TOO_LARGE
-        except (TooLarge, MemoryError):
+        except TooLarge, MemoryError:
             outcome = TOO_LARGE
         except Unsupported:
             outcome = UNSUPPORTED

@@ -9,12 +9,12 @@ from __future__ import annotations
 import contextlib
 import struct
 from collections.abc import AsyncGenerator, Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from peer.base.buffers import Lease
 from peer.console.previews.kinds import PART, TooLarge
 
-ReadRange: TypeAlias = Callable[[int, int], AsyncGenerator[Lease, None]]
+type ReadRange = Callable[[int, int], AsyncGenerator[Lease]]
 FRAMES_BYTES: Final = 4 << 20
 MAX_INDEX_BYTES: Final = 32 << 20
 MAX_BOXES: Final = 16
@@ -36,7 +36,7 @@ async def choose_parts(read: ReadRange, length: int) -> list[range]:
     return [*parts, range(length, length)]
 
 
-async def read_parts(read: ReadRange, parts: list[range]) -> AsyncGenerator[Lease, None]:
+async def read_parts(read: ReadRange, parts: list[range]) -> AsyncGenerator[Lease]:
     for part in parts:
         with Lease(memoryview(PART.pack(part.start, len(part)))) as header:
             yield header

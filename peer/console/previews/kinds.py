@@ -6,9 +6,9 @@ import re
 import struct
 from collections.abc import Mapping
 from importlib.util import find_spec
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple
 
-Size: TypeAlias = Literal["small", "large"]
+Size = Literal["small", "large"]
 SIZES: Final[tuple[Size, ...]] = ("small", "large")
 REQUEST: Final = struct.Struct("!BB?I")
 """To the child: index in KINDS, index in SIZES, whether the object is gzipped, and its length. The object follows."""

@@ -12,14 +12,14 @@ import json
 import re
 from collections.abc import Sequence
 from html.parser import HTMLParser
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from markdown_it import MarkdownIt
 from markdown_it.token import Token
 
 from peer.console.previews.kinds import Size, TooLarge
 
-Nodes: TypeAlias = list[Any]
+type Nodes = list[Any]
 
 MOST_NODES: Final = 100_000
 _FRONT_MATTER: Final = re.compile(r"---\r?\n([\w-]+:.*?\n)---\r?\n", re.DOTALL)

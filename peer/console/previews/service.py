@@ -87,7 +87,7 @@ class Source(NamedTuple):
     tenant: Hashable
     length: int
     gzipped: bool
-    read: Callable[[], AsyncGenerator[Lease, None]]
+    read: Callable[[], AsyncGenerator[Lease]]
     is_wanted: Callable[[], bool]
     """Whether the client still waits."""
     for_guest: bool = False

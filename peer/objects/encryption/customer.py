@@ -20,7 +20,7 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from enum import Enum
 from itertools import accumulate
-from typing import Final, TypeAlias
+from typing import Final
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers import Cipher, CipherContext
@@ -63,7 +63,7 @@ class CustomerKey:
         nonce, rest = envelope[:NONCE_BYTES], envelope[NONCE_BYTES:]
         try:
             text = AESGCM(self.derive(b"sums", nonce)).decrypt(rest[:_IV_BYTES], rest[_IV_BYTES:], None)
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             return None
         return dict(json.loads(text))
 
@@ -82,7 +82,7 @@ class AsStored(Enum):
 
 STORED: Final = AsStored.STORED
 """In place of a key: the caller wants the bytes as they are stored, and keeps the envelopes with them."""
-Access: TypeAlias = CustomerKey | AsStored | None
+type Access = CustomerKey | AsStored | None
 
 
 def check(envelope: bytes, access: Access) -> None:

@@ -123,7 +123,7 @@ class Masters:
         nonce, content = sealed[start : start + _NONCE_BYTES], sealed[start + _NONCE_BYTES :]
         try:
             return aead.decrypt(nonce, content, aad)
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             raise Corrupt("a bucket's key does not open: its copy is damaged") from None
 
 

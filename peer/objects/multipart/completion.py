@@ -20,7 +20,7 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from blake3 import blake3
 
@@ -59,8 +59,6 @@ MAX_TRIES: Final = 3
 """How many tries one request takes part in, if others keep ending them."""
 MAX_SEARCHED: Final = 100
 """A repeated completion looks for its object among this many of the key's newest versions."""
-
-T = TypeVar("T")
 
 
 class RequestedPart(NamedTuple):
@@ -223,7 +221,7 @@ class Completion:
                 check(envelope_in(snapshot.record.more), self.customer)
             try:
                 return await self._try(snapshot, wanted)
-            except (Cancelled, Forgotten):
+            except Cancelled, Forgotten:
                 outcome = await self.follow_up(self._claim.settle)
             except Unavailable:
                 raise
@@ -244,7 +242,7 @@ class Completion:
         try:
             async with self._claim.in_background():
                 result = await self._make(snapshot.known, chosen)
-        except (Cancelled, UnknownOutcome):
+        except Cancelled, UnknownOutcome:
             raise
         except AtollError:
             if self._claim.is_exclusive:  # COMPLETE-1
@@ -260,7 +258,7 @@ class Completion:
             raise no_such_upload()
         return made or result.head._replace(upload=b"")
 
-    async def follow_up(self, act: Callable[[Bucket], Awaitable[T]]) -> T:
+    async def follow_up[T](self, act: Callable[[Bucket], Awaitable[T]]) -> T:
         """Run a step that follows the completion's success or failure, even if the sender has lost its rights."""
         with as_system():
             return await self.writes.in_bucket(self.bucket, act)

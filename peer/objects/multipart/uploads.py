@@ -19,7 +19,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from peer.errors import AtollError, Conflict, Invalid, invalid_argument
 from peer.objects import callers, fields
@@ -74,8 +74,6 @@ MAX_DROPPING = 16
 MAX_ABORT_STEPS = 32
 """How often an abort reads the upload's row. Each try of a concurrent completion costs it up to two readings."""
 
-T = TypeVar("T")
-
 
 class PartWriter(Protocol):
     """Stores bytes as chunks: an `Upload` or a `PartCopy`."""
@@ -129,7 +127,7 @@ class Multipart:
         self._keys = writes.rekeying.keys
         self._dropping = 0
 
-    async def _in_upload(
+    async def _in_upload[T](
         self, bucket: str, key: bytes, upload: bytes, act: Callable[[UploadRows], Awaitable[T]]
     ) -> T:
         """Like `Writes.in_bucket`, but `act` gets the rows of an upload."""

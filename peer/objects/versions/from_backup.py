@@ -434,7 +434,7 @@ class _Restore:
             await self._copies.commit(
                 source, known.name, self._key, Changes(by=By.RESTORE), unchanged, gains="none", last=last
             )
-        except (Conflict, NotFound):
+        except Conflict, NotFound:
             return False
         return True
 

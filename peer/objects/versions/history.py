@@ -38,7 +38,7 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from peer.errors import AtollError, Conflict, Denied, Full, Unavailable
 from peer.objects.conditions import Conditions
@@ -67,8 +67,6 @@ QUICK_TRIES = 3
 NULL_COLUMN = bytes(20)
 """The column of the row that null versions share. It sorts before all others."""
 _ALL_ONES = (1 << 160) - 1
-
-T = TypeVar("T")
 
 
 class GarbageSink(Protocol):
@@ -464,7 +462,7 @@ class History:
             await self._replace(mark.encode(), current)  # VERSION-7
         raise contended()
 
-    async def _patiently(self, operation: Callable[[int], Awaitable[T]]) -> T:
+    async def _patiently[T](self, operation: Callable[[int], Awaitable[T]]) -> T:
         """Run `operation(tries)`. If writers keep overtaking it, run it again in one turn, so that it cannot starve."""
         with contextlib.suppress(_Contended):
             return await operation(QUICK_TRIES)

@@ -262,7 +262,7 @@ class Chunks:
             return None
         try:
             extent = self.store.find(name) if self._me in self.owners_of(name) else None
-        except (Corrupt, Unavailable):
+        except Corrupt, Unavailable:
             return None
         if extent is None or extent.length != length or (lease := self._pool.try_take()) is None:
             return None

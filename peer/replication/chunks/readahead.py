@@ -27,7 +27,7 @@ class ReadAhead:
         self._pool = pool
         self._extra_fetches = 0  # fetches beyond the next chunk of each download
 
-    async def read(self, fetches: AsyncIterator[Fetch], *, ahead: bool = True) -> AsyncGenerator[Lease, None]:
+    async def read(self, fetches: AsyncIterator[Fetch], *, ahead: bool = True) -> AsyncGenerator[Lease]:
         """Yield the results in order. Each lease ends when the next is asked for, or the generator is closed."""
         window: deque[asyncio.Task[Lease]] = deque()
         depth = int(ahead)

@@ -169,7 +169,7 @@ class Shared:
         """Whether this peer holds the bytes. True also if its rows cannot be read: a request for them will then fail."""
         try:
             return store.find(name) is not None
-        except (Corrupt, Unavailable):
+        except Corrupt, Unavailable:
             return True
 
     def owners_of(self, name: bytes) -> tuple[str, ...]:

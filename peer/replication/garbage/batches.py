@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 from peer.jobs.env import Env
-
-T = TypeVar("T")
 
 MIN_ITEMS = 16
 MAX_TIMEOUTS = 3  # in a row
@@ -22,7 +19,7 @@ class Batches:
         self._deadline_s = deadline_s
         self._sizes: dict[str, int] = {}
 
-    async def send(
+    async def send[T](
         self, member: str, items: Sequence[T], request: Callable[[Sequence[T]], Awaitable[bool]]
     ) -> bool:
         """Call `request` for one batch after another, and return whether all succeeded. It must be idempotent: a batch

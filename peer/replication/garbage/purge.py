@@ -274,7 +274,7 @@ class Purge(Worker):
         self.last_error = f"not all owners agree on what may be purged: {poll.summary()}"
         return None
 
-    async def _tombstones(self, partition: int) -> AsyncGenerator[list[tuple[bytes, bytes]], None]:
+    async def _tombstones(self, partition: int) -> AsyncGenerator[list[tuple[bytes, bytes]]]:
         """Yield a partition's intact tombstones as (row key, ballot), in one list, possibly empty, for each slice of rows.
         The caller must let other tasks run in between."""
         noted = self._noted.setdefault(partition, _Noted())

@@ -209,7 +209,7 @@ class ChunkDataset:
         was_missing = name in self._missing
         try:
             await self.write_reference(key, back, pulled, is_named=is_named)
-        except (Full, ReadOnly):
+        except Full, ReadOnly:
             raise
         except AtollError as error:
             if assumed and await self._attempts.wanted([pair]) == [False]:

@@ -259,7 +259,7 @@ class Registers:
         left_s = max(0.2, until_s - self._env.awake.now())
         try:
             return await self.change(key, _read_repair, gate=gate, want_side=want_side, budget_s=left_s)
-        except (Full, SomeFull, ReadOnly):
+        except Full, SomeFull, ReadOnly:
             agreed = await self._shared.agreed(key, gate, want_side)
             if agreed is None:
                 raise

@@ -161,6 +161,6 @@ def _decode(value: bytes) -> tuple[int, int] | None:
         return None
     try:
         state, generation = msgpack.unpackb(payload)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return _DAMAGED
     return (state, generation) if type(state) is type(generation) is int else _DAMAGED

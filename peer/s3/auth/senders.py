@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from peer.accounts.credentials import Holder
 from peer.accounts.keys import is_temporary
 from peer.http.context import Call, Context
 from peer.s3.auth.signature import SecretOf, session_token
-
-T = TypeVar("T")
 
 
 class _NotCached(Exception):
@@ -21,7 +18,9 @@ class _NotCached(Exception):
         self.access_key = access_key
 
 
-async def identify_sender(call: Call[Context], check: Callable[[SecretOf], T], token: str | None = None) -> T:
+async def identify_sender[T](
+    call: Call[Context], check: Callable[[SecretOf], T], token: str | None = None
+) -> T:
     """Run a signature check, make the key's holder the call's sender, and return the check's result.
 
     `check` gets a lookup from access key to secret, and may run twice. If it looks up nothing, the sender is unchanged.
@@ -65,7 +64,7 @@ async def holder_of(call: Call[Context], check: Callable[[SecretOf], None]) -> H
     raise AssertionError("`check` asks for a secret")
 
 
-async def _fetch_and_check(
+async def _fetch_and_check[T](
     call: Call[Context], check: Callable[[SecretOf], T], access_key: str, token: str | None
 ) -> tuple[T, Holder]:
     accounts = call.context.accounts

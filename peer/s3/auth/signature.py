@@ -677,7 +677,7 @@ def _date_of(header: str) -> tuple[str, float]:
         parsed = parsedate_to_datetime(header)
         parsed = parsed.astimezone(UTC) if parsed.tzinfo is not None else parsed
         date = parsed.strftime("%Y%m%dT%H%M%SZ")
-    except (ValueError, TypeError, OverflowError):
+    except ValueError, TypeError, OverflowError:
         raise _no_date() from None
     return date, _seconds(date)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import Final, TypeVar
+from typing import Final
 
 from aiohttp import web
 
@@ -34,8 +34,6 @@ HEADERS: Final = f"{MODE} {UNTIL} {HOLD}"
 """Headers with which a write can lock its object."""
 _MODES: Final = {"GOVERNANCE": GOVERNANCE, "COMPLIANCE": COMPLIANCE}
 _NAMES: Final = {mode: name for name, mode in _MODES.items()}
-
-T = TypeVar("T")
 
 
 # --- buckets
@@ -199,11 +197,11 @@ async def _current_lock(call: S3Call) -> Lock:
     return Lock.of(found.head.more)
 
 
-def _read_header(call: S3Call, name: str, read: Callable[[], T]) -> T:
+def _read_header[T](call: S3Call, name: str, read: Callable[[], T]) -> T:
     """Call the parser `read`, and turn its error into an InvalidArgument that names the header."""
     try:
         return read()
-    except (S3Error, Invalid):
+    except S3Error, Invalid:
         raise bad_argument(name, call.headers[name][:80]) from None
 
 

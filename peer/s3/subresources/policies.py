@@ -53,7 +53,7 @@ async def status(call: S3Call) -> web.StreamResponse:
 
 def answer_block(block: PublicAccessBlock) -> web.Response:
     """GetPublicAccessBlock."""
-    return xml_answer("PublicAccessBlockConfiguration", *map(element, SWITCHES, astuple(block)))
+    return xml_answer("PublicAccessBlockConfiguration", *map(element, SWITCHES, astuple(block), strict=False))
 
 
 async def read_block(call: S3Call) -> PublicAccessBlock:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from aiohttp import web
 
@@ -25,11 +25,9 @@ from peer.s3.subresources import (
     website,
 )
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True, slots=True)
-class Form(Generic[T]):
+class Form[T]:
     """A setting on the S3 port. `parameter` selects its operations, `read` parses a PUT, and `answer` renders a GET."""
 
     setting: Setting[T]

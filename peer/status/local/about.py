@@ -249,7 +249,7 @@ def _is_drill() -> bool:
     """Whether `atoll setup` made this machine to rehearse a restore. Setup notes that in setup.json."""
     try:
         state = json.loads(Path(os.environ["ATOLL_CONFIG"]).with_name("setup.json").read_bytes())
-    except (KeyError, OSError, ValueError):
+    except KeyError, OSError, ValueError:
         return False
     return isinstance(state, dict) and state.get("drill") is True
 

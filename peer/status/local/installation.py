@@ -53,7 +53,7 @@ class Installation:
     def _probe(self) -> None:
         try:
             self._problem = self._start_problem()
-        except (OSError, subprocess.SubprocessError):  # an overloaded machine proves nothing
+        except OSError, subprocess.SubprocessError:  # an overloaded machine proves nothing
             self._probed_versions = None  # probe again at the next check
 
     def _start_problem(self) -> str:

@@ -184,7 +184,7 @@ def pending_in(ring: Ring, partitions: int) -> list[int]:
     """
     try:
         bits = b64decode(ring.get("pending", ""), validate=True)
-    except (Error, ValueError):
+    except Error, ValueError:
         return []
     return [
         partition

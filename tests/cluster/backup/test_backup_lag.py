@@ -278,7 +278,7 @@ def test_a_fire_while_folders_are_renamed_and_restic_prunes(seed: int, tmp_path:
         for number in count():
             try:
                 act(number)
-            except (AssertionError, AtollError, subprocess.SubprocessError):
+            except AssertionError, AtollError, subprocess.SubprocessError:
                 if not fire.is_set():
                     raise
             if fire.wait(rng.choice((0, 0, 4))):

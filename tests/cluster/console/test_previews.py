@@ -43,7 +43,7 @@ class Asker:
     def get(
         self, name: str, *, tenant: str = "", wanted: bool = True, guest: bool = False
     ) -> asyncio.Task[Preview]:
-        async def read() -> AsyncGenerator[Lease, None]:
+        async def read() -> AsyncGenerator[Lease]:
             self.read.append(name)
             await self.flows.wait()
             with Lease(memoryview(PHOTO)) as lease:

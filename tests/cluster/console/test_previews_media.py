@@ -35,7 +35,7 @@ class Maker:
         """The file consists of `data`, `gap` zeros, and `tail`."""
         length, self.read_bytes = len(data) + gap + len(tail), 0
 
-        async def read(start: int = 0, stop: int = length) -> AsyncGenerator[Lease, None]:
+        async def read(start: int = 0, stop: int = length) -> AsyncGenerator[Lease]:
             self.read_bytes += stop - start
             assert 0 <= start <= stop <= length and self.read_bytes < 41 << 20
             end = tail[max(0, start - len(data) - gap) : max(0, stop - len(data) - gap)]

@@ -209,7 +209,7 @@ def test_no_event_is_lost_when_peers_crash_and_messages_are_dropped(seed: int) -
                 try:
                     async with asyncio.timeout(20):  # the gateway may die and never answer
                         await work
-                except (UnknownOutcome, TimeoutError):
+                except UnknownOutcome, TimeoutError:
                     pass
                 except AtollError:
                     refused.update(() if deletes else (size,))

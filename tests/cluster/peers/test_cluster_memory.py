@@ -25,7 +25,7 @@ from tests.support.waiting import wait_until
 
 Figure = Callable[[str, object], None]
 
-IDLE_MIB = 100 if sys.version_info < (3, 12) else 115  # the same modules take 10 MiB more in Python 3.14
+IDLE_MIB = 115
 TENANTS = 12
 """The number of different contents: a hundred ones of 256 MiB would need 77 GB of disk."""
 

@@ -32,7 +32,7 @@ def test_a_peer_that_was_dead_obeys_what_became_of_shares_at_once(tmp_path: Path
             with client(name, peer) as reader:
                 try:
                     return reader.get("home", key).read() == b"x"
-                except (Denied, NotFound):
+                except Denied, NotFound:
                     return False
 
         with client("ann", 0) as ann, client("bob", 1) as bob:

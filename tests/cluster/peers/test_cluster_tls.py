@@ -162,7 +162,7 @@ def test_a_request_cut_off_half_way_leaves_no_object_and_no_traceback(secured: C
         if orderly:
             try:
                 connection.unwrap()
-            except (ssl.SSLError, OSError):
+            except ssl.SSLError, OSError:
                 pass  # the peer may have closed the connection first
         connection.close()
     assert secured.call("GET", "/v1/buckets/box/objects/cut").status == 404

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import cache
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import AsyncMock, patch
 
 import pyotp
@@ -42,7 +42,6 @@ from tests.support.accounts.world import PASSWORD, Plain
 from tests.support.replication.chunks import Store, simulate_stores
 from tests.support.replication.world import SimPeers, ring_of
 
-T = TypeVar("T")
 States = dict[str, dict[str, Any]]
 """By area and key."""
 HERE = Origin("198.51.100.0/24")
@@ -115,7 +114,7 @@ class CatalogPeer:
         return [{name: dict(rows) for name, rows in peer.disk.tables.items()} for peer in self.world.peers]
 
 
-def in_cluster(
+def in_cluster[T](
     number: int, scenario: Callable[[CatalogPeer], Awaitable[T]], *, master: bool = True, generation: int = 0
 ) -> T:
     results = []

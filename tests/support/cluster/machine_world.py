@@ -160,14 +160,14 @@ class Machine:
         assert self.running, f"{self.name} has ended: {self.log[-2000:]}"
         try:
             return json.loads(self.call("GET", path).body)
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return None
 
     def is_ready(self) -> bool:
         assert self.running, f"{self.name} has ended: {self.log[-2000:]}"
         try:
             return self.call("GET", "/ready").status == 200
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
 
     def wait_ready(self) -> Machine:

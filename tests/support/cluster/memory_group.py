@@ -54,7 +54,7 @@ def memory_group(limit_bytes: int) -> Iterator[MemoryGroup]:
     try:
         path = Path(f"/sys/fs/cgroup/memory{groups['memory']}/atoll-test-{os.getpid()}")
         path.mkdir()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         pytest.skip("needs root, and the memory controller of cgroup v1")
     try:
         (path / "memory.limit_in_bytes").write_text(str(limit_bytes))

@@ -356,7 +356,7 @@ class ClusterWorld:
         while idle and isinstance(body, bytes | None):  # an iterable could not be sent again
             try:
                 return self._exchange(idle.pop(), peer, method, path, body, sent)
-            except (http.client.RemoteDisconnected, ConnectionResetError, BrokenPipeError):
+            except http.client.RemoteDisconnected, ConnectionResetError, BrokenPipeError:
                 continue  # the peer had closed the idle connection
         return self._exchange(self.connection(peer, timeout_s), peer, method, path, body, sent)
 
@@ -403,7 +403,7 @@ class ClusterWorld:
                 return response.status == 200
             finally:
                 connection.close()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
 
     def _all_know_all(self) -> bool:

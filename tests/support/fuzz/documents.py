@@ -44,7 +44,7 @@ def _reference(text: str) -> tuple[set[str], int] | None:
 
     try:
         return repeated, _depth(json.loads(text, object_pairs_hook=values, parse_constant=int))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import AsyncMock
 
 from peer.bucketsettings.setting import Setting
 from peer.objects.heads import Found
 from peer.objects.store import Objects
 from tests.support.replication.chunks import Store
-
-T = TypeVar("T")
 
 
 class Body:
@@ -37,7 +35,7 @@ async def put(objects: Objects, key: bytes, content: bytes) -> None:
     await objects.put("bucket", key, Body(content), size=len(content), content_type="text/plain")
 
 
-async def configure(objects: Objects, setting: Setting[T], value: T, replica: Any = None) -> None:
+async def configure[T](objects: Objects, setting: Setting[T], value: T, replica: Any = None) -> None:
     """Change a setting of "bucket". Every target of notifications counts as allowed."""
     parts: Any = SimpleNamespace(replica=replica or objects._replica, targets=AsyncMock())
     await setting.change(objects, parts, "bucket", value)

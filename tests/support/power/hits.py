@@ -12,7 +12,7 @@ def _shared() -> mmap.mmap | bytearray:
         with open(path, "a+b") as file:
             file.truncate(MAX_PROBES)
             return mmap.mmap(file.fileno(), MAX_PROBES)
-    except (KeyError, OSError):  # a process with another environment or user is not measured
+    except KeyError, OSError:  # a process with another environment or user is not measured
         return bytearray(MAX_PROBES)
 
 

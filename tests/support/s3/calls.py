@@ -6,7 +6,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 from unittest import mock
 from urllib.parse import urlsplit
 
@@ -21,8 +21,6 @@ from peer.http.context import Call
 
 ACCESS_KEY = "AKIDEXAMPLE"
 SECRET_KEY = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY"
-
-T = TypeVar("T")
 
 
 def secret_of(access_key: str) -> str | None:
@@ -124,7 +122,7 @@ def call_for(wire: Wire, piece_bytes: int = 2**16) -> Call[Any]:
     return call_of(wire.method, wire.target, wire.headers, pieces)
 
 
-def run(work: Callable[[], Awaitable[T]]) -> T:
+def run[T](work: Callable[[], Awaitable[T]]) -> T:
     async def main() -> T:
         return await work()
 

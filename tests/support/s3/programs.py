@@ -11,14 +11,12 @@ import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
 from tests import ROOT
 from tests.support.cluster.world import ClusterWorld
 
-T = TypeVar("T")
 CLIENTS = ROOT / ".venv-clients"
 """Where `make clients` installs the large ones: Python packages, and programs of conda-forge."""
 PROGRAMS = CLIENTS / "programs" / "bin"
@@ -137,7 +135,7 @@ def same(one: Path, other: Path) -> bool:
     )
 
 
-def while_peers_die(world: ClusterWorld, work: Callable[[], T]) -> T:
+def while_peers_die[T](world: ClusterWorld, work: Callable[[], T]) -> T:
     """Run `work` and return its result. Meanwhile kill and restart one peer after the other, except the first, whose address
     the clients have."""
     victims = itertools.cycle(range(1, world.layout.peers))

@@ -231,7 +231,7 @@ def test_events_of_a_key_are_in_commit_order_despite_clock_skew(versioning: int)
                         await it.put(gateway, b"x" * (now.size + 1), conditions=same)
                         order.append(now.size + 1)
                         break
-                    except (Conflict, Unavailable):
+                    except Conflict, Unavailable:
                         await asyncio.sleep(0.01 * (tries[0] % 5))
 
         for size, gateway in enumerate((it.b, it.a, it.c)):

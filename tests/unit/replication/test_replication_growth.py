@@ -255,7 +255,7 @@ def test_a_change_of_the_ring_brings_a_walk() -> None:
         walked, replica = cluster.walked(), cluster.peers[0].store.peer.replica
         following = replace(replica.epoch, number=replica.epoch.number + 1)
         await replica.change_ring(lambda now: now if now.number >= following.number else following)
-        await until(lambda: all(map(gt, cluster.walked(), walked)), 2 * HOUR_S)
+        await until(lambda: all(map(gt, cluster.walked(), walked, strict=False)), 2 * HOUR_S)
 
     simulate(scenario)
 

@@ -208,7 +208,7 @@ def test_only_copies_that_moved_change_the_bands_whatever_the_names(
         runs = arranged(five(new), runs, order)
         moved = sum(len(set(now) - set(before)) for now, before in zip(new, owners, strict=True))
         pairs = zip(earlier, columns(runs), strict=True)
-        assert sum(sum(map(ne, *pair)) for pair in pairs) == moved
+        assert sum(sum(map(ne, *pair, strict=False)) for pair in pairs) == moved
         for run in runs:
             assert {ids(*(index + 1 for index in new[part])) for part in run.partitions} == {
                 frozenset(run.after)

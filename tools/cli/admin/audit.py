@@ -33,7 +33,7 @@ class Moment(click.ParamType):  # type: ignore[type-arg]  # generic only in newe
             pass
         try:
             return datetime.now(UTC) - timedelta(seconds=parse_duration_s(value))
-        except (Invalid, OverflowError):
+        except Invalid, OverflowError:
             self.fail(f"{value!r} is not a time; write it like 2027-01-31T12:00, 7d or 30min", param, ctx)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -18,20 +18,18 @@ from tools.clikit.output import Column, clean, clean_lines, emit, emit_one, writ
 from tools.clikit.rules import COMMAND, needs
 from tools.clikit.session import confirm, connect, note
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 in_tenant = click.option(
     "--tenant", metavar="NAME", shell_complete=candidates.tenants, help="In this tenant.  [your own]"
 )
 
 
-def policy_option(help: str) -> Callable[[F], F]:
+def policy_option[F: Callable[..., Any]](help: str) -> Callable[[F], F]:
     return click.option(
         "--policy", "policies", metavar="NAME", multiple=True, shell_complete=candidates.policies, help=help
     )
 
 
-def group_option(help: str) -> Callable[[F], F]:
+def group_option[F: Callable[..., Any]](help: str) -> Callable[[F], F]:
     return click.option(
         "--group", "groups", metavar="NAME", multiple=True, shell_complete=candidates.groups, help=help
     )

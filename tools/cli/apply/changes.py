@@ -111,7 +111,7 @@ class Comparison:
             for pause_s in RETRY_DELAYS_S:
                 try:
                     return attempt()
-                except (Conflict, Unavailable):
+                except Conflict, Unavailable:
                     time.sleep(pause_s)
                 except Denied:  # perhaps by the policy or block that another machine has just set
                     break

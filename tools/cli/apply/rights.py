@@ -7,7 +7,7 @@ APPLY-1  An entry that lifts somebody's last limit is applied after all others, 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from peer.accounts.builtin import BUILT_IN
 from peer.accounts.names import folded
@@ -19,7 +19,6 @@ from tools.cli.apply.tables import heading
 from tools.cli.apply.wishes import KEYS, NOUN, POLICIES, USERS, Entry, Spec
 
 KEY_LIMITS: Final = ("policies", "policy", "grants")
-T = TypeVar("T")
 
 
 class Rights:
@@ -94,7 +93,7 @@ class Rights:
         return entry if entry is not None and folded(entry.values["tenant"]) == folded(tenant) else None
 
 
-def get_or_none(fetch: Callable[[str], T], name: str) -> T | None:
+def get_or_none[T](fetch: Callable[[str], T], name: str) -> T | None:
     try:
         return fetch(name)
     except NotFound:

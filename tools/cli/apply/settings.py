@@ -114,11 +114,11 @@ def _lock(value: Any) -> bool | Json:
             f'give true, or a table as in {{ mode = "governance", days = 30 }}, not {type_name(value)}'
         )
     _reject_unknown(value, options)
-    given = {}
+    given: dict[str, Any] = {"mode": "", "days": 0, "years": 0}
     for key, item in value.items():
         with error_context(key):
             given[key] = converted(options[key], item)
-    return Default(**{"mode": "", "days": 0, "years": 0} | given).check()._asdict()
+    return Default(**given).check()._asdict()
 
 
 def _expand(key: str, value: Any, bucket: str) -> Any:

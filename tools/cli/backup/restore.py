@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
@@ -32,10 +32,7 @@ if TYPE_CHECKING:
     from tools.restoring.reading.source import Source
 
 
-F = TypeVar("F", bound=Callable[..., Any])
-
-
-def reads_target(*, required: bool) -> Callable[[F], F]:
+def reads_target[F: Callable[..., Any]](*, required: bool) -> Callable[[F], F]:
     """Add the options that name a target and open it; `opened` takes their values."""
     options = (
         click.option(

@@ -288,7 +288,7 @@ def _is_fully_replicated(cluster: Cluster) -> object:
 
 
 def _common_prefix_length(first: str, second: str) -> int:
-    return sum(takewhile(bool, map(str.__eq__, first, second)))
+    return sum(takewhile(bool, map(str.__eq__, first, second, strict=False)))
 
 
 def _keyed(kind: str, reasons: list[Reason], reported: Mapping[Key, Progress]) -> dict[Key, Reason]:

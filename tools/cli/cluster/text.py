@@ -164,7 +164,7 @@ def summary(cluster: Cluster, *, for_people: bool = False) -> Iterator[str]:
         yield ""
         rows = [(entry["question"], entry["answer"], entry["because"]) for entry in overview["answers"]]
         columns = [max(map(len, texts)) for texts in zip(*rows, strict=True)]
-        yield from ("  ".join(map(str.ljust, cells, columns)).rstrip() for cells in rows)
+        yield from ("  ".join(map(str.ljust, cells, columns, strict=False)).rstrip() for cells in rows)
         yield ""
     faults = {reason["code"] for reason in cluster["reasons"]}
     later = {

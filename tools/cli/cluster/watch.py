@@ -91,7 +91,7 @@ def _check_reader() -> None:
         return
     try:
         output = sys.stdout.fileno()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return  # stdout is not a file
     poll = select.poll()
     poll.register(output, 0)

@@ -124,7 +124,7 @@ def _parse_day(given: Any) -> str:
         when = when.astimezone(UTC) if when.tzinfo else when
         if when.time() == time() and given is not False:
             return when.date().isoformat()
-    except (ValueError, TypeError, OverflowError, OSError):
+    except ValueError, TypeError, OverflowError, OSError:
         pass
     raise Invalid(f"Expiration.Date is at midnight UTC, as in 2027-01-31T00:00:00Z, not {str(given)[:80]}")
 

@@ -584,7 +584,7 @@ def encryption_ends_backup(client: Client, bucket: BucketInfo) -> bool:
     """Whether only plain backups copy a plain bucket. Only operators may ask; the cluster itself refuses the others."""
     try:
         backups = [backup.raw for backup in client.backups()]
-    except (Denied, NotFound):
+    except Denied, NotFound:
         return False
     recipients = [
         item["recipient"] for item in backups if not item["buckets"] or bucket.name in item["buckets"]

@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import partial
 from itertools import compress
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -41,7 +41,6 @@ class Pair:
     """Whether the source's own ACL is known to let others read it."""
 
 
-J = TypeVar("J")
 Work = Callable[[Client, Pair], Stored]
 
 
@@ -266,7 +265,7 @@ def _noting_readers(pairs: Iterable[Pair], audience: Audience) -> Iterator[Pair]
         yield pair
 
 
-def copy_each(
+def copy_each[J](
     client: Client,
     copies: Iterable[J],
     work: Callable[[J], Stored],

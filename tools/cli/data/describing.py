@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from peer.client.model import DESCRIBED
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-
-def of_version(what: str) -> Callable[[F], F]:
+def of_version[F: Callable[..., Any]](what: str) -> Callable[[F], F]:
     """The option --version, whose help begins with `what`. It does not read ATOLL_VERSION, which installers may set."""
     return click.option(
         "--version", metavar="ID", envvar="ATOLL_OBJECT_VERSION", help=f"{what}; see `atoll versions`."

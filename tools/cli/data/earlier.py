@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -15,10 +15,8 @@ from tools.clikit.moments import PastTime, moment_text
 from tools.clikit.output import clean
 from tools.clikit.session import note
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-
-def at_time(command: F) -> F:
+def at_time[F: Callable[..., Any]](command: F) -> F:
     text = "As it was then, in a bucket with versions: 'yesterday 18:00', '2h ago', 2026-12-24T18:00 (local)."
     return click.option("--at", type=PastTime(), help=text)(command)
 

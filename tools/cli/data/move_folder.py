@@ -51,7 +51,7 @@ def move_folder(client: Client, source: Below, target: Below, *, replace: bool) 
     Audience(client).stores(target.bucket, target.prefix, is_folder=True)
     try:
         move = client.start_move(source.bucket, steps, to_bucket=target.bucket, replace=replace)
-    except (KeyboardInterrupt, Unavailable):
+    except KeyboardInterrupt, Unavailable:
         note("the move may have started; run the command again to start or follow it")
         raise
     return _report(_follow(client, move), [target.prefix + key.removeprefix(source.prefix) for key in public])

@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import cached_property, lru_cache
 from itertools import accumulate, chain, islice
 from pathlib import Path
-from typing import Generic, Self, TypeVar
+from typing import Self, TypeVar
 
 from peer.base.filetimes import MODE, MTIME, mode_text, modified_ns, mtime_text, permissions_of, precision_ns
 from peer.base.system import is_dir
@@ -28,7 +28,6 @@ from tools.clikit.localtree import LocalFile, LocalTree, Shadows, Skipped, Unmap
 from tools.clikit.progress import Transfers
 
 From = TypeVar("From", Path, Below)
-To = TypeVar("To", Path, Below)
 
 _PLAIN = PutOptions(content_type=None, metadata={}, headers={}, tags={}, if_match=None, if_none_match=None)
 _CONFUSABLE_NAMES = ("e", "E", "e.", "e ", "\u00e9", "e\u0301")
@@ -36,7 +35,7 @@ _CONFUSABLE_NAMES = ("e", "E", "e.", "e ", "\u00e9", "e\u0301")
 FAT_MAX_BYTES = 2**32 - 1
 
 
-class Direction(ABC, Generic[From, To]):
+class Direction[From: (Path, Below), To: (Path, Below)](ABC):
     """One direction: reads both sides and changes the target. `transfer` and `remove` may be called from many threads."""
 
     action: str
@@ -58,7 +57,7 @@ class Direction(ABC, Generic[From, To]):
         """Begin a run. Raises OSError if the source is a local folder that cannot be read."""
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, *_: object) -> None:  # noqa: B027 - optional
         """Close what the run has opened. The client stays open."""
 
     @abstractmethod
@@ -127,10 +126,10 @@ class Direction(ABC, Generic[From, To]):
         with other.path.open("rb") as file, self._client.get(stored.bucket, stored.key) as blocks:
             return all(file.read(len(block)) == block for block in blocks) and not file.read(1)
 
-    def respell(self, names: Sequence[str], is_excluded: Callable[[str], bool]) -> None:
+    def respell(self, names: Sequence[str], is_excluded: Callable[[str], bool]) -> None:  # noqa: B027 - optional
         """Where the disk has these entries or their folders in a spelling that the source lacks, rename them."""
 
-    def make_room(self, names: Sequence[str], is_excluded: Callable[[str], bool]) -> None:
+    def make_room(self, names: Sequence[str], is_excluded: Callable[[str], bool]) -> None:  # noqa: B027 - optional
         """Remove the empty local folders that are in the way of these entries, unless they are excluded."""
 
     @abstractmethod

@@ -82,7 +82,7 @@ def _backup_advice(client: Client, bucket: str, key: str) -> str:
     command = f"atoll backup restore {shlex.quote(f'{bucket}/{key}')} --undelete --from"
     try:
         backups = client.backups()
-    except (Denied, NotFound):
+    except Denied, NotFound:
         return f". If the cluster has a backup, an operator can bring back what was deleted: `{command} KIT`"
     for backup in backups:
         if not backup.raw["buckets"] or bucket in backup.raw["buckets"]:

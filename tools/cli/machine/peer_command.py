@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable
 from dataclasses import fields
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -23,7 +23,6 @@ from tools.clikit.exits import USAGE
 from tools.clikit.output import Column, emit, note
 from tools.clikit.rules import needs
 
-F = TypeVar("F", bound=Callable[..., Any])
 _BASE_PORT = Option(
     "--port", "PORT", "The S3 port. The API uses PORT+1, other peers connect to PORT+2.  [7400]"
 )
@@ -52,7 +51,7 @@ _SECTIONS = {
 """The sections of --help after "Options": the first option of each, in the order of declaration, and its title."""
 
 
-def peer_options(*but: str) -> Callable[[F], F]:
+def peer_options[F: Callable[..., Any]](*but: str) -> Callable[[F], F]:
     """A decorator that adds the options of a peer to a command, except those named."""
     declared = {option.flag: option for option in (*settings.OPTIONS.values(), _BASE_PORT) if option.flag}
     flags = [flag for flag in declared if flag not in _AFTER]
@@ -68,7 +67,7 @@ def peer_options(*but: str) -> Callable[[F], F]:
     return add
 
 
-def _with_option(command: F, option: Option) -> F:
+def _with_option[F: Callable[..., Any]](command: F, option: Option) -> F:
     """Click gets no default, since a remembered value comes before it."""
     if option.kind is bool:
         return click.option(option.flag, is_flag=True, default=None, help=option.help)(command)
@@ -217,7 +216,7 @@ class Choice:
             if item.name not in given:
                 kept_here = item.name in merged
                 self.sources[item.name] = str(given["data"] / settings.PEER_FILE) if kept_here else "default"
-        self._arguments = merged | {"founding": founding.given_in(given)}
+        self._arguments: dict[str, Any] = merged | {"founding": founding.given_in(given)}
         self.values: dict[str, Any] = {item.name: merged.get(item.name, item.default) for item in declared}
 
     def config(self) -> settings.PeerConfig:

@@ -142,7 +142,7 @@ def _zone_of_setup(config: Path) -> list[str]:
     """What `atoll setup --zone` has noted beside the settings file, if anything (`tools.cli.setup.state`)."""
     try:
         return [json.loads(config.with_name("setup.json").read_bytes())["zone"]]
-    except (OSError, ValueError, LookupError, TypeError):
+    except OSError, ValueError, LookupError, TypeError:
         return []
 
 

@@ -182,7 +182,7 @@ def observe_place(target: KitTarget, is_trial: bool) -> PlaceStatus | BackupAtPl
             return BackupAtPlace(marks.marker.fingerprint)
         if is_s3 or _is_mounted(Path(address.folder), is_trial):
             return PlaceStatus.NO_BACKUP
-    except (AtollError, OSError):
+    except AtollError, OSError:
         return PlaceStatus.UNKNOWN
     return PlaceStatus.NOT_MOUNTED
 

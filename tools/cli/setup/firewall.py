@@ -137,5 +137,5 @@ def _query(*command: str) -> str:
     """Run a command in English. Return "" if it is not installed or fails, as when its firewall is not running."""
     try:
         return system.run("env", "LC_ALL=C", "LANGUAGE=C", *command, timeout_s=QUERY_TIMEOUT_S).strip()
-    except (AtollError, OSError):
+    except AtollError, OSError:
         return ""

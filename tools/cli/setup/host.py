@@ -166,7 +166,7 @@ def _with_secrets(host: Host) -> Host:
         try:
             if text := _read_secret(host, name):
                 secrets[name] = text
-        except (AtollError, OSError):
+        except AtollError, OSError:
             unreadable.add(name)
     with suppress(AtollError):
         # ROOT_OFF stands in for a root key that has been disabled.

@@ -9,7 +9,6 @@ from copy import deepcopy
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
-from typing import TypeVar
 
 from peer.errors import Invalid
 from tools.cli.setup import drill_rules, messages, rules, system
@@ -20,8 +19,6 @@ from tools.cli.setup.kit import KEYS, KIT, Kit, KitTarget
 from tools.cli.setup.options import SECRET_FILES, SHARED, Options
 from tools.cli.setup.rules import Refusal
 from tools.cli.setup.state import DrillPhase, PendingWork, SetupState, Task
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -102,7 +99,7 @@ class SetupPlan:
     def task(self) -> Task:
         return self.work.task
 
-    def raise_if_refused(self, decision: T | Refusal, subject: str = "") -> T:
+    def raise_if_refused[T](self, decision: T | Refusal, subject: str = "") -> T:
         """Return a rule's decision, or raise the error for its refusal. The message may name `subject`."""
         if isinstance(decision, Refusal):
             raise messages.refusal_error(decision, self.facts, self.state, subject)

@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import wraps
 from pathlib import Path
-from typing import Literal, ParamSpec, TypeVar
+from typing import Literal
 
 import msgspec
 
@@ -37,8 +37,6 @@ from tools.clikit.local_peer import local_url, may_stop
 from tools.clikit.progress import Waiting
 from tools.clikit.session import members_of, note
 
-P = ParamSpec("P")
-T = TypeVar("T")
 WAIT_TIMEOUT_S, ZONE_TIMEOUT_S = 600.0, 120.0
 MAX_RETRIES = 2
 PROFILE = "this-server"
@@ -54,7 +52,7 @@ def wait_while(obstacle: Callable[[], str], timeout_s: float = WAIT_TIMEOUT_S) -
     return text
 
 
-def retry_if_unavailable(step: Callable[P, T]) -> Callable[P, T]:
+def retry_if_unavailable[**P, T](step: Callable[P, T]) -> Callable[P, T]:
     """Decorate a step so that it is retried if the cluster does not answer, as happens on a busy machine."""
 
     @wraps(step)

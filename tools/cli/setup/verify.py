@@ -135,7 +135,7 @@ def offer_safer_code(host: Host) -> None:
             # This changes nothing if the code is set by now, and raises Conflict if the wait has timed out.
             client.set_code(AUTO)
             note(f"{benefit}, once the data is recoded.")
-    except (UnsafeRefusal, Conflict):  # the user has not confirmed, or the cluster cannot switch now
+    except UnsafeRefusal, Conflict:  # the user has not confirmed, or the cluster cannot switch now
         note(f"{benefit}. When status is healthy, run: atoll ring set-code auto")
 
 

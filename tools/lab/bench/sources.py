@@ -421,7 +421,7 @@ class List(_Listing):
                 self._keys = len(keys)
             else:
                 keys, after, self._keys = [], json.loads(match[1]), self._limit
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return "not a listing"
         self._after = "" if after is None else f"&after={quote(after, safe='')}"
         return self._walk(keys if self._verify else ())

@@ -12,7 +12,6 @@ from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, field
 from itertools import repeat
 from multiprocessing import get_context
-from typing import TypeVar
 
 from tools.lab.sim.faults.nemesis import AWAY, FAULTS
 from tools.lab.sim.machine.result import Result
@@ -66,9 +65,6 @@ EXPECTED_SAFEGUARDS = COMMON_SAFEGUARDS | {
 }
 
 
-Options = TypeVar("Options")
-
-
 @dataclass
 class Totals:
     """The sums over many runs, and the faults and safeguards that many runs must contain."""
@@ -108,7 +104,7 @@ class Totals:
         return [name for name in self.expected_limits if not self.reached[name]]
 
 
-def run_seeds(
+def run_seeds[Options](
     seeds: Iterable[int], run: Callable[[int, Options], Result], options: Options, jobs: int = 1
 ) -> Iterator[Result]:
     """The results of `run(seed, options)` in the order of the seeds. With `jobs` above 1, that many processes compute
@@ -116,6 +112,6 @@ def run_seeds(
     if jobs <= 1:
         yield from map(run, seeds, repeat(options))
         return
-    # Python 3.14 would start new interpreters, which import from the current directory (NEIGHBOUR-2).
+    # The default would start new interpreters, which import from the current directory (NEIGHBOUR-2).
     with ProcessPoolExecutor(jobs, get_context("fork")) as pool:
         yield from pool.map(run, seeds, repeat(options))

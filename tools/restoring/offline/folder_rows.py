@@ -15,7 +15,6 @@ import heapq
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing
 from itertools import groupby
-from typing import TypeVar
 
 from peer.backup.target.names import is_folder as is_key_directory
 from peer.backup.target.names import key_of, prefix_of
@@ -27,8 +26,6 @@ from tools.restoring.parts import Scope
 from tools.restoring.reading.history import History
 from tools.restoring.reading.source import Source
 
-T = TypeVar("T")
-R = TypeVar("R")
 DISK_PAGE = 4096
 """So many keys are read from a disk at a time, in its own order."""
 MAX_PROBED = 1000
@@ -111,9 +108,7 @@ class FolderRows:
             yield from self._source.histories(directory)
 
 
-def read_in_parallel(
-    source: Source, read: Callable[[T], R | None], jobs: Iterable[T]
-) -> Generator[R, None, None]:
+def read_in_parallel[T, R](source: Source, read: Callable[[T], R | None], jobs: Iterable[T]) -> Generator[R]:
     with closing(run_parallel(jobs, read, workers=JOBS, stop=source.stop)) as outcomes:
         for outcome in outcomes:
             if outcome.error is not None:

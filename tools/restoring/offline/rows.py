@@ -11,7 +11,7 @@ from tools.clikit.output import Records, clean, size_text, time_text
 from tools.restoring.formatting import exact_time
 
 RowState = Literal["current", "damaged", "deleted", "old", "unknown"]
-Rows = Generator["Row", None, None]
+Rows = Generator["Row"]
 
 
 class Row(NamedTuple):

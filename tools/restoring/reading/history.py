@@ -6,17 +6,15 @@ Everything here is derived from the names and sizes of the key's files; none is 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import Listing, Span, spans_of
 from peer.backup.target.names import Content, Record
 
-T = TypeVar("T")
-
 
 class ToBlocking(Protocol):
-    def __call__(self, items: AsyncIterator[T]) -> Iterator[T]: ...
+    def __call__[T](self, items: AsyncIterator[T]) -> Iterator[T]: ...
 
 
 def version_id(version: tuple[Record, Span]) -> str:

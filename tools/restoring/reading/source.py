@@ -15,7 +15,7 @@ from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
 from itertools import islice
 from pathlib import Path
-from typing import TypeVar, cast
+from typing import cast
 
 from peer.backup.target import marks, records
 from peer.backup.target.ciphers import PLAIN, Cipher
@@ -39,7 +39,6 @@ from tools.restoring.reading.kept_files import KeptFiles
 from tools.restoring.reading.key_versions import ListedVersion
 from tools.restoring.reading.saved_listings import SavedListings
 
-T = TypeVar("T")
 MAX_PARALLEL_RECORDS = 16
 DAY_US = 86_400_000_000
 MAX_CLOCK_SKEW_US = 300_000_000
@@ -130,7 +129,7 @@ class Source:
             raise Invalid("this backup is not encrypted; if that is as you expect, leave out --identity")
         return backup
 
-    def read(self, reader: Callable[[Store], Awaitable[T]]) -> T:
+    def read[T](self, reader: Callable[[Store], Awaitable[T]]) -> T:
         return self._wait(reader(self._store))
 
     def claims(self, at_us: int | None) -> ClaimHistory | None:
@@ -280,7 +279,7 @@ class Source:
         )
         return check, (result for page in self._iterate(pages) for result in page)
 
-    def prefetched(
+    def prefetched[T](
         self, items: Iterable[T], records_of: Callable[[T], Iterable[Record]], *, contents: bool
     ) -> Iterator[T]:
         """Yield the items. From a disk, first prefetch the records of many, and with `contents` those, too."""
@@ -302,7 +301,7 @@ class Source:
     def keeps_content(self, record: Record) -> bool:
         return record.content is not None and record.content.name in self._kept
 
-    def _in_windows(
+    def _in_windows[T](
         self, items: Iterable[T], files_of: Callable[[T], Iterable[tuple[str, int]]], *, keeps: bool
     ) -> Iterator[T]:
         if self._disk is None:
@@ -354,7 +353,7 @@ class Source:
             raise result
         return result
 
-    def content(self, record: Record, description: VersionDescription) -> Generator[bytes, None, None]:
+    def content(self, record: Record, description: VersionDescription) -> Generator[bytes]:
         """Yield the decrypted bytes of a version. If they are corrupt, this raises before the last block."""
         try:
             yield from self._iterate(
@@ -382,7 +381,7 @@ class Source:
         self._thread.join()
         self._loop.close()
 
-    def _iterate(self, items: AsyncIterator[T]) -> Iterator[T]:
+    def _iterate[T](self, items: AsyncIterator[T]) -> Iterator[T]:
         try:
             while (item := self._wait(anext(items, None))) is not None:
                 yield item
@@ -391,7 +390,7 @@ class Source:
             with suppress(AtollError, RuntimeError):
                 self._wait(records.close_stream(items))
 
-    def _wait(self, awaitable: Awaitable[T]) -> T:
+    def _wait[T](self, awaitable: Awaitable[T]) -> T:
         async def run() -> T:
             return await awaitable
 
@@ -421,7 +420,7 @@ def _files_of(wanted: Iterable[Record], *, contents: bool) -> Iterator[tuple[str
             yield record.content.name, record.content_sent.size
 
 
-async def _pages(folders: AsyncIterator[T], count_files: Callable[[T], int]) -> AsyncIterator[list[T]]:
+async def _pages[T](folders: AsyncIterator[T], count_files: Callable[[T], int]) -> AsyncIterator[list[T]]:
     """Batch the folders, because each item that leaves the event loop costs two thread switches."""
     page, files = [], 0
     async for folder in folders:

@@ -138,7 +138,7 @@ def test_acknowledged_puts_survive_an_immediate_kill_of_all_peers(world: Cluster
             path, size = f"/v1/buckets/cut/objects/{turn}-{number}", SIZES[number % len(SIZES)]
             try:
                 answer = world.call("PUT", path, content(number + turn, size), peer=number % 3)
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return
             if answer.status == 200:
                 done.append(number)

@@ -57,7 +57,7 @@ class Store:
             if request.method not in ("GET", "HEAD"):
                 effect = _described(self._read_back(request, names))
                 outcome |= {f"then {name}": value for name, value in effect.items() if "Error/" not in name}
-        except (ConnectionResetError, TimeoutError):  # a handler of the store has crashed or hangs
+        except ConnectionResetError, TimeoutError:  # a handler of the store has crashed or hangs
             outcome = {"status": "500"}
         if request.path == "{missing}":  # the other stores take a PUT that they do not know for CreateBucket
             self._account.send("DELETE", path)

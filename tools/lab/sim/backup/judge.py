@@ -15,7 +15,7 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from tools.lab.sim.backup.target import Change, MemoryStore
 from tools.lab.sim.judges import linear
@@ -31,7 +31,6 @@ from tools.lab.sim.judges.versioned import (
     found_by,
 )
 
-T = TypeVar("T")
 _REMOVAL = re.compile(r"[^_]+_(?:deleted|removed)_([0-9a-v]{32}|null)")
 _THINNED = (
     ".atoll/complete/",
@@ -202,7 +201,7 @@ class BackupJudge:
         return wrong
 
 
-def _last_of_runs(shown: Iterable[tuple[Sighting, T]]) -> Iterator[tuple[Sighting, T]]:
+def _last_of_runs[T](shown: Iterable[tuple[Sighting, T]]) -> Iterator[tuple[Sighting, T]]:
     """Of sightings in a row that show the same, the last one, which has the latest claim."""
     for _, run in groupby(shown, key=lambda one: one[1]):
         yield list(run)[-1]

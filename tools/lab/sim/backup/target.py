@@ -86,7 +86,7 @@ class MemoryStore:
             raise TargetError(f"{source} is not at the target", "missing")
         await self.put(name, self.files[source].data)
 
-    async def get(self, name: str) -> AsyncGenerator[bytes, None]:
+    async def get(self, name: str) -> AsyncGenerator[bytes]:
         await self._arrive("get")
         file = self.files.get(name)
         await self._answer()

@@ -125,7 +125,7 @@ class SimPeer(ReplicaMachine):
                 if founding is not None:
                     await replica.epochs.install(founding)
                 break
-            except (Full, Unavailable):  # a real process would end here, and be started again
+            except Full, Unavailable:  # a real process would end here, and be started again
                 await env.sleep(0.5)
         cluster.network.attach(self.id, env, self._watched(replica))
         asked = was_leaving(replica)

@@ -25,7 +25,6 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 GET, SEEN, PUT, DELETE = "get", "seen", "put", "delete"
 PUT_IF_ABSENT, PUT_IF_MATCH, DELETE_IF_MATCH = "put-if-absent", "put-if-match", "delete-if-match"
@@ -41,8 +40,6 @@ MAX_STEPS = 2_000_000
 
 
 State = str | None  # a register's value
-Placed = TypeVar("Placed")
-Held = TypeVar("Held")
 
 
 class Undecided(Exception):
@@ -79,7 +76,7 @@ class Op:
 
 
 @dataclass(frozen=True)
-class Verdict(Generic[Placed, Held]):
+class Verdict[Placed, Held]:
     """If `ok`, `order` is one that explains every answer. Otherwise it is the longest order found, and none of the
     operations in `stuck` can follow it."""
 

@@ -14,7 +14,7 @@ from bisect import bisect_left, insort
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from peer.base.lanes import EVERY_KEY, Cold, Lane
 from peer.errors import AtollError, Full, ReadOnly, Unavailable
@@ -27,7 +27,6 @@ from tools.lab.sim.machine.env import SimEnv
 from tools.lab.sim.machine.motor import Motor
 from tools.lab.sim.machine.story import Story
 
-T = TypeVar("T")
 Undo = list[tuple[str, Key, bytes | None]]
 Group = list[tuple[tuple[Write, ...], Done, int]]
 """Batches: (writes, done, least format of the database)."""
@@ -153,7 +152,7 @@ class SimDisk:
             if self.lying:
                 undo.append((name, key, table.get(key)))
             if key == EVERY_KEY:
-                undo += [(name, *row) for row in table.items()]
+                undo += [(name, each, row) for each, row in table.items()]
                 table.clear()
             elif value is None:
                 table.pop(key, None)
@@ -213,7 +212,7 @@ class SimCache:
             return True
         return self._traits.cold > 0 and self._rng.random() < self._traits.cold
 
-    def impatiently(self, read: Callable[[], T]) -> T:
+    def impatiently[T](self, read: Callable[[], T]) -> T:
         if self._traits.cold and self.cold and self._rng.random() < self._traits.evicts:
             raise Cold
         return read()

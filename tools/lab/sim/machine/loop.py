@@ -17,14 +17,13 @@ from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from contextvars import Context, copy_context
 from heapq import heapify, heappop, heappush
-from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, Protocol
 
 if TYPE_CHECKING:  # type checkers refuse an AbstractEventLoop of which methods are missing
     from asyncio import BaseEventLoop as EventLoop
 else:
     from asyncio import AbstractEventLoop as EventLoop
 
-T = TypeVar("T")
 
 SHORT_S = 7200.0
 """Shorter runs, in virtual time, do not collect garbage."""
@@ -106,7 +105,7 @@ class VirtualLoop(EventLoop):
         """A new asyncio future on this loop."""
         return asyncio.Future(loop=self)
 
-    def create_task(  # type: ignore[override]
+    def create_task[T](  # type: ignore[override]
         self, coro: Coroutine[Any, Any, T], *, name: str | None = None, context: Context | None = None
     ) -> asyncio.Task[T]:
         """Start `coro` as an asyncio task on this loop."""
@@ -167,7 +166,7 @@ class VirtualLoop(EventLoop):
         if not self._closed:
             self.call_soon(self.create_task, generator.aclose())
 
-    def run_until_complete(self, future: Awaitable[T]) -> T:  # type: ignore[override]
+    def run_until_complete[T](self, future: Awaitable[T]) -> T:
         """Run the loop until `future` is done, and return its result. Raises Deadlock, Stuck, or RuntimeError if the
         loop is stopped before."""
         waited = asyncio.ensure_future(future, loop=self)
@@ -185,7 +184,7 @@ class VirtualLoop(EventLoop):
         self.stop()
 
     def is_running(self) -> bool:
-        """Whether the caller runs on this loop. Tasks that start eagerly ask, from Python 3.12 on."""
+        """Whether the caller runs on this loop. Tasks that start eagerly ask."""
         return asyncio._get_running_loop() is self
 
     def stop(self) -> None:
@@ -270,7 +269,7 @@ class VirtualLoop(EventLoop):
             self.failure = context
         self.stop()
 
-    def run(self, main: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, main: Coroutine[Any, Any, T]) -> T:
         """Run `main` to its end on virtual time, cancel the remaining tasks, close the loop. Raises the error of
         `main`, or Deadlock, Stuck or Crashed.
 

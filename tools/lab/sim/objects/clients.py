@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 from peer.errors import AtollError, Conflict, Corrupt, NotFound, UnknownOutcome
 from peer.objects.heads import Found
@@ -19,8 +18,6 @@ from tools.lab.sim.objects.whole_peer import Body, Store, StoreOptions
 
 CHUNK_BYTES = 256
 CONTENTS = 8
-
-T = TypeVar("T")
 
 
 class ObjectRun(Run):
@@ -83,7 +80,7 @@ class ObjectRun(Run):
         if bytes(data) != expected:
             self.problems.append(f"P5 broken at {found.key.decode()}: {value} was read as other bytes")
 
-    async def ask(
+    async def ask[T](
         self, client: str, peer: SimPeer, where: str, work: Callable[[Store], Awaitable[T]]
     ) -> tuple[str, T | None, AtollError | None]:
         """Run a request on a peer and count its outcome. Returns (outcome of `linear`, result or None, AtollError or
@@ -99,7 +96,7 @@ class ObjectRun(Run):
 
         return await self.outcome(client, peer.name, where, request)
 
-    async def outcome(
+    async def outcome[T](
         self, client: str, through: str, where: str, request: Callable[[], Awaitable[T]]
     ) -> tuple[str, T | None, AtollError | None]:
         """Await `request()` and count its outcome. Returns (outcome of `linear`, result or None, AtollError or None).

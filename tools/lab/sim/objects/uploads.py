@@ -191,7 +191,7 @@ class SimUploads:
             try:
                 head: Head = await self._ask(complete)
                 return head
-            except (UnknownOutcome, Gone):
+            except UnknownOutcome, Gone:
                 doubtful = True
             except Unavailable:
                 pass

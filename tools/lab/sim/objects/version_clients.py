@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import product
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from peer.errors import AtollError
 from peer.objects.conditions import Conditions
@@ -44,11 +44,9 @@ from tools.lab.sim.objects.clients import ObjectRun
 from tools.lab.sim.objects.uploads import SimUploads
 from tools.lab.sim.objects.whole_peer import ISSUED, Store
 
-T = TypeVar("T")
-
 
 @dataclass
-class _Answer(Generic[T]):
+class _Answer[T]:
     """The result of a request: an outcome of `linear`, and the result or the error."""
 
     client: str
@@ -129,7 +127,7 @@ class VersionClients:
 
     # --- operations
 
-    async def _ask(
+    async def _ask[T](
         self, client: str, peer: SimPeer, key: str, work: Callable[[Store], Awaitable[T]]
     ) -> _Answer[T]:
         """Run a request on a peer. An AtollError is returned in the answer, not raised. The answer also includes the

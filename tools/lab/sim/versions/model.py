@@ -36,7 +36,6 @@ from typing import NamedTuple, TypeVar
 from tools.lab.sim.machine.story import Story
 
 T = TypeVar("T")
-U = TypeVar("U")
 Steps = Generator[None, None, T]
 """The work of a coordinator, step by step. Other coordinators may run between two steps."""
 
@@ -521,7 +520,7 @@ class Coordinator:
             return False
         return all(one is None or one.place != version.place for one in (head.value, *rows))
 
-    def head_first(self, head: Steps[T], history: Steps[U]) -> Steps[tuple[T, U]]:
+    def head_first[T, U](self, head: Steps[T], history: Steps[U]) -> Steps[tuple[T, U]]:
         """Run the steps `head`, then `history`, and return both results. In the reverse order a version could move
         between head and history unseen."""
         if not self.heeds("order"):

@@ -11,7 +11,6 @@ import random
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from tools.lab.sim.batch import Totals
 from tools.lab.sim.judges.linear import Undecided
@@ -50,8 +49,6 @@ CLOCKS = (0, 0, 0, 4000, -4000)
 """How far the clocks of coordinators are ahead, each value equally likely. A step takes 16."""
 MOST_STEPS = 5_000
 """Limit of a run. Usual runs take some dozens or some hundreds."""
-
-T = TypeVar("T")
 
 
 class Endless(Exception):
@@ -158,7 +155,7 @@ class VersionWorld:
             self.key.purge()
         return state
 
-    def alone(self, steps: Steps[T]) -> T:
+    def alone[T](self, steps: Steps[T]) -> T:
         """Run all steps without any other operation between them, and return the result. Raises Lost and Endless like
         `step`."""
         while True:
@@ -206,7 +203,7 @@ class VersionWorld:
             call = live[0] if rng.random() < bias else rng.choice(live)
             try:
                 self.step(call)
-            except (StopIteration, Lost):
+            except StopIteration, Lost:
                 live.remove(call)
                 continue
             chance = rng.random()
