@@ -57,6 +57,8 @@ PAST_STATES_LEVEL: Final = 17
 SHARE_IDS_LEVEL: Final = 17
 """Ids that tie links and shares to their files (`fields.SHARE_ID`). Earlier software passes them on to copies, and drops
 them at an overwrite."""
+HIDDEN_NAMES_LEVEL: Final = 17
+"""Backups of format 2, which hide the names of objects. Earlier software cannot write them."""
 
 FLOOR: Final = 16
 """The level of the release before this one, which is the oldest that may run beside it."""

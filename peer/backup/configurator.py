@@ -14,7 +14,8 @@ In the last two cases the backup is held.
 
 The digests in a target's file names are keyed with a **salt**. If it is lost, all metadata files at the target must be
 written again. So the salt is stored before the marks are written, in an extra row that looks like a removed backup. Then
-neither `remove` nor a crash leaves a target whose salt the cluster lacks.
+neither `remove` nor a crash leaves a target whose salt the cluster lacks. If the names of objects are hidden, the salt is
+also their key, and is never replaced (HIDDEN-2).
 """
 
 from __future__ import annotations
@@ -38,13 +39,19 @@ from peer.backup.catalog.common import without
 from peer.backup.guarded_stores import guarded_store, require_allowed_address
 from peer.backup.instance import cipher_of
 from peer.backup.lineage import CONFIRMED, BackupIsNewer, Lineage
-from peer.backup.records import Backup, Secrets, seal, unseal
+from peer.backup.records import FOLDER_BYTES, SALT_ROW_PREFIX, Backup, Secrets, seal, unseal
 from peer.backup.service import Backups
 from peer.backup.takeover import TargetChange, change_between, is_foreign, is_restored
 from peer.backup.takeover_text import OLDER_ACCESS_WARNING, other_writer_error, require_takeover
 from peer.backup.target.ciphers import PLAIN, for_recipient
-from peer.backup.target.creation import create_backup, require_empty, require_not_nested, take_over
-from peer.backup.target.marks import Marks
+from peer.backup.target.creation import (
+    create_backup,
+    longest_folder,
+    require_empty,
+    require_not_nested,
+    take_over,
+)
+from peer.backup.target.marks import SALT_BYTES, Marks
 from peer.backup.target.snapshots import Snapshot, read_serial, take_snapshot
 from peer.backup.target.store import Address, Credentials, Store, TargetError
 from peer.base.shapes import about
@@ -58,6 +65,7 @@ from peer.replication.messages import BackupSetOk
 from peer.replication.quorum import ask
 from peer.replication.replica import Replica
 from ring.epoch import Epoch
+from ring.levels import HIDDEN_NAMES_LEVEL
 
 NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 MAX_BACKUPS: Final = 8
@@ -74,8 +82,6 @@ DEADLINE_S: Final = 90.0
 LISTING_DEADLINE_S: Final = 45.0
 """The part of DEADLINE_S that a takeover may spend on listing the target."""
 MIN_BYTES_PER_S: Final = 1000
-SALT_BYTES: Final = 32
-_SALT_ROW_PREFIX: Final = "~"
 _MACHINE_AND_FOLDER: Final = re.compile(r"([^/]+):(/(?!/).*)")
 
 
@@ -340,7 +346,7 @@ class BackupConfigurator:
             if other.id == id_at_target and other.name != draft.name:
                 raise _target_in_use(other)
         writer = marks.writer.cluster if marks.writer else None
-        has_written = await self._table.get(_SALT_ROW_PREFIX + id_at_target) is not None
+        has_written = await self._table.get(SALT_ROW_PREFIX + id_at_target) is not None
         is_takeover = is_foreign(writer, epoch.cluster_id, id_at_target, draft.id, has_written=has_written)
         is_other_backup = draft.id not in ("", id_at_target)
         warning = ""
@@ -396,6 +402,8 @@ class BackupConfigurator:
             keep_at_target_s, _ = marks.keep_in_force(await store.now_us())
             keep_s = max(keep_s, keep_at_target_s)
         draft = draft._replace(id=marks.marker.id if marks else secrets.token_hex(16), keep_s=keep_s)
+        if folder_bytes := await self._choose_folder_bytes(store, marks, draft):
+            draft = draft._replace(more=(draft.more or {}) | {FOLDER_BYTES: folder_bytes})
         salt = await self._choose_salt(store, marks, draft)
         await self._store_salt(draft, salt)
         draft = draft._replace(sealed=seal(self._sealer, draft.id, Secrets(credentials, salt)))
@@ -409,6 +417,7 @@ class BackupConfigurator:
             cluster=epoch.cluster_id,
             generation=epoch.generation,
             keep_s=draft.keep_s,
+            folder_bytes=folder_bytes,
         )
         return await _write_retention(store, marks, draft._replace(generation=epoch.generation))
 
@@ -435,21 +444,36 @@ class BackupConfigurator:
         )
         return await _write_retention(store, marks, draft)
 
+    async def _choose_folder_bytes(self, store: Store, marks: Marks | None, draft: Backup) -> int:
+        """Return `Marker.folder_bytes`. While an earlier version may lead, a new backup gets visible names.
+
+        A refusal would leave the cluster without that backup for up to a week."""
+        can_hide = self._replica.epoch.format_level >= HIDDEN_NAMES_LEVEL
+        if marks is None:
+            return await longest_folder(store) if draft.recipient and can_hide else 0
+        if marks.marker.folder_bytes and not can_hide:
+            raise _conflict(
+                "this backup hides the names of objects, which needs the newest storage format; upgrade all peers, and run"
+                " `atoll ring upgrade`",
+                "OldVersion",
+            )
+        return draft.folder_bytes or marks.marker.folder_bytes
+
     async def _choose_salt(self, store: Store, marks: Marks | None, draft: Backup) -> bytes:
         """Return the salt that the target was written with, if this cluster has it or can read it. Else return another."""
         if marks is None:
             return secrets.token_bytes(SALT_BYTES)
-        salt_row, restored = await self._table.get(_SALT_ROW_PREFIX + draft.id), await self._table.restored()
-        # The salt may be in the backup's own row, in its extra row, or in the row that a restore from it has left.
-        rows = [draft] if draft.sealed else []
-        if salt_row:
-            rows.append(salt_row)
-        if restored is not None and restored.backup_id == draft.id and restored.sealed:
-            rows.append(draft._replace(sealed=restored.sealed))
-        candidates = [salt for row in rows if len(salt := unseal(self._sealer, row).salt) == SALT_BYTES]
+        candidates = [unseal(self._sealer, draft).salt] if draft.sealed else []
+        candidates += await self._table.salts(self._sealer, draft.id)
         for salt in candidates:
             if marks.has_salt(salt):
                 return salt
+        if marks.marker.folder_bytes:
+            raise _conflict(
+                f"this cluster lacks the key of the names in the backup at {draft.address}, so it cannot continue it;"
+                " you can still restore from it. Add a backup at an empty place",
+                "OtherBackup",
+            )
         is_encrypted = bool(draft.recipient)  # then the cluster cannot decrypt the target's copy of the salt
         salt_at_target = None if is_encrypted else await marks.read_salt(store, PLAIN)
         return salt_at_target or next(iter(candidates), None) or secrets.token_bytes(SALT_BYTES)
@@ -461,7 +485,7 @@ class BackupConfigurator:
 
     async def _store_salt(self, backup: Backup, salt: bytes) -> None:
         """Write the salt's row, and delete the oldest rows beyond MAX_REMOVED_ROWS."""
-        salt_row = self._as_removed(backup, salt)._replace(name=_SALT_ROW_PREFIX + backup.id)
+        salt_row = self._as_removed(backup, salt)._replace(name=SALT_ROW_PREFIX + backup.id)
         await self._table.change(salt_row.name, lambda _: salt_row)
         rows = await self._table.all(removed=True)
         removed = [row for row in rows if row.removed and row.name != salt_row.name]

@@ -23,7 +23,7 @@ from peer.backup.sync_pass import EncryptedBucket, SyncPass
 from peer.backup.target.ciphers import Cipher
 from peer.backup.target.folders import Folder, summand_of
 from peer.backup.target.listings import Lister, Listing
-from peer.backup.target.names import Record, folder_of, key_of
+from peer.backup.target.names import VISIBLE, Names, Record
 from peer.backup.target.pruning import Pruning
 from peer.backup.target.records import close_stream, fetch_content, fetch_record
 from peer.backup.target.store import Store, TargetError
@@ -98,6 +98,7 @@ class Copier:
         max_clock_lag_us: Callable[[], int] = lambda: 0,
         spool: Path | None = None,
         is_damaged: Callable[[], Awaitable[bool]] | None = None,
+        names: Names = VISIBLE,
     ) -> None:
         """
         salt              32 bytes; the secret key of the metadata digests in the names of records
@@ -107,19 +108,20 @@ class Copier:
         is_damaged        whether the target is known to be damaged; existing contents are then verified before reuse
         """
         self.lister = Lister(store, spool)
+        self.names = names
         self._env = env
         self._store = store
         self._pace = _no_rate_limit if pace is None else pace
         dater = FileDater(env, store, since_us, max_clock_lag_us)
-        renamed = RenamedContents(store, self._read_back, is_damaged)
-        self._writer = FileWriter(env, store, cipher, salt, self._pace, dater, renamed)
+        renamed = RenamedContents(store, names, self._read_back, is_damaged)
+        self._writer = FileWriter(env, store, cipher, salt, self._pace, dater, renamed, names.is_hidden)
 
     def summand(self, area: str, key: bytes, item: Item) -> int:
         """Return a version's share of a checksum over many keys.
 
         A caller adds these up for the cluster, and `Folder.summand` for the target. Equal sums mean that nothing differs,
         except that a content without a record may still have to be marked as abandoned (COPIER-5)."""
-        return summand_of(folder_of(area, key), self._writer.digest(area, key, item))
+        return summand_of(self.names.folder_of(area, key), self._writer.digest(area, key, item))
 
     async def sync(
         self,
@@ -159,7 +161,7 @@ class Copier:
         job = SyncJob(area, deletions, after_us, distrusted, may_be_lost=MAY_BE_LOST in distrusted)
         keys, shortened = [], {}
         for name in folders:
-            _, key, is_full_key = key_of(name)
+            _, key, is_full_key = self.names.key_of(name)
             if is_full_key:
                 keys.append(key)
             else:
@@ -226,7 +228,7 @@ class Copier:
 
     async def _sync_key(self, job: SyncJob, key: bytes, noted: Mapping[bytes, bytes]) -> bool:
         """Copy a key until the target is up to date. Return False if the key was still changing after the last pass."""
-        folder_name, has_copied = folder_of(job.area.name, key), False
+        folder_name, has_copied = self.names.folder_of(job.area.name, key), False
         job.aborted_uploads = 0
         for _ in range(MAX_PASSES):
             listing = await self.lister.read(folder_name)  # COPIER-1
@@ -273,14 +275,14 @@ class Copier:
     async def _pop_existing_keys(self, area: Area, shortened: dict[str, Listing]) -> list[bytes]:
         """Scan the cluster for the keys of shortened folders. Return those that exist, and pop them from `shortened`."""
         keys: list[bytes] = []
-        prefixes = {prefix for _, prefix, _ in map(key_of, shortened)}
+        prefixes = {prefix for _, prefix, _ in map(self.names.key_of, shortened)}
         scanned_prefix = None
         for prefix in sorted(prefixes):
             if scanned_prefix is not None and prefix.startswith(scanned_prefix):
                 continue  # the previous scan has covered it
             scanned_prefix = prefix
             async for key, _ in area.scan(prefix):
-                if shortened.pop(folder_of(area.name, key), None) is not None:
+                if shortened.pop(self.names.folder_of(area.name, key), None) is not None:
                     keys.append(key)
         return keys
 

@@ -44,12 +44,14 @@ class FileWriter:
         pace: Pace,
         dater: FileDater,
         renamed: RenamedContents,
+        hides_names: bool,
     ) -> None:
         self.is_encrypted = bool(cipher.suffix)  # only the names of encrypted files have a suffix
         self._env = env
         self._store = store
         self._cipher = cipher
         self._salt = salt
+        self._salt_in_records = salt if hides_names else b""  # HIDDEN-2
         self._pace = pace
         self._dater = dater
         self._renamed = renamed
@@ -99,7 +101,7 @@ class FileWriter:
             sent=SizeAndHash(0, ""),  # of the record's own file; `seal_record` fills it in
             suffix=self._cipher.suffix,
         )
-        record, data = seal_record(self._cipher, draft, description)
+        record, data = seal_record(self._cipher, draft, description, self._salt_in_records)
         await self._pace(len(data))
         await self._put_slot_file(job, record.name, data)
 

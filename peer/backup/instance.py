@@ -31,8 +31,9 @@ from peer.backup.records import Backup, BackupTable, unseal
 from peer.backup.target import ciphers
 from peer.backup.target.claims import read_claimed_us
 from peer.backup.target.control import MAX_MARK_BYTES
+from peer.backup.target.hidden_names import HiddenNames, name_key_of
 from peer.backup.target.marks import MARKER, Marks, WriterMark, read_writer
-from peer.backup.target.names import BUCKETS
+from peer.backup.target.names import BUCKETS, VISIBLE
 from peer.backup.target.store import Store, TargetError
 from peer.base.times import SECOND_US
 from peer.errors import AtollError
@@ -106,16 +107,18 @@ class BackupInstance:
         self.store = store
         self.read_identity = read_identity
         self.settings_digest, self.scope = settings_digest_of(backup), scope_of(backup)
+        salt = unseal(sealer, backup).salt
         self.copier = Copier(
             replica.env,
             store,
             cipher_of(backup),
-            unseal(sealer, backup).salt,
+            salt,
             pace=self._pace,
             since_us=since_us,
             max_clock_lag_us=self._max_clock_lag_us,
             spool=spool,
             is_damaged=self._is_damaged,
+            names=HiddenNames(name_key_of(salt), backup.folder_bytes) if backup.folder_bytes else VISIBLE,
         )
         self.lineage = Lineage(replica, backup, store)
         self.catalog = Catalog(replica, objects, sealer, plain=not backup.recipient, wanted=backup.buckets)

@@ -22,6 +22,7 @@ import msgspec
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Change, Table
 from peer.backup.takeover import RestoreState
+from peer.backup.target.marks import SALT_BYTES
 from peer.backup.target.names import TRIPWIRES
 from peer.backup.target.snapshots import Snapshot
 from peer.backup.target.store import Credentials
@@ -41,6 +42,11 @@ _SHARD_BYTES: Final = 1
 BACKUP, _PROGRESS, RESTORED = b"b", b"p", b"r"
 _HEARTBEAT: Final = b"c"
 _LEDGER: Final = b"p~"
+SALT_ROW_PREFIX: Final = "~"
+"""Followed by a target's id, it is the name of the extra `Backup` row that keeps its salt."""
+
+FOLDER_BYTES: Final = "folder_bytes"
+"""A key in `Backup.more`."""
 
 # Keys in `Progress.more`, which its properties explain.
 LISTING_KEY: Final = "listing"
@@ -85,6 +91,11 @@ class Backup(NamedTuple):
     removed: bool = False
     """The row stays in case the backup is added again: the cluster cannot read the salt from an encrypted target."""
     more: dict[str, Any] | None = None
+
+    @property
+    def folder_bytes(self) -> int:
+        """As in the target's marker: 0 unless the names of objects are hidden."""
+        return int((self.more or {}).get(FOLDER_BYTES, 0))
 
 
 class Secrets(NamedTuple):
@@ -314,6 +325,16 @@ class BackupTable:
     async def change(self, name: str, change: Change[Backup]) -> Backup | None:
         """Call `Backups.wake` afterwards, so that the peers apply the change at once."""
         return await self._backups.change(BACKUP + name.encode(), change)
+
+    async def salts(self, sealer: Sealer, backup_id: str) -> list[bytes]:
+        """Return a target's salts: from the extra row of a backup that has written it, and from a restore from it."""
+        salt_row, restored = await self.get(SALT_ROW_PREFIX + backup_id), await self.restored()
+        sealed = [salt_row.sealed] if salt_row else []
+        if restored is not None and restored.backup_id == backup_id and restored.sealed:
+            sealed.append(restored.sealed)
+        return [
+            salt for data in sealed if len(salt := unseal_bytes(sealer, backup_id, data).salt) == SALT_BYTES
+        ]
 
     async def progress(self, name: str) -> Progress:
         return await self._progress.get(_PROGRESS + name.encode()) or Progress()

@@ -21,7 +21,7 @@ from typing import Final
 from peer.backup.items import Item
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import MAX_FILES
-from peer.backup.target.names import Content, Record, SizeAndHash, folder_of
+from peer.backup.target.names import Content, Names, Record, SizeAndHash
 from peer.backup.target.records import close_stream
 from peer.backup.target.store import Entry, Store, TargetError
 from peer.backup.version_states import former_names_of
@@ -38,10 +38,12 @@ class RenamedContents:
     def __init__(
         self,
         store: Store,
+        names: Names,
         read_back: Callable[[Record, str], Awaitable[object]],
         is_damaged: Callable[[], Awaitable[bool]] | None,
     ) -> None:
         self._store = store
+        self._names = names
         self._read_back = read_back
         self._is_damaged = is_damaged
         self._has_warned = False
@@ -53,7 +55,7 @@ class RenamedContents:
         if not item.size:
             return None
         for former in former_names_of(item.state):
-            folder = await self._list_folder(folder_of(former.bucket, former.key), item.size)
+            folder = await self._list_folder(self._names.folder_of(former.bucket, former.key), item.size)
             if folder is None:
                 return None
             for files in folder.slots.values():

@@ -307,9 +307,9 @@ class Backups:
         report["left_out"] = leader.changes.left_out
         report["waiting"] = len(leader.backlog)
         report["pruning_refused"] = leader.pruning_refused
-        if oldest := leader.backlog.oldest_order():
-            report["oldest"] = display_name(oldest)
         if instance:
+            if oldest := leader.backlog.oldest_order():
+                report["oldest"] = display_name(oldest, instance.copier.names)
             report["expires_s"] = certificate_expiry_s(instance.store)
         # Of several comparisons, prefer one that fills a gap in the journals, because the claim waits for it.
         comparisons = sorted(leader.comparisons, key=lambda comparison: not comparison.plan.fills_gap)

@@ -20,7 +20,7 @@ from peer.backup.instance import BackupInstance, BucketNotCovered, cause_of
 from peer.backup.items import NOTHING_NOTED, Area, Page
 from peer.backup.lane_limiter import LaneLimiter
 from peer.backup.options import Options
-from peer.backup.target.names import folder_of
+from peer.backup.target.names import Names
 from peer.backup.target.records import close_stream
 from peer.errors import AtollError
 from peer.jobs.workers import Worker
@@ -87,8 +87,8 @@ class Order(NamedTuple):
     def subject(self) -> Subject:
         return self.area, self.key, self.by_folder
 
-    def folders(self) -> list[str]:
-        return self.key.decode().split("\n") if self.by_folder else [folder_of(self.area, self.key)]
+    def folders(self, names: Names) -> list[str]:
+        return self.key.decode().split("\n") if self.by_folder else [names.folder_of(self.area, self.key)]
 
 
 def lane_of(options: Options, size: int, versions: int) -> int:

@@ -544,6 +544,8 @@ class Backup(BackupSummary):
     """The machine that has the folder."""
     recipient: str | None
     """The public key to which the backup is encrypted; null if it is not encrypted."""
+    names_hidden: NotRequired[bool]
+    """Whether the names of objects are encrypted at the target, too."""
     buckets: list[str]
     """The buckets that are backed up; empty for all."""
     keep_s: Count

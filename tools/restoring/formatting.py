@@ -1,4 +1,4 @@
-"""Formats times, keys and lists of names for the messages of the commands that read a backup.
+"""Formats times and lists of names for the messages of the commands that read a backup.
 
 Times in this package are microseconds since 1970 (UTC), and their names end in `_us`.
 """
@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
-from peer.backup.target.names import key_of
 from peer.client.model import format_time
 from tools.clikit.moments import moment_text
 
@@ -28,13 +27,6 @@ def exact_time(time_us: int) -> str:
 
 def at_option(time_us: int) -> str:
     return f"--at {exact_time(time_us)}"
-
-
-def key_label(folder: str) -> str:
-    """Turn the name of a key's folder in the backup into `BUCKET/KEY`. The folder of a very long key names only the
-    beginning of the key, so that label ends in `...`."""
-    area, key, is_complete = key_of(folder)
-    return f"{area}/{key.decode(errors='replace')}{'' if is_complete else '...'}"
 
 
 def join_names(names: list[str], limit: int = 10) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from peer.backup.target.names import Record, key_of
+from peer.backup.target.names import Names, Record
 from peer.backup.target.records import VersionDescription
 from peer.errors import AtollError
 from tools.restoring.reading.key_versions import ListedVersion
@@ -40,11 +40,11 @@ class Scope:
     def destination_name(self) -> str:
         return self.new_name or self.name
 
-    def may_contain(self, directory: str) -> bool:
+    def may_contain(self, directory: str, names: Names) -> bool:
         """Return False if the key that the backup stores in this directory is certainly outside the scope.
 
         The directory of a very long key is named after only the beginning of the key, which can leave the answer open."""
-        _, key, is_complete = key_of(directory)
+        _, key, is_complete = names.key_of(directory)
         name = self.name.encode()
         return key.startswith(name) or (not is_complete and name.startswith(key))
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from peer.backup.target.claims import ClaimHistory, encrypted_bucket_phrase
 from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, prefix_of
 from peer.errors import Invalid, NotFound
-from tools.restoring.formatting import join_names, key_label
+from tools.restoring.formatting import join_names
 from tools.restoring.parts import Amount, Part, Scope
 from tools.restoring.reading.bucket_states import BucketState, read_bucket_states
 from tools.restoring.reading.deletions import Deletion, last_deletion, versions_before
@@ -172,8 +172,8 @@ class RestorePlan:
     def histories(self, scope: Scope) -> Iterable[History]:
         if scope.is_single_key:
             return [self.source.history_of(scope.bucket, scope.name)]
-        histories = self.source.histories(prefix_of(scope.bucket, scope.name.encode()))
-        return (history for history in histories if scope.may_contain(history.name))
+        histories = self.source.histories(self.source.names.prefix_of(scope.bucket, scope.name.encode()))
+        return (history for history in histories if scope.may_contain(history.name, self.source.names))
 
     def versions(self, history: History, part: Part | None = None) -> Iterator[ListedVersion]:
         """Return the versions of a key that are restored. Accounts are stored as keys, too; their `part` is None.
@@ -227,7 +227,8 @@ class RestorePlan:
         part.amount, part.recovered_count, part.recovered_names = Amount(), 0, []
         deletions = self._count_keys(part, on_progress)
         groups = group_deletions(
-            ClassifiedDeletion(deletion, KeyStatus.STILL_DELETED) for deletion in deletions
+            (ClassifiedDeletion(deletion, KeyStatus.STILL_DELETED) for deletion in deletions),
+            self.source.names,
         )
         part.deleted_count = sum(group.deleted_count for group in groups)
         # Messages suggest an --at just before `deleted_us`, and that must not be before the first claim.
@@ -261,7 +262,7 @@ class RestorePlan:
         if any(version.recovered for version in versions_since(history, self.covered_us)):
             part.recovered_count += 1
             if len(part.recovered_names) < MAX_NAMED:
-                part.recovered_names.append(key_label(history.name))
+                part.recovered_names.append(self.source.names.label(history.name))
 
 
 def _is_unknown_bucket(part: Part, settings: SettingsHistory) -> bool:

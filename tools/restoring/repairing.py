@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from typing import Any
 
-from peer.backup.target.names import Record, folder_of
+from peer.backup.target.names import Record
 from peer.backup.target.records import VersionDescription
 from peer.client.sync import Client
 from peer.errors import Conflict, NotFound
@@ -125,7 +125,7 @@ def _repair_version(
 
 
 def _find_in_backup(source: Source, version: DamagedVersion) -> tuple[Record, VersionDescription]:
-    record = source.history(folder_of(version["bucket"], version["key"].encode())).copy_of(version["place"])
+    record = source.history_of(version["bucket"], version["key"]).copy_of(version["place"])
     if record is None:
         raise NotFound("the backup does not have this version")
     return record, source.read_record(record)

@@ -12,8 +12,9 @@ import msgspec
 
 from peer.backup.takeover import RestoreState, TargetChange, change_between, is_restored
 from peer.backup.takeover_text import OLDER_ACCESS_WARNING, require_takeover
+from peer.backup.target.hidden_names import HiddenNames
 from peer.backup.target.marks import Marks
-from peer.backup.target.names import BUCKETS, folder_of, key_of, prefix_of
+from peer.backup.target.names import BUCKETS, Names, prefix_of
 from peer.backup.target.records import VersionDescription
 from peer.backup.target.snapshots import Snapshot, take_snapshot
 from peer.client.methods.backups import BackupInfo
@@ -30,6 +31,7 @@ from tools.restoring.reading.source import Source, spool_folder
 from tools.restoring.wording import MAX_LISTED
 
 MAX_EXAMPLES = 3
+MAX_CACHED_BEGINNINGS = 256
 
 
 class BackupRelation(NamedTuple):
@@ -100,6 +102,7 @@ def takeover_warnings(
             relation = read_relation(source, client)
             # A cluster that has neither written nor restored this backup is refused anyway.
             if relation.is_writer or relation.restore:
+                _borrow_name_key(source, client)
                 yield _missing_files_warning(source, client)
             if relation.restore and relation.restore.at_us and not relation.is_writer:
                 yield (
@@ -112,6 +115,17 @@ def takeover_warnings(
             error.code == "NoBackupThere" and not existing and ("://" in address or os.path.isdir(address))
         )
         yield "" if is_empty else f"{cannot_tell} ({error})"
+
+
+def _borrow_name_key(source: Source, client: Client) -> None:
+    """This command has no private key, so it asks the cluster for the key of hidden names."""
+    marker = source.read(Marks.read).marker
+    if marker.folder_bytes:
+        (outcome,) = client.restore_step(
+            "end", [], dry=True, note={"backup": marker.id, "wants_name_key": True}
+        )
+        if outcome.name_key:
+            source.names = HiddenNames(bytes.fromhex(outcome.name_key), marker.folder_bytes)
 
 
 def _missing_files_warning(source: Source, client: Client) -> str:
@@ -148,7 +162,7 @@ def later_files_warning(source: Source, at_us: int) -> str:
         now, then = history.current(None), history.current(at_us)
         if now and (then is None or then.version != now.version):
             count, newest_us = count + 1, max(newest_us, now.time_us)
-            _, key, _ = key_of(history.name)
+            _, key, _ = source.names.key_of(history.name)
             examples = [*examples, f"{bucket}/{key.decode(errors='ignore')}"][:MAX_EXAMPLES]
     return _missing_files_text(source, count, examples, newest_us)
 
@@ -179,24 +193,25 @@ def _current_objects(source: Source, client: Client) -> Iterator[tuple[dict[str,
 
     The rest of a very long key is in its metadata, which may be encrypted. So the key is looked up among the cluster's keys
     with the same beginning. If none fits, the cluster lacks the file, and the entry just names the beginning."""
-    long_keys = lru_cache(1)(partial(_long_keys_by_folder, client))  # keys with one beginning are adjacent
+    # Keys with one beginning are adjacent, or with hidden names at least in the same parent folder.
+    long_keys = lru_cache(MAX_CACHED_BEGINNINGS)(partial(_long_keys_by_folder, client, source.names))
     for bucket, history in _object_histories(source):
         if current := history.current(None):
-            _, beginning, is_complete = key_of(history.name)
+            _, beginning, is_complete = source.names.key_of(history.name)
             key = beginning.decode(errors="ignore")
             if not is_complete:
                 key = long_keys(bucket, key).get(history.name, f"{key}...")
             yield {"area": bucket, "key": key, "version": current.version, "state": {}}, current.time_us
 
 
-def _long_keys_by_folder(client: Client, bucket: str, prefix: str) -> dict[str, str]:
+def _long_keys_by_folder(client: Client, names: Names, bucket: str, prefix: str) -> dict[str, str]:
     """Return the cluster's keys with this prefix whose folder names in a backup are shortened."""
     try:
         keys = (info.key for info in client.list(bucket, prefix))
         long_keys = {}
         for key in keys:
-            folder = folder_of(bucket, key.encode())
-            _, _, is_complete = key_of(folder)
+            folder = names.folder_of(bucket, key.encode())
+            _, _, is_complete = names.key_of(folder)
             if not is_complete:
                 long_keys[folder] = key
         return long_keys

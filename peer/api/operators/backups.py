@@ -32,7 +32,8 @@ AtTarget = Annotated[
 REFUSED = (
     409,
     "Nothing changed. CannotChange: the address, machine and recipient of a backup are fixed. TargetNotEmpty: the"
-    " target has other files. OtherWriter, OtherBackup, OtherRecipient: the target has another backup. MachineDown: the"
+    " target has other files. OtherWriter, OtherBackup, OtherRecipient: the target has another backup."
+    " OldVersion: that backup needs the newest storage format. MachineDown: the"
     " machine with the folder is down. TooManyBackups: the cluster has"
     " the maximum number. ChangedMeanwhile: another request changed the backup. BackupIsNewer: `confirm` needs a clock"
     " that is not behind the target.",
@@ -132,6 +133,7 @@ def _entry(
         "to": backup.address,
         "machine": backup.machine or None,
         "recipient": backup.recipient or None,
+        "names_hidden": bool(backup.folder_bytes),
         "buckets": list(backup.buckets),
         "keep_s": backup.keep_s,
         "keep_from": iso_time(keep_from_us) if keep_from_us > health.now_us else None,

@@ -37,7 +37,7 @@ from peer.backup.records import LISTING_KEY, Backup, Progress
 from peer.backup.target.control import ROOT
 from peer.backup.target.folders import Folder
 from peer.backup.target.listings import MAX_FILES, Listing
-from peer.backup.target.names import BUCKETS, Content, folder_of, key_of, parse_name
+from peer.backup.target.names import BUCKETS, Content, Names, key_of, parse_name
 from peer.backup.target.pruning import Pruning
 from peer.backup.target.recordings import BufferedScratch, Recording
 from peer.backup.target.store import TargetError, retried
@@ -145,10 +145,10 @@ _Batch = list[tuple[Order, int | None]]
 """Orders, each with the size of its key, or with None if the key was seen only at the target."""
 
 
-def display_name(order: Order) -> str:
+def display_name(order: Order, names: Names) -> str:
     key = order.key
     if order.by_folder:
-        _, key, _ = key_of(order.folders()[0])
+        _, key, _ = names.key_of(order.folders(names)[0])
     return f"{order.area}/{key.decode(errors='backslashreplace')}"
 
 
@@ -170,6 +170,7 @@ class Comparison:
         self._options = options
         self._target = target
         """Despite its name, this reads both sides: `store` is the target, and `area(name)` and `catalog` are the cluster."""
+        self._names = target.copier.names
         self._leader = leader
         self.plan = plan
         now_us = self._env.wall_us()
@@ -252,7 +253,7 @@ class Comparison:
         """Record that a key has changed, so that a difference is not reported as a loss."""
         self._listing.touch(order)
         if self._changed_filter:
-            for folder in order.folders():
+            for folder in order.folders(self._names):
                 self._changed_filter[crc32(folder.encode()) % CHANGED_FILTER_SIZE] = 1
 
     def expect_differences(self, areas: frozenset[str]) -> None:
@@ -318,7 +319,9 @@ class Comparison:
 
         @cache
         def busy_folders() -> set[str]:
-            return {folder for order in self._leader.backlog.orders() for folder in order.folders()}
+            return {
+                folder for order in self._leader.backlog.orders() for folder in order.folders(self._names)
+            }
 
         def is_abandoned(name: str) -> bool:
             if isinstance(file := parse_name(name), Content):
@@ -360,7 +363,9 @@ class Comparison:
             await self._copy_differences(area, keys, checksums)
         # If such a metadata file was lost, step 3 may report that. So these jobs, which replace it, come afterwards.
         for folder_name in self._unrecorded:
-            await self._add_job(_order_for_folder(folder_name), size=None, repairs=_Repairs.NOTHING)
+            await self._add_job(
+                _order_for_folder(folder_name, self._names), size=None, repairs=_Repairs.NOTHING
+            )
         if pruning is not None:
             await retried(partial(self.pruner.finish, marks, pruning), self._wait_out)
         await self._wait_for_jobs(max_open=0)
@@ -371,7 +376,7 @@ class Comparison:
                 await self._listing_check.note(folder)
         if unlisted := await self._listing_check.find_unlisted(self._listing.list_touched):
             await self._withdraw_claim()
-            raise UnlistedKeys(display_name(unlisted[0]), other_count=len(unlisted) - 1)
+            raise UnlistedKeys(display_name(unlisted[0], self._names), other_count=len(unlisted) - 1)
 
     async def _reset(self) -> None:
         """Forget what an earlier attempt has listed."""
@@ -438,7 +443,7 @@ class Comparison:
             if summary is None or summary.key != key:
                 if summary is not None:
                     yield summary
-                summary = KeySummary(folder_of(area, key), 0, key)
+                summary = KeySummary(self._names.folder_of(area, key), 0, key)
             checksum = (summary.checksum + self._target.copier.summand(area, key, item)) & CHECKSUM_MASK
             summary = KeySummary(
                 summary.folder, checksum, key, summary.size + (item.size or 0), summary.versions + 1
@@ -620,7 +625,7 @@ class Comparison:
 
         batch: list[KeySummary] = []
         is_exact = True
-        async for summary, differs in merged(candidates, self.scratch):
+        async for summary, differs in merged(candidates, self.scratch, self._names):
             is_exact = differs is not None
             if differs is False:
                 self._count_done(keys=1, size=summary.size)
@@ -639,7 +644,7 @@ class Comparison:
             if summary.key is not None:
                 lane = lane_of(self._options, summary.size, summary.versions)
                 batch.append((Order(area, summary.key, lane=lane), summary.size))
-            elif (order := _order_for_folder(summary.folder)).by_folder:
+            elif (order := _order_for_folder(summary.folder, self._names)).by_folder:
                 shortened.append(summary.folder)
             else:
                 batch.append((order, None))
@@ -660,7 +665,7 @@ class Comparison:
                 repairs = _Repairs.NOTHING
             elif known_to_differ:
                 repairs = _Repairs.KNOWN_LOSS
-                self._add_finding(f"{display_name(order)}: the target has lost a file of it")
+                self._add_finding(f"{display_name(order, self._names)}: the target has lost a file of it")
                 if not has_withdrawn:
                     await self._withdraw_claim()
                     has_withdrawn = True
@@ -673,7 +678,8 @@ class Comparison:
         if self._is_gap_everywhere or order.area in self._gap_areas or self._target.held:
             return False
         return not any(
-            self._changed_filter[crc32(folder.encode()) % CHANGED_FILTER_SIZE] for folder in order.folders()
+            self._changed_filter[crc32(folder.encode()) % CHANGED_FILTER_SIZE]
+            for folder in order.folders(self._names)
         )
 
     async def _add_job(self, order: Order, size: int | None, repairs: _Repairs) -> None:
@@ -706,7 +712,7 @@ class Comparison:
         if repairs is _Repairs.KNOWN_LOSS:
             self.check["mended"] += 1
         elif repairs is _Repairs.SUSPECTED_LOSS and wrote and self._is_unchanged(order):
-            self._add_finding(f"{display_name(order)}: the target has lost a file of it")
+            self._add_finding(f"{display_name(order, self._names)}: the target has lost a file of it")
             self.check["mended"] += 1
         if size is not None:
             self._count_done(keys=1, size=size)
@@ -748,7 +754,9 @@ class Comparison:
             if len(self._folders_with_loss) < MAX_REMEMBERED_FOLDERS:
                 self._folders_with_loss.add(folder)
             if folder:
-                description = f"{display_name(_order_for_folder(folder))}: {description}"
+                description = (
+                    f"{display_name(_order_for_folder(folder, self._names), self._names)}: {description}"
+                )
             self._add_finding(description)
 
     async def _audit(self, folder: Listing) -> None:
@@ -812,7 +820,7 @@ class Comparison:
         if not (damaged := self._filter_new_damage(verified.damaged)):
             return
         repairable = tuple(file.name for file in damaged if file.current)
-        area, _, _ = key_of(folder.name)
+        area, _, _ = self._names.key_of(folder.name)
         # The job treats the `distrusted` files as missing, and so writes them again.
         order = Order(area, folder.name.encode(), by_folder=True, distrusted=repairable)
         example = next((file for file in damaged if file.current), damaged[0])
@@ -820,7 +828,7 @@ class Comparison:
             "" if len(repairable) == len(damaged) else "; an earlier state of it cannot be restored"
         )
         self.mark_changed(order)  # so that step 3 does not report it again
-        self._add_finding(f"{display_name(order)}: {example.why}{lasting_loss}")
+        self._add_finding(f"{display_name(order, self._names)}: {example.why}{lasting_loss}")
         if repairable:
             await self._withdraw_claim(folder.name, repairable)
             repairs = _Repairs.NOTHING if lasting_loss else _Repairs.KNOWN_LOSS
@@ -846,7 +854,7 @@ def _bucket_of_settings(folder_name: str) -> str:
     return key.decode(errors="replace")
 
 
-def _order_for_folder(folder_name: str) -> Order:
+def _order_for_folder(folder_name: str, names: Names) -> Order:
     """Return an order for the folder's key. If the folder's name has only the start of a long key, it names the folder."""
-    area, key, is_full_key = key_of(folder_name)
+    area, key, is_full_key = names.key_of(folder_name)
     return Order(area, key) if is_full_key else Order(area, folder_name.encode(), by_folder=True)

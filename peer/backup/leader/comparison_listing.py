@@ -89,7 +89,7 @@ class TargetListing:
 
     def touch(self, order: Order) -> None:
         touched = self._touched[order.area]
-        new = set(order.folders()) - touched
+        new = set(order.folders(self._target.copier.names)) - touched
         if self._touched_count + len(new) > MAX_TOUCHED:
             self._outdated_areas.add(order.area)
         else:

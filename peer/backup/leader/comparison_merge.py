@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from peer.backup.leader.comparison_listing import CHECKSUM_MASK
+from peer.backup.target.names import Names
 from peer.jobs.sorting import Scratch, Sorter
 
 RUN_BYTES: Final = 12 << 20
@@ -28,14 +29,14 @@ _DECODER: Final = msgspec.msgpack.Decoder(tuple[int, bytes | None, int, int])
 
 
 async def merged(
-    summaries: Callable[[], AsyncIterator[KeySummary]], scratch: Scratch | None
+    summaries: Callable[[], AsyncIterator[KeySummary]], scratch: Scratch | None, names: Names
 ) -> AsyncIterator[tuple[KeySummary, bool | None]]:
-    """Yield each key, and whether it differs. The order is that of the folders, so neighbouring rows are copied together.
+    """Yield each key, and whether it differs. The order is about that of the keys, so neighbouring rows are copied together.
 
     Without room to sort, yield every summary with None, for unknown."""
     sorter = Sorter(scratch, RUN_BYTES)
     async for summary in summaries():
-        sorter.add(summary.folder.encode() + b"\0" + msgspec.msgpack.encode(summary[1:]))
+        sorter.add(_rank(summary.folder, names) + b"\0" + msgspec.msgpack.encode(summary[1:]))
         if not await sorter.make_room():
             break
     else:
@@ -46,8 +47,17 @@ async def merged(
         yield summary, None
 
 
-async def _take_key(sorter: Sorter, folder: bytes) -> tuple[KeySummary, bool]:
-    prefix, result, difference = folder + b"\0", KeySummary(folder.decode(), 0), 0
+def _rank(folder: str, names: Names) -> bytes:
+    """Return what a folder is sorted by. Its last line is the folder. Hidden names alone would be in a random order."""
+    if not names.is_hidden:
+        return folder.encode()
+    _, key, _ = names.key_of(folder)
+    return b"%b\n%b" % (key.replace(b"\0", b""), folder.encode())
+
+
+async def _take_key(sorter: Sorter, rank: bytes) -> tuple[KeySummary, bool]:
+    _, _, folder = rank.rpartition(b"\n")
+    prefix, result, difference = rank + b"\0", KeySummary(folder.decode(), 0), 0
     while (await sorter.peek() or b"").startswith(prefix):
         summary = KeySummary(result.folder, *_DECODER.decode(sorter.advance().removeprefix(prefix)))
         difference += summary.checksum

@@ -28,7 +28,7 @@ from peer.backup.leader.retries import Retries
 from peer.backup.leader.rounds import JournalReader, LeaderHost, describe_missing_peers
 from peer.backup.leader.target_monitor import TargetMonitor
 from peer.backup.records import Progress
-from peer.backup.target.names import ACCOUNTS, BUCKETS, key_of
+from peer.backup.target.names import ACCOUNTS, BUCKETS, VISIBLE, key_of
 from peer.backup.worker import Order, OrderDone, paused_text
 from peer.errors import AtollError
 from peer.replication.ballot import counter_of
@@ -83,7 +83,7 @@ class Leader:
             on_copied=self._on_copied,
             prepare_target=self.monitor.require_serial,
         )
-        self.failures = FailureTracker(self._env, self.backlog, stored.failing)
+        self.failures = FailureTracker(self._env, self.backlog, stored.failing, target.copier.names)
         self._retries = Retries(self._env, host.options, target.backup.name, self.failures, self.backlog)
         self.register = ProgressRegister(host, stored, on_check_requested=self._retries.retry_now)
         self._coverage = Coverage(host.options)
@@ -146,7 +146,7 @@ class Leader:
         if tasks.pruning_refused or tasks.blocking_cover_us != self._coverage.cover.covered_us:
             return tasks.pruning_refused
         oldest = self.backlog.oldest_order()
-        waiting_key = display_name(oldest) if oldest else ""
+        waiting_key = display_name(oldest, self._target.copier.names) if oldest else ""
         return explain_uncovered(self._target.backup.name, waiting_key, is_full=tasks.is_target_full)
 
     def want_claim(self) -> None:
@@ -282,5 +282,5 @@ class Leader:
 def _bucket_of(order: Order) -> str:
     if order.area != BUCKETS:
         return order.area
-    _, bucket_name, _ = key_of(order.folders()[0])  # in this area, the key is a bucket's name
+    _, bucket_name, _ = key_of(order.folders(VISIBLE)[0])  # in this area, the key is a bucket's name
     return bucket_name.decode(errors="replace")

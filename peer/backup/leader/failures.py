@@ -15,6 +15,7 @@ from typing import Any, Final
 from peer.backup.instance import cause_of
 from peer.backup.leader.backlog import Backlog, Failure
 from peer.backup.leader.comparison import display_name
+from peer.backup.target.names import Names
 from peer.backup.worker import GLOBAL_CAUSES
 from peer.errors import AtollError, Unavailable
 from peer.replication.env import Env
@@ -33,10 +34,11 @@ def failure_from_error(env: Env, activity: str, error: Exception, previous: Fail
 
 
 class FailureTracker:
-    def __init__(self, env: Env, backlog: Backlog, stored: Sequence[Any]) -> None:
+    def __init__(self, env: Env, backlog: Backlog, stored: Sequence[Any], names: Names) -> None:
         """`stored` is the previous leader's `to_stored()`."""
         self._env = env
         self._backlog = backlog
+        self._names = names
         self.by_activity: dict[str, Failure] = {}
         self.persistent = Failure(*stored) if stored else None
         # The target may have come back while Atoll was stopped, and a single test shows that.
@@ -100,4 +102,6 @@ class FailureTracker:
             return failure
         # Other keys are being copied, so the status must not report an outage of the target.
         cause = "one-key" if failure.cause in _OUTAGE_CAUSES else failure.cause
-        return Failure(cause, f"{display_name(order)} is not copied: {failure.message}", failure.since_us)
+        return Failure(
+            cause, f"{display_name(order, self._names)} is not copied: {failure.message}", failure.since_us
+        )

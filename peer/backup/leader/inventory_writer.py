@@ -23,7 +23,7 @@ from peer.backup.target import inventory
 from peer.backup.target.folders import Horizon
 from peer.backup.target.inventory import Line
 from peer.backup.target.inventory_check import FolderLines, InventoryCheck, Loss
-from peer.backup.target.names import folder_of, key_of, slot_of
+from peer.backup.target.names import slot_of
 from peer.backup.target.recordings import BufferedScratch
 from peer.backup.target.records import close_stream
 from peer.backup.target.store import TargetError
@@ -167,13 +167,14 @@ class InventoryWriter:
         return line._replace(until_us=until_us, lost=True)
 
     async def _is_in_cluster(self, line: Line) -> bool:
-        area_name, key, is_full_key = key_of(line.folder)
+        names = self._target.copier.names
+        area_name, key, is_full_key = names.key_of(line.folder)
         area = self._target.area(area_name)
         if not is_full_key:  # the folder's name has only a prefix of a long key
             matches = {
                 candidate
                 async for candidate, _ in area.scan(key)
-                if folder_of(area_name, candidate) == line.folder
+                if names.folder_of(area_name, candidate) == line.folder
             }
             if not matches:
                 return False

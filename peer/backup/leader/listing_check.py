@@ -39,7 +39,7 @@ class ListingCheck:
 
     def add(self, order: Order) -> None:
         if len(self._orders_by_folder) < MAX_TRACKED_KEYS:
-            self._orders_by_folder[order.folders()[0]] = order
+            self._orders_by_folder[order.folders(self._backup.copier.names)[0]] = order
 
     async def note(self, folder: Listing) -> None:
         """Stop tracking the folder's key, if this listing shows it in full."""

@@ -62,7 +62,7 @@ class CatalogRestore:
             case "begin":
                 return [await self._full_restore.begin(note, salt, dry=step.dry)]
             case "end" if step.dry:  # the command's way to ask for the state of the restore
-                return [await self._full_restore.describe(note.backup)]
+                return [await self._full_restore.describe(note.backup, note.wants_name_key)]
             case "end":
                 return [await self._full_restore.end(note)]
             case "shares":

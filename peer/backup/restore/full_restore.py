@@ -22,6 +22,7 @@ from peer.backup.records import SETTLED, BackupTable, Restored, Secrets, seal
 from peer.backup.restore.destination import check_can_encrypt
 from peer.backup.restore.steps import Note, Outcome
 from peer.backup.takeover import BeginAction, decide_begin, invalidates_progress
+from peer.backup.target.hidden_names import name_key_of
 from peer.backup.target.snapshots import Snapshot
 from peer.base.times import iso_time
 from peer.errors import Conflict
@@ -82,10 +83,13 @@ class FullRestore:
         await self._table.set_heartbeat(percent=0, runs=True)  # so that status shows the restore
         return Outcome("restored")
 
-    async def describe(self, backup_id: str) -> Outcome:
+    async def describe(self, backup_id: str, wants_name_key: bool) -> Outcome:
         """Answer a dry `end`, by which the command asks how far the restore of this backup has come."""
         state = await self._table.restore_state(backup_id)
-        return Outcome("missing", cluster=self._replica.epoch.cluster_id, restore=state or UNSET)
+        outcome = Outcome("missing", cluster=self._replica.epoch.cluster_id, restore=state or UNSET)
+        if wants_name_key and (salts := await self._table.salts(self._sealer, backup_id)):
+            outcome.name_key = name_key_of(salts[0]).hex()
+        return outcome
 
     async def record_heartbeat(self, note: Note, *, is_running: bool) -> Outcome:
         """Store the command's progress, which the cluster's status shows. A restore of one bucket reports it, too."""

@@ -53,6 +53,8 @@ class Note(Struct):
     """For `begin` and `bucket-done`: the point in time that is restored, or 0 for the newest state."""
     salt: Annotated[str, Meta(max_length=256)] = ""
     """For `begin`: the salt of the hashes in the backup's file names, in hex. It is needed to continue the backup."""
+    wants_name_key: bool = False
+    """For a dry `end`: whether to answer with `name_key`."""
     encrypted: list[str] = []
     """For `begin`: the names of the backup's encrypted buckets."""
     about: str = ""
@@ -191,6 +193,9 @@ class Outcome(Struct):
     """From a dry `end`, by which the command asks for the state of the restore: the id of this cluster."""
     restore: RestoreState | UnsetType = UNSET
     """From a dry `end`: how far the full restore of that backup has come, if one was begun."""
+    name_key: str | UnsetType = UNSET
+    """From a dry `end`, on request, if this cluster has it: the key that hides the names of objects in that backup, in
+    hex. With it, the command can tell which files the cluster lacks."""
 
 
 class Outcomes(Struct):

@@ -16,6 +16,7 @@ files that were superseded before the **horizon** (now minus the retention perio
 record names.
 
 names                the folder of each key, and the names of the files in it
+hidden_names         encrypts the keys in those folders' names
 folders              derives from those names a key's versions at any time, and what may be pruned
 listings             the same in bounded memory, for a key with very many files
 listing_database     the temporary database that holds such a long listing

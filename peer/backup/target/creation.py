@@ -12,7 +12,8 @@ from typing import Final
 import msgspec
 
 from peer.backup.target.ciphers import Cipher
-from peer.backup.target.control import MAX_MARK_BYTES, ROOT
+from peer.backup.target.control import MAX_MARK_BYTES, ROOT, TRIAL, try_delete
+from peer.backup.target.hidden_names import LONG_FOLDER_BYTES, SHORT_FOLDER_BYTES
 from peer.backup.target.marks import (
     MARKER,
     SALTS,
@@ -28,7 +29,7 @@ from peer.backup.target.marks import (
     write_keep_if_changed,
 )
 from peer.backup.target.names import parse_name
-from peer.backup.target.records import FORMAT
+from peer.backup.target.records import FORMAT, HIDDEN_FORMAT
 from peer.backup.target.store import Address, Store, TargetError
 from peer.base.times import iso_time
 from peer.errors import Conflict
@@ -87,10 +88,32 @@ async def require_not_nested(address: Address, open_store: Callable[[Address], S
         )
 
 
+async def longest_folder(store: Store) -> int:
+    """Try how long the folders of hidden names may be at this target. Long ones fit more keys without being shortened."""
+    name = f"{TRIAL}{'/'.join(['n' * 200] * 3)}"  # longer than LONG_FOLDER_BYTES and any file's name together
+    try:
+        await store.put(name, b"")
+        is_listed = any([entry.name == name async for page in store.list(TRIAL) for entry in page])
+        await try_delete(store, name)
+    except TargetError:  # stores refuse in many ways, and short folders work everywhere
+        return SHORT_FOLDER_BYTES
+    return LONG_FOLDER_BYTES if is_listed else SHORT_FOLDER_BYTES
+
+
 async def create_backup(
-    store: Store, cipher: Cipher, *, backup_id: str, salt: bytes, cluster: str, generation: int, keep_s: int
+    store: Store,
+    cipher: Cipher,
+    *,
+    backup_id: str,
+    salt: bytes,
+    cluster: str,
+    generation: int,
+    keep_s: int,
+    folder_bytes: int = 0,
 ) -> Marks:
-    """Create a backup in an empty place. The marker is written last, so a failed call can be repeated."""
+    """Create a backup in an empty place. The marker is written last, so a failed call can be repeated.
+
+    With `folder_bytes`, from `longest_folder`, the backup hides the names of objects."""
     if await read_marker(store) is not None:
         raise Conflict("the target holds a backup already", code="TargetNotEmpty", status=409)
     await require_empty(store)
@@ -98,6 +121,10 @@ async def create_backup(
     await write_keep_if_changed(store, await read_keeps(store), keep_s)
     if await read_marker(store) is None:  # another cluster may have been faster
         marker = Marker(FORMAT, backup_id, cipher.fingerprint, iso_time(await store.now_us()))
+        if folder_bytes:
+            marker = msgspec.structs.replace(
+                marker, format=HIDDEN_FORMAT, folder_bytes=folder_bytes, salt_check=salt_checksum(salt)
+            )
         await store.put(MARKER, msgspec.json.encode(marker) + b"\n")
     marks = await Marks.read(store)
     marks.require_writer(backup_id, cluster, generation)

@@ -7,7 +7,7 @@ FOLDER-2  Pruning may be interrupted after any file. States at or after the hori
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from itertools import chain
 from typing import NamedTuple
 
@@ -206,7 +206,7 @@ def summand_of(folder: str, digest: str) -> int:
     return int.from_bytes(blake3(f"{folder}{digest}".encode()).digest(16))
 
 
-async def folders_in(store: Store, prefix: str = "") -> AsyncIterator[Folder]:
+async def folders_in(store: Store, prefix: str = "") -> AsyncGenerator[Folder]:
     """Yield the folders of the keys below a prefix, in listing order. Other files are skipped."""
     entries: list[Entry] = []
     async for name, part, is_last in split_by_folder(store.list(prefix)):

@@ -2,7 +2,7 @@
 
 backup.json  the marker, which identifies the backup and its encryption key
 writers/     which cluster may write the backup
-salts/       the secret salt for the hashes of metadata that appear in file names
+salts/       the secret salt for the hashes of metadata that appear in file names, and for hidden names
 keep/        the keep period: for how long replaced and deleted data is retained, before pruning deletes it
 complete/    the claims (BACKUP-1); see `claims`
 pruned/      the time before which pruning may have deleted old data; see `pruning`
@@ -15,6 +15,7 @@ marks are never modified; a change adds a new file.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import aclosing
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -23,8 +24,8 @@ from blake3 import blake3
 
 from peer.backup.target.ciphers import Cipher
 from peer.backup.target.control import MAX_MARK_BYTES, ROOT, decode_mark, list_matching, list_timed
-from peer.backup.target.folders import Horizon
-from peer.backup.target.names import time_to_name
+from peer.backup.target.folders import Horizon, folders_in
+from peer.backup.target.names import Record, time_to_name
 from peer.backup.target.pruning import Pruning, read_pruned_us, suspect_time_us
 from peer.backup.target.records import HasFormat
 from peer.backup.target.store import Store, TargetError
@@ -33,14 +34,19 @@ from peer.errors import Conflict
 
 MARKER: Final = f"{ROOT}backup.json"
 WRITERS, _KEEP, SALTS = f"{ROOT}writers/", f"{ROOT}keep/", f"{ROOT}salts/"
+SALT_BYTES: Final = 32
 
 
-class Marker(msgspec.Struct, frozen=True):
+class Marker(msgspec.Struct, frozen=True, omit_defaults=True):
     format: int
     id: str
     fingerprint: str
     """Identifies the public key to which the backup is encrypted, or is "plain"."""
     created: str
+    folder_bytes: int = 0
+    """If the names of objects are hidden, the length of the longest folder. Else 0."""
+    salt_check: str = ""
+    """If they are hidden, the checksum of the only salt that the backup ever has."""
 
 
 class WriterMark(NamedTuple):
@@ -60,6 +66,8 @@ class KeepMark(NamedTuple):
 
 
 class SaltJson(HasFormat):
+    """A salt's file, or a record of a backup with hidden names."""
+
     salt: str
 
 
@@ -135,12 +143,28 @@ class Marks(NamedTuple):
 
     def has_salt(self, salt: bytes) -> bool:
         """Whether this is the target's current salt."""
+        if self.marker.salt_check:
+            return salt_checksum(salt) == self.marker.salt_check
         return bool(self.salts) and f"_{salt_checksum(salt)}." in self.salts[-1]
 
     async def read_salt(self, store: Store, cipher: Cipher) -> bytes | None:
-        """Return the current salt, or None if it is lost or damaged. A restore does not need it."""
+        """Return the current salt, or None if it is lost or damaged. With hidden names, any record has it (HIDDEN-2)."""
+        salt = await self._read_salt_in(store, cipher, self.salts[-1]) if self.salts else None
+        if salt or not self.marker.folder_bytes:
+            return salt
+        for area in await store.folders(""):
+            async with aclosing(folders_in(store, area)) as folders:
+                async for folder in folders:
+                    for file in folder.entries:
+                        if isinstance(file, Record) and (
+                            salt := await self._read_salt_in(store, cipher, file.name)
+                        ):
+                            return salt
+        return None
+
+    async def _read_salt_in(self, store: Store, cipher: Cipher, name: str) -> bytes | None:
         try:
-            data = cipher.open(await store.read(self.salts[-1], MAX_MARK_BYTES)) if self.salts else b""
+            data = cipher.open(await store.read(name, MAX_MARK_BYTES))
             salt = bytes.fromhex(decode_mark(data, SaltJson, "the salt").salt)
         except TargetError as error:
             if error.cause in ("missing", "damaged"):
@@ -148,7 +172,7 @@ class Marks(NamedTuple):
             raise
         except ValueError:
             return None
-        return salt if self.has_salt(salt) else None
+        return salt if len(salt) == SALT_BYTES and self.has_salt(salt) else None
 
     def keep_in_force(self, now_us: int) -> tuple[int, int]:
         """Return the keep period in seconds that applies at `now_us`, and when the newest mark will replace it.

@@ -1,10 +1,12 @@
 """Builds and parses the names of the folders and files in a backup. docs/internals/formats.md specifies them exactly.
 
 A key's folder is `AREA/ESCAPED-KEY@/`. The file names in it carry enough to work out the key's history from a listing.
+The functions here give visible names. For the keys of a bucket, use the backup's `Names`, which may encrypt them.
 
 FILENAME-1  Different keys have different folders, even after Unicode normalisation, and no key's folder is inside
     another's.
-FILENAME-2  A name has at most 414 bytes. With 64 for the address's prefix, that fits Garage's limit of 479.
+FILENAME-2  A name has at most 414 bytes. With 64 for the address's prefix, that fits Garage's limit of 479. Only a backup
+    with hidden names has longer ones, and only if its target took such a name when the backup was created.
 FILENAME-3  A name belongs to the backup only if this module would write it exactly so. No other file is read or deleted.
 """
 
@@ -30,8 +32,10 @@ LAST_US: Final = LAST_SECOND * SECOND_US
 TIME_PATTERN: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{6}Z"
 """Matches the output of `time_to_name`."""
 
+KEY_HASH_BYTES: Final = 16
+
 _VERSION_ID_LENGTH: Final = 32
-_SHORTENED_ENDING_BYTES: Final = len("%~@/") + 32
+_SHORTENED_ENDING_BYTES: Final = len("%~@/") + 2 * KEY_HASH_BYTES
 _UNSAFE: Final = re.compile(
     r'[\x00-\x1f\x7f-\x9f%\\:*?"<>|'
     r"\u202a-\u202e\u2066-\u2069"  # these change the direction of text
@@ -43,6 +47,7 @@ _UNSAFE: Final = re.compile(
 _NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]")
 _SHORTENED: Final = re.compile(r"%~[0-9a-f]{32}\Z")
 _AREA: Final = re.compile(r"\.accounts|\.buckets|[a-z0-9][a-z0-9.-]*")
+_HIDDEN_FOLDER: Final = re.compile(r"[a-z0-9][a-z0-9.-]*(?:/[\w-]{11,252})+~?@/", re.ASCII)
 _CONTENT: Final = re.compile(rf"({TIME_PATTERN})_content_([0-9a-f]{{16}})(\.age|)", re.ASCII)
 _REMOVAL: Final = re.compile(rf"({TIME_PATTERN})_(deleted|removed)_(null|[0-9a-v]{{32}})", re.ASCII)
 _RECORD: Final = re.compile(
@@ -163,7 +168,7 @@ def folder_of(area: str, key: bytes) -> str:
     free_bytes = MAX_FOLDER_BYTES - len(parent.encode()) - _SHORTENED_ENDING_BYTES
     # Cut neither within a character nor within a %XX escape.
     beginning = re.sub(r"%.?\Z", "", parts[count].encode()[:free_bytes].decode(errors="ignore"))
-    return f"{parent}{beginning}%~{blake3(key).hexdigest(16)}@/"
+    return f"{parent}{beginning}%~{blake3(key).hexdigest(KEY_HASH_BYTES)}@/"
 
 
 def prefix_of(area: str, key_prefix: bytes = b"") -> str:
@@ -179,12 +184,44 @@ def key_of(folder: str) -> tuple[str, bytes, bool]:
     return area, b"/".join(parts), not shortened
 
 
+class Names:
+    """Maps the keys of one backup to their folders, and back. This class leaves them visible; see `hidden_names`."""
+
+    is_hidden = False
+
+    def folder_of(self, area: str, key: bytes) -> str:
+        return folder_of(area, key)
+
+    def prefix_of(self, area: str, key_prefix: bytes = b"") -> str:
+        return prefix_of(area, key_prefix)
+
+    def key_of(self, folder: str) -> tuple[str, bytes, bool]:
+        return key_of(folder)
+
+    def key_hash(self, folder: str) -> str:
+        """Return a hash of the folder's whole key, which is the same in every backup."""
+        _, key, is_complete = self.key_of(folder)
+        if is_complete:
+            return blake3(key).hexdigest(KEY_HASH_BYTES)
+        return folder.removesuffix("@/")[-2 * KEY_HASH_BYTES :]
+
+    def label(self, folder: str) -> str:
+        """Return `BUCKET/KEY` for a message. For a shortened folder, it ends in `...`."""
+        area, key, is_complete = self.key_of(folder)
+        return f"{area}/{key.decode(errors='replace')}{'' if is_complete else '...'}"
+
+
+VISIBLE: Final = Names()
+
+
 def is_area(name: str) -> bool:
     return _AREA.fullmatch(name) is not None
 
 
 def is_folder(folder: str) -> bool:
-    """Whether this is the folder of a key (FILENAME-3)."""
+    """Whether this is the folder of a key (FILENAME-3). A hidden name is judged by its form alone."""
+    if _HIDDEN_FOLDER.fullmatch(folder):
+        return True
     if not folder.endswith("@/") or folder.count("@/") > 1 or not is_area(folder.partition("/")[0]):
         return False
     try:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgspec
 from blake3 import blake3
 
-from peer.backup.target.names import Record, SizeAndHash, folder_of, time_to_name
+from peer.backup.target.names import VISIBLE, Names, Record, SizeAndHash, time_to_name
 from peer.backup.target.store import Store, TargetError
 from peer.errors import Invalid, invalid_argument
 
@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 FORMAT: Final = 1
 """The version of the entire layout of a target: file names, records and control files."""
+HIDDEN_FORMAT: Final = 2
+"""The same with hidden names. Only the marker has this number, and it keeps earlier versions of Atoll away."""
 
 
 class VersionDescription(NamedTuple):
@@ -54,6 +56,8 @@ class _RecordJson(msgspec.Struct, omit_defaults=True, kw_only=True):
     size: int | None = None
     name: list[str] = []
     """Repeats parts of the file name, so that a renamed record is detected."""
+    salt: str = ""
+    """In hex, if the backup's names are hidden (HIDDEN-2)."""
 
 
 class StreamHasher:
@@ -88,9 +92,9 @@ async def close_stream(blocks: AsyncIterator[object]) -> None:
 
 
 def check_format(data: bytes, subject: str) -> None:
-    if (stored_format := msgspec.json.decode(data, type=HasFormat).format) > FORMAT:
+    if (stored_format := msgspec.json.decode(data, type=HasFormat).format) > HIDDEN_FORMAT:
         raise Invalid(
-            f"{subject} has format {stored_format}, and this version of Atoll reads only format {FORMAT}; upgrade Atoll",
+            f"{subject} has format {stored_format}, which this version of Atoll cannot read; upgrade Atoll",
             code="BackupTooNew",
         )
 
@@ -102,9 +106,11 @@ def state_digest(salt: bytes, description: VersionDescription) -> str:
     return blake3(text.encode(), key=salt).hexdigest(8)
 
 
-def seal_record(cipher: Cipher, record: Record, description: VersionDescription) -> tuple[Record, bytes]:
+def seal_record(
+    cipher: Cipher, record: Record, description: VersionDescription, salt: bytes = b""
+) -> tuple[Record, bytes]:
     """Encode and encrypt a record. Return it with its own size and hash filled in, and the bytes to store."""
-    data = cipher.seal(_encode(description, _name_fields(record)) + b"\n")
+    data = cipher.seal(_encode(description, _name_fields(record), salt) + b"\n")
     return record._replace(sent=_size_and_hash(data)), data
 
 
@@ -114,7 +120,9 @@ async def fetch_record(store: Store, record: Record) -> bytes:
     return data
 
 
-async def read_record(store: Store, cipher: Cipher, record: Record) -> VersionDescription:
+async def read_record(
+    store: Store, cipher: Cipher, record: Record, names: Names = VISIBLE
+) -> VersionDescription:
     """Fetch, decrypt and decode a record. A record that was renamed or moved counts as damaged."""
     data = cipher.open(await fetch_record(store, record))
     try:
@@ -124,7 +132,7 @@ async def read_record(store: Store, cipher: Cipher, record: Record) -> VersionDe
             raise
         raise TargetError(f"{record.name} is damaged: {error}", "damaged") from None
     actual = (
-        folder_of(description.area, description.key),
+        names.folder_of(description.area, description.key),
         description.version,
         description.null,
         name_fields,
@@ -203,7 +211,7 @@ def _name_fields(record: Record) -> list[str]:
     return fields
 
 
-def _encode(description: VersionDescription, name_fields: list[str]) -> bytes:
+def _encode(description: VersionDescription, name_fields: list[str], salt: bytes) -> bytes:
     area, key, version, null, state, content_hash, size = description
     document = _RecordJson(
         format=FORMAT,
@@ -214,6 +222,7 @@ def _encode(description: VersionDescription, name_fields: list[str]) -> bytes:
         blake3=content_hash,
         size=size,
         name=name_fields,
+        salt=salt.hex(),
     )
     try:
         document.key = key.decode()

@@ -47,6 +47,8 @@ class EntryResult:
     restore: Mapping[str, Any] | None = None
     """How far the full restore has come, as POST /v1/restore describes it. Only the step "end" with `dry` sets this field,
     and it also sets `cluster` to the cluster's id."""
+    name_key: str = ""
+    """The key that hides the names of objects in a backup, in hex, if that step has asked for it."""
 
 
 def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:
@@ -64,6 +66,7 @@ def _outcomes(answer: Mapping[str, Any]) -> list[EntryResult]:
             shares=tuple(one.get("shares", ())),
             cluster=one.get("cluster", ""),
             restore=one.get("restore"),
+            name_key=one.get("name_key", ""),
         )
         for one in answer["outcomes"]
     ]

@@ -14,6 +14,7 @@ import pytest
 from pyrage import x25519
 
 from tests.support.api.openapi_check import check
+from tests.support.backup.drills import Target
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
@@ -72,6 +73,11 @@ def files(folder: Path, pattern: str = "*") -> set[Path]:
     return {path for path in folder.rglob(pattern) if path.is_file()}
 
 
+def files_of(disk: Path, key: str) -> set[Path]:
+    (disk.parent / "identity.txt").write_text(str(IDENTITY))
+    return files(Target(str(disk), disk.parent, "").path(f"photos/{key}@"))
+
+
 def keys_file(path: Path, access: str, secret: str) -> tuple[str, ...]:
     path.write_text("\ufeff" + json.dumps({"access_key": access, "secret_key": secret}) + "\r\n")
     return "--to-credentials-file", str(path)
@@ -117,7 +123,7 @@ def test_a_folder_is_added_changed_removed_and_taken_up_again(
     assert f"run this on nas-1, with --from {disk}" in backup(*restore, f"nas-1:{disk}", code=2).err
     assert "`atoll backup list`" in backup(*restore, "usb", code=2).err
     backup(*restore, f"{socket.gethostname()}:{disk}", "--at", told["copied_up_to"])
-    assert files(disk / "photos" / "new.txt@") and not files(disk / ".atoll" / "trial")
+    assert files_of(disk, "new.txt") and not files(disk / ".atoll" / "trial")
     assert "backup usb: complete up to" in atoll("status").out
     assert b'atoll_backup_state{backup="usb",state="complete"} 1.0' in site.call("GET", "/metrics").body
     for route in ("/v1/backups", "/v1/cluster"):
@@ -273,7 +279,7 @@ def test_a_wait_does_not_end_before_a_disk_that_went_back_has_everything(
     disk.rename(disk.with_name("away"))
     clone.rename(disk)
     backup("status", "--wait")
-    assert len(files(disk / "photos" / "since.txt@")) == 2
+    assert len(files_of(disk, "since.txt")) == 2
 
 
 def test_a_plain_backup_that_leaves_something_out_is_not_called_complete(
@@ -310,7 +316,7 @@ def test_an_unplugged_disk_ends_a_wait_and_becomes_a_warning(
     shutil.move(away, disk)
     wait_until(lambda: state() == "complete", "it catches up", 180)
     backup("status", "--wait")
-    assert files(disk / "photos" / "later.txt@")
+    assert files_of(disk, "later.txt")
 
 
 @pytest.mark.slow

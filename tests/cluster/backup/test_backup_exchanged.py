@@ -125,7 +125,7 @@ def test_a_file_that_no_inventory_has_is_in_doubt_until_the_former_disk_is_back(
         client.delete("docs", key)
     site.assert_complete()
     other = shutil.copytree(site.disk, site.disk.with_name("copy"))
-    shutil.rmtree(other / "docs" / f"{key}@")
+    shutil.rmtree(other / site.target.stored(f"docs/{key}@"))
     if inventory == "missing":
         shutil.rmtree(other / ".atoll/inventory")
     site.exchange(other)

@@ -43,7 +43,7 @@ class Made:
     """Before `changed` was replaced and `gone` deleted."""
 
     def path(self, name: str) -> Path:
-        return Path(self.target.address, name)
+        return Path(self.target.address, name) if name.startswith(".") else self.target.path(name)
 
     def file(self, key: str, kind: str, at: int = -1) -> Path:
         return sorted(self.path(f"photos/{key}@").glob(f"*_{kind}_*"))[at]
@@ -250,15 +250,15 @@ def test_archived_contents_count_as_not_read(check: Any, monkeypatch: pytest.Mon
 def test_what_goes_during_a_check_is_lost_unless_it_is_pruned(
     made: Made, check: Any, monkeypatch: pytest.MonkeyPatch, pruned: bool
 ) -> None:
-    verify = CheckCommand._verify
+    verify, gone = CheckCommand._verify, made.target.stored("photos/gone@") + "/"
 
     def late(self: CheckCommand, folder: Any, progress: Any) -> list[str]:
-        if folder.name == "photos/gone@/":
+        if folder.name == gone:
             made.path(".atoll/pruned").mkdir(exist_ok=True)
             made.path(
                 f".atoll/pruned/{made.file('gone', 'deleted').name[:27] if pruned else 'no mark'}"
             ).touch()
-            shutil.rmtree(made.path(folder.name))
+            shutil.rmtree(Path(made.target.address, folder.name))
         return verify(self, folder, progress)
 
     monkeypatch.setattr(CheckCommand, "_verify", late)
@@ -320,12 +320,12 @@ def test_the_last_file_and_a_restore_give_the_newest_bytes_after_a_clock_was_ahe
             assert world.call("PUT", "/v1/buckets/photos/objects/a", body).status < 300
             wait_until(
                 lambda count=1 + (body == b"new"): (
-                    len(list(Path(target.address, "photos/a@").glob("*_record_*"))) == count
+                    len(list(target.path("photos/a@").glob("*_record_*"))) == count
                 ),
                 "it is copied",
                 120,
             )
-        first, *_, last = sorted(Path(target.address, "photos/a@").glob("*_content_*"))
+        first, *_, last = sorted(target.path("photos/a@").glob("*_content_*"))
         assert int(first.name[:4]) > datetime.now(UTC).year, "the clock was ahead"
         assert pyrage.decrypt(last.read_bytes(), [identity]) == b"new"
         world.atoll(*target.restore, "photos/a", "--into", "back")
@@ -395,7 +395,8 @@ def test_minio_with_archived_contents_and_then_with_a_lost_key(tmp_path: Path, a
         archived.clear()
         client.remove_backup("offsite")
         listed = account.send("GET", "atoll-copy").xml
-        for name in [one.text for one in listed.iter() if (one.text or "").startswith("photos/a@/")]:
+        folder = target.stored("photos/a@")
+        for name in [one.text for one in listed.iter() if (one.text or "").startswith(folder)]:
             account.do("DELETE", f"atoll-copy/{name}")
         assert [atoll(*checking(target)).code, atoll(*target.restore, "photos", "--into", "back").code] == [
             10,

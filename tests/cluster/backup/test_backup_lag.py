@@ -58,10 +58,10 @@ def lost(tmp_path_factory: pytest.TempPathFactory) -> Target:
 
     @contextmanager
     def copied(folder: str) -> Iterator[None]:
+        stored = target.path(folder) if folder.endswith("@") else Path(target.address, folder)
+
         def records() -> set[Path]:
-            return {
-                path for path in Path(target.address, folder).rglob("2*Z_*") if "_content_" not in path.name
-            }
+            return {path for path in stored.rglob("2*Z_*") if "_content_" not in path.name}
 
         before = records()
         yield

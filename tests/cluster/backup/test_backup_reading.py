@@ -37,6 +37,7 @@ both_buckets = pytest.mark.parametrize("bucket", ["simple", "versioned"])
 class Made:
     options: tuple[str, ...]
     then: str
+    target: Target
 
 
 def claimed(world: ClusterWorld) -> None:
@@ -86,7 +87,7 @@ def made(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
             claimed(world)  # a copy that meets the bucket's deletion fails once, which marks an interruption
             s3.delete_bucket(Bucket="removed")
             claimed(world)
-        yield Made(target.restore[2 : -2 if is_plain else None], then)
+        yield Made(target.restore[2 : -2 if is_plain else None], then, target)
 
 
 @pytest.fixture
@@ -201,8 +202,10 @@ def test_ciphertext_of_a_client_is_not_passed_off_as_the_file(run: Run) -> None:
 
 @pytest.mark.parametrize("pattern", ["*_content_*", "*_record_*", "*"])
 @pytest.mark.parametrize("is_lost", [True, False])
-def test_damage_is_named_and_replaces_no_file(run: Run, copy: Path, pattern: str, is_lost: bool) -> None:
-    for file in (copy / "simple/kept/a@").glob(pattern):
+def test_damage_is_named_and_replaces_no_file(
+    made: Made, run: Run, copy: Path, pattern: str, is_lost: bool
+) -> None:
+    for file in (copy / made.target.stored("simple/kept/a@")).glob(pattern):
         file.write_bytes(bytes(byte ^ 1 for byte in file.read_bytes()))
         if is_lost:
             file.unlink()
@@ -236,9 +239,11 @@ def test_removals_after_the_last_claim_are_told_with_the_time_before(
 
 
 def test_a_listing_reads_one_key_of_each_subfolder(
-    run: Run, copy: Path, monkeypatch: pytest.MonkeyPatch
+    made: Made, run: Run, copy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     listed, real = [], FolderStore.list
+    names = ("changed", "gone", "kept/a", "left/a", "new/large")
+    keys = {made.target.stored(f"simple/{name}@") + "/" for name in names}
 
     def noting(store: FolderStore, prefix: str, retry: object = None) -> Any:
         listed.append(prefix)
@@ -247,5 +252,4 @@ def test_a_listing_reads_one_key_of_each_subfolder(
     monkeypatch.setattr(FolderStore, "list", noting)
     monkeypatch.setattr(folder_rows, "MAX_PROBED", 0)
     assert states(run, "simple")["left/"] == "unknown"
-    keys = {f"simple/{key}@/" for key in ("changed", "gone", "kept/a", "left/a", "new/large")}
     assert {name for name in listed if not name.startswith(".") or "inventory" in name} == keys

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import subprocess
-from pathlib import Path
 
 import pytest
 
 from tests.support.backup.drills import Target, backed_up, s3_of, site, succeed
-from tests.support.backup.recipe import fetch_by_the_manual
+from tests.support.backup.recipe import fetch_by_the_manual, folders_by_the_manual
 
 STORIES = {
     "overwritten": ("put put", b"1"),
@@ -76,21 +75,28 @@ def target(tmp_path_factory: pytest.TempPathFactory) -> Target:
     expected = {key: left for key, (_, left) in STORIES.items() if left is not None}
     assert current == {"elsewhere": b"0"} | expected
     for key in STORIES:
-        Path(target.address, "photos", f"{key}@", ".DS_Store").touch()
+        (target.path(f"photos/{key}@") / ".DS_Store").touch()
     return target
 
 
+@pytest.fixture(scope="module")
+def folders(target: Target) -> dict[str, str]:
+    return folders_by_the_manual(target)
+
+
 @pytest.mark.parametrize("key", STORIES)
-def test_the_recipe_gives_the_current_version_or_says_that_there_is_none(target: Target, key: str) -> None:
+def test_the_recipe_gives_the_current_version_or_says_that_there_is_none(
+    target: Target, folders: dict[str, str], key: str
+) -> None:
     if (left := STORIES[key][1]) is not None:
-        assert fetch_by_the_manual(target, f"photos/{key}") == left
+        assert fetch_by_the_manual(target, folders[key]) == left
         return
     with pytest.raises(subprocess.CalledProcessError) as failed:
-        fetch_by_the_manual(target, f"photos/{key}")
+        fetch_by_the_manual(target, folders[key])
     assert b"deleted" in failed.value.stderr and not (target.home / "a.jpg").exists()
 
 
-def test_the_recipe_does_not_claim_that_a_mistyped_key_was_deleted(target: Target) -> None:
+def test_the_recipe_does_not_claim_that_a_mistyped_folder_was_deleted(target: Target) -> None:
     with pytest.raises(subprocess.CalledProcessError) as failed:
-        fetch_by_the_manual(target, "photos/mistyped")
+        fetch_by_the_manual(target, f"{target.address}/photos/mistyped@")
     assert b"wrong folder" in failed.value.stderr and not (target.home / "a.jpg").exists()

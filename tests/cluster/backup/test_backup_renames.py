@@ -121,7 +121,7 @@ def test_at_a_damaged_target_only_sound_contents_are_reused(tmp_path: Path) -> N
     target = Target.folder(tmp_path / "target")
 
     def rot(key: str) -> None:
-        with next(Path(target.address).glob(f"plain/{key}@/*_content_*")).open("r+b") as file:
+        with next(target.path(f"plain/{key}@").glob("*_content_*")).open("r+b") as file:
             file.write(os.urandom(100))
 
     with site(tmp_path / "site") as world:

@@ -142,6 +142,6 @@ def test_a_machine_with_four_disks_restarts_twice_while_clients_write(tmp_path: 
             machine.start()
             world.wait_healthy()
         succeed("backup", "status", "--wait")
-        assert stored <= {folder.name for folder in Path(target.address, "docs").iterdir()}
+        assert all(target.path(f"docs/{folder}").is_dir() for folder in stored)
         assert inventories(target) == before and machine.log.count("with its target") == 1
         succeed("backup", "check", "offsite", "--all")

@@ -62,7 +62,7 @@ class Made:
         return replace(self, target=replace(self.target, address=str(home / "copy")))
 
     def files(self, folder: str, kind: str) -> list[Path]:
-        return sorted(Path(self.target.address, f"{folder}@").glob(f"*_{kind}_*"))
+        return sorted(self.target.path(f"{folder}@").glob(f"*_{kind}_*"))
 
 
 @pytest.fixture(scope="module")
@@ -388,7 +388,9 @@ def change(file: Path) -> None:
 
 def swap(file: Path) -> None:
     kind = file.name.split("_")[1]
-    shutil.copy(next((file.parents[1] / "2026-other@").glob(f"*_{kind}_*")), file)
+    shutil.copy(
+        next(other for other in file.parents[1].glob(f"*@/*_{kind}_*") if other.parent != file.parent), file
+    )
 
 
 @pytest.mark.parametrize("kind", ["content", "record"])

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.backup.target.ciphers import for_identities
 from peer.backup.target.store import Address
 from peer.client import Client
 from peer.errors import Conflict
@@ -57,6 +58,7 @@ class Drill:
     def check(self) -> str:
         source = Source(Address.parse(self.target.address), None)
         try:
+            source.open(for_identities((self.target.home / "identity.txt").read_text()))
             with self.spare.client() as client:
                 return check_takeover(source, client)
         finally:

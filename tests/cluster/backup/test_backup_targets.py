@@ -137,8 +137,9 @@ def test_a_store_without_versions_cannot_pass_for_its_past(tmp_path: Path) -> No
         then = datetime.now(UTC).isoformat()
         restore = (*target.restore, "photos", "--dry-run", "--target-at", then)
         succeed(world, *restore)
+        overwritten = target.stored("photos/overwritten@")
         for name in [one.text for one in key.do("GET", BUCKET).xml.iter("Key")]:
-            if "/overwritten@/" in name or ".atoll/inventory/" in name:
+            if name.startswith(overwritten) or ".atoll/inventory/" in name:
                 key.do("PUT", f"{BUCKET}/{name}", body=b"pay us")
         ran = world.atoll(*restore)
         assert ran.returncode == 7 and "no inventory of that time" in ran.stderr, ran

@@ -173,7 +173,7 @@ def test_the_advice_frees_a_target_that_a_mistaken_upload_has_filled(
         client.put("docs", "new", os.urandom(MIB))
         wait_until(lambda: "is full" in client.backups()[0].message, "it is full", 120)
         client.delete("docs", "mistake")
-        folder = Path(target.address, "docs/mistake@")
+        folder = target.path("docs/mistake@")
         wait_until(lambda: list(folder.glob("*_deleted_*")), "the deletion is copied", 120)
         (removal,) = folder.glob("*_deleted_*")
         wait_until(lambda: time.time() > removal.stat().st_mtime + 6, "the keep has passed")

@@ -205,7 +205,7 @@ def test_a_permanent_loss_is_named_by_each_run_and_keeps_nothing_closed(
     lost: Lost, world: ClusterWorld, atoll: Atoll, tmp_path: Path
 ) -> None:
     copy = shutil.copytree(lost.target.address, tmp_path / "copy")
-    (content,) = Path(copy).glob("docs/z@/*_content_*")
+    (content,) = Path(copy, lost.target.stored("docs/z@")).glob("*_content_*")
     content.write_bytes(bytes(content.stat().st_size))
     for _ in range(2):
         ran = atoll(*replace(lost.target, address=str(copy)).restore)
@@ -217,7 +217,7 @@ def test_a_further_run_from_a_damaged_target_undoes_nothing_unsaid(
     lost: Lost, world: ClusterWorld, atoll: Atoll, tmp_path: Path
 ) -> None:
     copy = Path(shutil.copytree(lost.target.address, tmp_path / "copy"))
-    shutil.rmtree(copy / "docs/z@")
+    shutil.rmtree(copy / lost.target.stored("docs/z@"))
     gone, spoilt, *_ = (path for path in (copy / ".accounts/4").rglob("*") if path.is_file())
     gone.unlink()
     spoilt.write_bytes(bytes(spoilt.stat().st_size))

@@ -115,13 +115,18 @@ class CatalogPeer:
 
 
 def in_cluster[T](
-    number: int, scenario: Callable[[CatalogPeer], Awaitable[T]], *, master: bool = True, generation: int = 0
+    number: int,
+    scenario: Callable[[CatalogPeer], Awaitable[T]],
+    *,
+    master: bool = True,
+    generation: int = 0,
+    level: int = READS,
 ) -> T:
     results = []
 
     async def run(world: SimPeers, *stores: Store) -> None:
         epoch = ring_of(*(peer.member for peer in world.peers))
-        epoch = replace(epoch, format_level=READS, cluster_id=f"{number:02x}" * 16, generation=generation)
+        epoch = replace(epoch, format_level=level, cluster_id=f"{number:02x}" * 16, generation=generation)
         await asyncio.gather(*(peer.start(epoch) for peer in world.peers))
         await asyncio.sleep(100 * number)
         results.append(await scenario(CatalogPeer(world, stores[0], number, master)))

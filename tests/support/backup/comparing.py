@@ -63,12 +63,14 @@ class ComparedWorld(CopierWorld):
         async def job() -> None:
             async with self._job_lock:
                 if order.by_folder:
-                    result = await self.copier.sync_folders(self, order.folders(), deletions=True)
+                    result = await self.copier.sync_folders(
+                        self, order.folders(self.copier.names), deletions=True
+                    )
                 else:
                     result = await self.sync(order.key, distrusted=order.distrusted)
             watcher(result.files > 0)
 
-        self.synced += order.folders()
+        self.synced += order.folders(self.copier.names)
         self._jobs.append(asyncio.create_task(job()))
 
     async def compare(

@@ -1,6 +1,6 @@
 """What the drills of a backup share: clusters with keys of their own, their content, and a comparison of two of them.
 
-Clusters are read by boto3 and the public API. Nothing here uses code of the backup.
+Clusters are read by boto3 and the public API. Only `Target.stored` uses code of the backup.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import random
 import secrets
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -23,11 +23,13 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 from pyrage import x25519
 
+from peer.backup.target.ciphers import for_identities
 from peer.client import Client
 from peer.client.methods.people import Grant
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
+from tools.cli.backup.restore import open_source
 
 MIB = 1 << 20
 PASSWORD = "correct horse"
@@ -119,6 +121,19 @@ class Target:
         identity = x25519.Identity.generate()
         (home / "identity.txt").write_text(f"# public key: {identity.to_public()}\n{identity}\n")
         return cls(address, home, str(identity.to_public()))
+
+    def stored(self, name: str) -> str:
+        """Return what the target calls a key's folder, `BUCKET/KEY@`, or the folder `BUCKET/FOLDER` above it."""
+        keys = json.loads((self.home / "target.json").read_text()) if "://" in self.address else None
+        with closing(open_source(self.address, keys, None)) as source:
+            source.spare_keys = [for_identities((self.home / "identity.txt").read_text())]
+            area, _, key = name.partition("/")
+            if name.endswith("@"):
+                return source.names.folder_of(area, key[:-1].encode())[:-1]
+            return source.names.prefix_of(area, f"{key}/".encode())[:-1] if key else name
+
+    def path(self, name: str) -> Path:
+        return Path(self.address, self.stored(name))
 
     @property
     def add(self) -> tuple[str, ...]:

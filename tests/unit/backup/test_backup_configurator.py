@@ -5,17 +5,23 @@ from __future__ import annotations
 from unittest.mock import AsyncMock
 
 import pytest
+from pyrage import x25519
 
 from peer.backup.configurator import BackupConfigurator, BackupToSet, TargetKeys
-from peer.backup.records import BackupTable
-from peer.backup.target.ciphers import PLAIN
+from peer.backup.records import BackupTable, unseal
+from peer.backup.target.ciphers import PLAIN, for_recipient
 from peer.backup.target.creation import create_backup
-from peer.backup.target.marks import Marks
+from peer.backup.target.hidden_names import LONG_FOLDER_BYTES, SHORT_FOLDER_BYTES
+from peer.backup.target.marks import SALTS, Marks
+from peer.backup.target.store import TargetError
 from peer.errors import Conflict, NotFound
+from ring.levels import FLOOR, READS
 from tests.support.backup.catalog_world import OLD, CatalogPeer, in_cluster
 from tools.lab.sim.backup.target import MemoryStore
 
 ADD = BackupToSet("https://target.invalid/copy", TargetKeys("access", "secret"), plain=True)
+RECIPIENT = str(x25519.Identity.generate().to_public())
+ENCRYPTED = BackupToSet(ADD.to, ADD.credentials, encrypt_to=RECIPIENT)
 
 
 async def with_own_target(
@@ -73,3 +79,78 @@ def test_a_removed_backup_is_not_found(monkeypatch: pytest.MonkeyPatch) -> None:
                 await BackupTable(it.replica).find(name)
 
     in_cluster(OLD, scenario, generation=1)
+
+
+@pytest.mark.parametrize(
+    ("wish", "level", "max_name_bytes", "folder_bytes"),
+    [
+        (ENCRYPTED, READS, 1024, LONG_FOLDER_BYTES),
+        (ENCRYPTED, READS, 479, SHORT_FOLDER_BYTES),
+        (ENCRYPTED, FLOOR, 1024, 0),
+        (ADD, READS, 1024, 0),
+    ],
+)
+def test_a_new_encrypted_backup_hides_names_once_every_peer_can(
+    monkeypatch: pytest.MonkeyPatch, wish: BackupToSet, level: int, max_name_bytes: int, folder_bytes: int
+) -> None:
+    async def scenario(it: CatalogPeer) -> None:
+        setup, store = await with_own_target(it, monkeypatch)
+        store.files.clear()
+        put = store.put
+
+        async def put_if_short(name: str, data: bytes) -> None:
+            if len(name) > max_name_bytes:
+                raise TargetError("the name is too long", "unavailable")
+            await put(name, data)
+
+        store.put = put_if_short
+        assert (await setup.apply("offsite", wish)).folder_bytes == folder_bytes
+        marker = (await Marks.read(store)).marker
+        assert (marker.format, marker.folder_bytes) == (2 if folder_bytes else 1, folder_bytes)
+
+    in_cluster(OLD, scenario, level=level)
+
+
+def test_the_salt_of_hidden_names_outlasts_its_file_and_a_removal(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: HIDDEN-2."""
+
+    async def scenario(it: CatalogPeer) -> None:
+        setup, store = await with_own_target(it, monkeypatch)
+        store.files.clear()
+        first = await setup.apply("offsite", ENCRYPTED)
+        await setup.remove("offsite")
+        del store.files[(await Marks.read(store)).salts[0]]
+        again = await setup.apply("again", ENCRYPTED)
+        assert unseal(it.accounts.sealer, again).salt == unseal(it.accounts.sealer, first).salt
+        assert again.folder_bytes == first.folder_bytes and any(
+            name.startswith(SALTS) for name in store.files
+        )
+
+    in_cluster(OLD, scenario)
+
+
+@pytest.mark.parametrize(
+    ("level", "folder_bytes", "refusal"),
+    [(READS, 0, ""), (READS, LONG_FOLDER_BYTES, "lacks the key"), (FLOOR, LONG_FOLDER_BYTES, "ring upgrade")],
+)
+def test_a_backup_keeps_its_format_or_is_left_alone(
+    monkeypatch: pytest.MonkeyPatch, level: int, folder_bytes: int, refusal: str
+) -> None:
+    """Goal (HIDDEN-2): with another salt, every key would get a second folder, and the first could not be found."""
+
+    async def scenario(it: CatalogPeer) -> None:
+        setup, store = await with_own_target(it, monkeypatch)
+        store.files.clear()
+        await create_backup(
+            store, for_recipient(RECIPIENT), backup_id="b1", salt=bytes(32), cluster=it.replica.epoch.cluster_id,
+            generation=0, keep_s=60, folder_bytes=folder_bytes,
+        )  # fmt: skip
+        before = dict(store.files)
+        if not refusal:
+            assert (await setup.apply("offsite", ENCRYPTED)).folder_bytes == 0
+            return
+        with pytest.raises(Conflict, match=refusal):
+            await setup.apply("offsite", ENCRYPTED)
+        assert store.files == before
+
+    in_cluster(OLD, scenario, level=level)

@@ -305,7 +305,7 @@ def test_an_inventory_is_not_replaced_while_the_target_fails_to_send_it() -> Non
 def test_an_inventory_of_a_later_format_asks_for_an_upgrade() -> None:
     async def main() -> None:
         await (world := InventorySim()).play([("take", b"")])
-        await world.store.put(world.names(INVENTORIES)[0], gzip.compress(b'{"format": 2}\n'))
+        await world.store.put(world.names(INVENTORIES)[0], gzip.compress(b'{"format": 3}\n'))
         with pytest.raises(Invalid, match="upgrade"):
             await world.losses()
 

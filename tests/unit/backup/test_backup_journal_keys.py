@@ -75,7 +75,7 @@ def test_a_bucket_that_becomes_encrypted_is_named_and_left_out() -> None:
 def test_a_key_whose_content_is_not_listed_is_named_unless_it_has_changed_since(has_changed: bool) -> None:
     world, order = CopierWorld(), Order("photos", b"a")
     world.put(b"a", b"data")
-    copied = ListingCheck(SimpleNamespace(area=lambda _: world), world.now_us + 1)
+    copied = ListingCheck(SimpleNamespace(area=lambda _: world, copier=world.copier), world.now_us + 1)
     asyncio.run(world.sync(b"a"))
     copied.add(order)
     del world.memory.files[asyncio.run(world.folder(b"a")).contents[0].name]

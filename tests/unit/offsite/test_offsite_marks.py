@@ -153,11 +153,11 @@ def test_thinning_keeps_the_first_claim_after_a_change_of_the_buckets() -> None:
 
 def test_a_newer_format_asks_for_an_upgrade() -> None:
     store = MemoryStore()
-    store.files[marks.MARKER] = File(b'{"format": 2, "id": ["other"]}', 0)
-    with pytest.raises(Invalid, match=r"format 2.*upgrade"):
+    store.files[marks.MARKER] = File(b'{"format": 3, "id": ["other"]}', 0)
+    with pytest.raises(Invalid, match=r"format 3.*upgrade"):
         asyncio.run(Marks.find(store))
-    with pytest.raises(Invalid, match=r"format 2.*upgrade"):
-        _decode(b'{"format": 2}')
+    with pytest.raises(Invalid, match=r"format 3.*upgrade"):
+        _decode(b'{"format": 3}')
     store.files[marks.MARKER] = File(b'{"format": 1', 0)
     with pytest.raises(TargetError, match="damaged"):
         asyncio.run(Marks.find(store))

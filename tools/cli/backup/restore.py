@@ -28,6 +28,7 @@ from tools.clikit.session import connect, note, split_target, store_credentials
 if TYPE_CHECKING:
     from peer.backup.target.ciphers import Cipher
     from tools.restoring.choosing.choice import Verdict
+    from tools.restoring.choosing.comparing import Opener
     from tools.restoring.choosing.scanning import Selection
     from tools.restoring.reading.source import Source
 
@@ -105,7 +106,7 @@ def opened(
         with _opened(place, credentials, text, target_at) as (source, identities):
             if others:
                 source.open(identities)
-                verdict = compare(source, others, open_source, target_at, wanted).verdict
+                verdict = compare(source, others, opener_with(kit), target_at, wanted).verdict
             _apply_verdict(source, verdict, only_warns=bool(others and named))
             yield source, identities
     except NotFound:
@@ -156,6 +157,20 @@ def _private_key(kit: Kit, target: KitTarget) -> str | None:
     return key
 
 
+def opener_with(*kits_with_keys: Kit | None) -> Opener:
+    """Return an `open_source` for backups that are only compared. If their names are hidden, that needs a kit's key."""
+    from peer.backup.target.ciphers import for_identities
+
+    ciphers = [for_identities(key) for kit in kits_with_keys if kit for key in kit.backup_keys]
+
+    def open_with_keys(place: str, credentials: dict[str, str] | None, target_at: datetime | None) -> Source:
+        source = open_source(place, credentials, target_at)
+        source.spare_keys = ciphers
+        return source
+
+    return open_with_keys
+
+
 def opened_target(
     kit: Kit, target: KitTarget, target_at: datetime | None
 ) -> AbstractContextManager[tuple[Source, Cipher | None]]:
@@ -173,7 +188,7 @@ def choose_target(kit: Kit, target_at: datetime | None, wanted: Selection) -> tu
         )
     if len(kit.backups) == 1:
         return next(iter(kit.backups)), Verdict([], [])
-    places, names = BackupComparer(open_source, target_at, wanted), {}
+    places, names = BackupComparer(opener_with(kit), target_at, wanted), {}
     for name, target in kit.backups.items():
         try:
             with opened_target(kit, target, target_at) as (source, identities):

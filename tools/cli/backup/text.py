@@ -23,9 +23,22 @@ def settings(backup: Backup) -> Lines:
         ("to", backup["to"] + (f", written by the machine {backup['machine']}" if backup["machine"] else "")),
         ("buckets", _buckets(backup)),
         ("encrypted", f"for {backup['recipient']}" if backup["recipient"] else "no"),
+        *_visible_names(backup),
         ("keeps", _keeps(backup)),
     ]
     return lines + ([("limit", f"{size_text(backup['bytes_per_s'])}/s")] if backup["bytes_per_s"] else [])
+
+
+def _visible_names(backup: Backup) -> Lines:
+    if not backup["recipient"] or backup.get("names_hidden"):
+        return []
+    return [
+        ("names", "visible at the target, as this backup has an older format"),
+        (
+            "",
+            "to hide them, run `atoll ring upgrade`, add a backup at an empty place, and later remove this one",
+        ),
+    ]
 
 
 def details(backup: Backup) -> Lines:

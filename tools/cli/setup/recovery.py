@@ -11,7 +11,7 @@ from contextlib import ExitStack
 
 from peer.errors import AtollError, Conflict, NotFound, Unavailable
 from ring.epoch import Epoch
-from tools.cli.backup.restore import choose_target, open_source, opened_target
+from tools.cli.backup.restore import choose_target, opened_target, opener_with
 from tools.cli.setup import checks, drill_rules, left_out, messages, steps
 from tools.cli.setup.drill_rules import TakeoverCheck
 from tools.cli.setup.host import PATIENCE_S, Host
@@ -24,7 +24,7 @@ from tools.clikit.local_peer import local_client
 from tools.clikit.output import note
 from tools.restoring.caveats import CaveatKind
 from tools.restoring.choosing.choice import Verdict
-from tools.restoring.choosing.comparing import compare, coverage_caveats
+from tools.restoring.choosing.comparing import Opener, compare, coverage_caveats
 from tools.restoring.choosing.scanning import Selection
 from tools.restoring.command import RestoreCommand
 from tools.restoring.formatting import datetime_to_us
@@ -46,6 +46,10 @@ def _old_backups(plan: SetupPlan) -> list[KitTarget]:
     by_place = {target.place: target for kit in kits for target in kit.backups.values()}
     only_in_state = [KitTarget(place) for place in plan.state.unread if place not in by_place]
     return [*by_place.values(), *only_in_state]
+
+
+def _opener(plan: SetupPlan) -> Opener:
+    return opener_with(plan.facts.given_kit, plan.input_kit, plan.kit)
 
 
 def _may_have_unknown_backups(plan: SetupPlan) -> bool:
@@ -107,7 +111,7 @@ def prepare_restore(plan: SetupPlan, planned_ring: Epoch | None, resources: Exit
         raise
     restore.prepare(named=None, into=None)  # all buckets, under their own names
     if verdict is None:
-        verdict = compare(source, _old_backups(plan), open_source, state.target_at, selection).verdict
+        verdict = compare(source, _old_backups(plan), _opener(plan), state.target_at, selection).verdict
     if _may_have_unknown_backups(plan):
         # If this backup copied only some buckets, warn that an unknown one may have the rest.
         caveats = coverage_caveats(source, selection.at_us, may_have_others=True)
@@ -213,7 +217,7 @@ def _require_safe_takeover(plan: SetupPlan, target: KitTarget) -> None:
     ):
         source.open(private_keys)
         verdict, newer_place = compare(
-            source, _old_backups(plan), open_source, target_at=None, selection=selection
+            source, _old_backups(plan), _opener(plan), target_at=None, selection=selection
         )
         if newer_place:
             raise messages.newer_backup_error(newer_place)

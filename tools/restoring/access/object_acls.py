@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from peer.backup.target.names import Record
 from peer.backup.target.records import VersionDescription
-from tools.restoring.formatting import key_label
 from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
 from tools.restoring.reading.history import History
@@ -78,7 +77,9 @@ class RevokedAcls:
             stayed_as_open = later_acl in (restored_acl, MOST_OPEN_ACL)
             if not stayed_as_open:
                 self._plan.overrides[restored] = {"acl": ""}
-                self._names.add(key_label(later.folder))  # the backup has a folder for each key
+                self._names.add(
+                    self._plan.source.names.label(later.folder)
+                )  # the backup has a folder for each key
 
     def _read_public_acls(self, records: list[Record]) -> list[str]:
         return [_public_acl(description) for description in self._plan.source.read_records(records)]

@@ -1,6 +1,7 @@
 """Summarizes one backup, so that it can be compared with the cluster's other backups.
 
-The scan reads only file names, so it needs no private key, and it keeps little in memory for each bucket.
+The scan reads only file names, so it needs a private key only if those are encrypted. It keeps little in memory for
+each bucket.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from typing import NamedTuple
 from peer.backup.target.claims import MAX_CLAIM_GAP_US, BackupClaim
 from peer.backup.target.folders import summand_of
 from peer.backup.target.marks import Marks
-from peer.backup.target.names import ACCOUNTS, BUCKETS, TRIPWIRES, key_of, prefix_of
+from peer.backup.target.names import ACCOUNTS, BUCKETS, TRIPWIRES, VISIBLE, key_of, prefix_of
 from tools.clikit.progress import Steps
 from tools.restoring.access.grants import LINK_PREFIX
 from tools.restoring.choosing.candidates import Aspect, Candidate, Subject, Summary
@@ -22,6 +23,7 @@ from tools.restoring.reading.deletions import newest_content
 from tools.restoring.reading.history import History
 from tools.restoring.reading.source import DAY_US, Source
 
+_LINKS = f"{ACCOUNTS}/{LINK_PREFIX.decode()}"
 MAX_CONTENTS = 100_000
 """For `--undelete`, backups are also compared file by file, including deleted files, but only for this many: the newest."""
 
@@ -89,15 +91,16 @@ def _summarize(source: Source, selection: Selection, began_us: int | None) -> di
     last_versions = _LastVersions()
     with Steps("compared") as steps:
         for subject, history in _histories(source, selection):
-            key_summary = _summarize_key(history, selection, began_us)
-            _, key, _ = key_of(history.name)
-            if subject.aspect is Aspect.ACCOUNTS and key.startswith(LINK_PREFIX):
+            # The folders of one key differ between backups that hide their names.
+            key_hash = (source.names if subject.aspect is Aspect.FILES else VISIBLE).key_hash(history.name)
+            key_summary = _summarize_key(history, key_hash, selection, began_us)
+            if subject.aspect is Aspect.ACCOUNTS and history.name.startswith(_LINKS):
                 # A backup has only the share links to its own buckets, so links add nothing to the checksum.
                 key_summary = key_summary._replace(digest=0)
             summaries[subject] = _merge(summaries.get(subject, Summary()), key_summary)
             tracks_versions = selection.undeletes and subject.aspect is Aspect.FILES
             if tracks_versions and (newest := newest_content(history, selection.at_us)):
-                last_versions.add(history.name, newest.version)
+                last_versions.add(key_hash, newest.version)
             steps.advance(1)
     if last_versions.heap and selection.bucket:
         files = Subject(Aspect.FILES, selection.bucket)
@@ -152,17 +155,17 @@ def _histories(source: Source, selection: Selection) -> Iterator[tuple[Subject, 
 def _object_histories(source: Source, bucket: str, name: str) -> Iterable[History]:
     """A name without a final slash selects both the key and the folder of that name."""
     if not name or name.endswith("/"):
-        return source.histories(prefix_of(bucket, name.encode()))
+        return source.histories(source.names.prefix_of(bucket, name.encode()))
     return chain([source.history_of(bucket, name)], _object_histories(source, bucket, f"{name}/"))
 
 
-def _summarize_key(history: History, selection: Selection, began_us: int | None) -> Summary:
+def _summarize_key(history: History, key_hash: str, selection: Selection, began_us: int | None) -> Summary:
     """Summarize one key, without the changes after `began_us`. If that is None, all changes count."""
     at_us = selection.at_us
     # No scan takes a day, so a change that is dated even later comes from a wrong clock, and stays in the checksum.
     if at_us is None and began_us and began_us < _last_change_us(history, None) < began_us + DAY_US:
         at_us = began_us  # the key changed while the backups were being scanned
-    digest = sum(summand_of(history.name, record.version) for record in history.records_at(at_us))
+    digest = sum(summand_of(key_hash, record.version) for record in history.records_at(at_us))
     changed_us = _last_change_us(history, at_us or began_us)
     return Summary(digest, changed_us)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import closing
 from itertools import chain
 
-from peer.backup.target.names import BUCKETS, folder_of, key_of, prefix_of
+from peer.backup.target.names import BUCKETS, key_of, prefix_of
 from tools.clikit.output import clean, note
 from tools.restoring.caveats import uncopied_bucket_caveats
 from tools.restoring.formatting import join_names
@@ -85,5 +85,5 @@ class ListCommand(OfflineCommand):
 
     def _is_also_folder(self, key: Scope) -> bool:
         """The backup stores the key `a` in the directory `a@/`, and the keys of the folder `a/` below the directory `a/`."""
-        key_directory = folder_of(key.bucket, key.name.encode())
+        key_directory = self._source.names.folder_of(key.bucket, key.name.encode())
         return bool(self._source.subfolders(key_directory.removesuffix("@/") + "/"))

@@ -21,7 +21,6 @@ from tools.clikit.localtree import LocalTree, Unmappable, parts_of
 from tools.clikit.output import Records
 from tools.clikit.parallel import Tally, run_parallel
 from tools.clikit.progress import Item, Transfers
-from tools.restoring.formatting import key_label
 from tools.restoring.lagging_backup import missing_rename_notes
 from tools.restoring.offline.offline_command import JOBS, OfflineCommand
 from tools.restoring.parts import Scope, belongs_to, stored_size
@@ -101,7 +100,7 @@ class GetCommand(OfflineCommand):
                     else:
                         progress.expect(-1, -stored_size(record))  # take it out of the totals
                     is_damaged |= isinstance(outcome.error, Damaged)
-                    name = key_label(record.folder)  # BUCKET/KEY, from the path of the record
+                    name = self._source.names.label(record.folder)  # BUCKET/KEY, from the path of the record
                     if not tally.count(f"{name}: not written", outcome.error):
                         break
         progress.summary(tally.failed, f" to the local folder {root.absolute()}")

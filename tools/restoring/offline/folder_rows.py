@@ -16,8 +16,8 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing
 from itertools import groupby
 
+from peer.backup.target.names import Names
 from peer.backup.target.names import is_folder as is_key_directory
-from peer.backup.target.names import key_of, prefix_of
 from tools.clikit.parallel import PAGE, run_parallel
 from tools.restoring.offline.key_rows import KeyRows
 from tools.restoring.offline.offline_command import JOBS
@@ -35,7 +35,7 @@ MAX_PROBED = 1000
 class FolderRows:
     def __init__(self, source: Source, scope: Scope, at_us: int | None, key_rows: KeyRows) -> None:
         self._source, self._scope, self._at_us, self._key_rows = source, scope, at_us, key_rows
-        self._list_directories = source.subfolders
+        self._list_directories, self._names = source.subfolders, source.names
 
     def rows(self) -> Rows:
         """Yield the rows, sorted.
@@ -43,10 +43,12 @@ class FolderRows:
         Ordinary keys can be sorted before they are read, so they are read only page by page. Long keys and subfolders are
         all read first, because a long key may turn out to belong anywhere, even in a subfolder."""
         ordinary_keys, others = list[str](), list[str]()
-        for directory in self._child_directories(prefix_of(self._scope.bucket, self._scope.name.encode())):
-            (ordinary_keys if _is_of_ordinary_key(directory) else others).append(directory)
+        for directory in self._child_directories(
+            self._names.prefix_of(self._scope.bucket, self._scope.name.encode())
+        ):
+            (ordinary_keys if _is_of_ordinary_key(directory, self._names) else others).append(directory)
         other_rows = _without_duplicates(sorted(read_in_parallel(self._source, self._child_row, others)))
-        yield from heapq.merge(other_rows, self._ordinary_rows(sorted(ordinary_keys, key=key_of)))
+        yield from heapq.merge(other_rows, self._ordinary_rows(sorted(ordinary_keys, key=self._names.key_of)))
 
     def _ordinary_rows(self, directories: list[str]) -> Rows:
         source, key_rows = self._source, self._key_rows
@@ -65,10 +67,10 @@ class FolderRows:
         directories of long keys may be that high. This then descends from there to the folder."""
         for directory in self._list_directories(parent):
             if is_key_directory(directory):
-                if self._scope.may_contain(directory):
+                if self._scope.may_contain(directory, self._names):
                     yield directory
                 continue
-            folder = _folder_name(directory)
+            folder = _folder_name(directory, self._names)
             leads_to_listed_folder = self._scope.name.startswith(folder)
             is_in_listed_folder = folder.startswith(self._scope.name)
             if leads_to_listed_folder:
@@ -86,7 +88,7 @@ class FolderRows:
 
     def _subfolder_row(self, directory: str) -> Row | None:
         """Return a subfolder's row. It exists if any of its keys does, so this stops at the first such key."""
-        folder, last_deleted_us = _folder_name(directory), 0
+        folder, last_deleted_us = _folder_name(directory, self._names), 0
         for count, history in enumerate(self._lazy_histories(directory)):
             if history.current(self._at_us):
                 if bucket_deleted_us := self._key_rows.bucket_deleted_us:
@@ -117,16 +119,18 @@ def read_in_parallel[T, R](source: Source, read: Callable[[T], R | None], jobs: 
                 yield outcome.result
 
 
-def _is_of_ordinary_key(directory: str) -> bool:
+def _is_of_ordinary_key(directory: str, names: Names) -> bool:
     if not is_key_directory(directory):
         return False
-    _, _, is_complete = key_of(directory)
+    _, _, is_complete = names.key_of(directory)
     return is_complete
 
 
-def _folder_name(directory: str) -> str:
+def _folder_name(directory: str, names: Names) -> str:
     """Return the folder, with its final slash, for which a folder's directory stands."""
-    _, name, _ = key_of(f"{directory}@/")  # names are escaped as in a key's directory, so decode it as one
+    _, name, _ = names.key_of(
+        f"{directory}@/"
+    )  # names are encoded as in a key's directory, so decode it as one
     return name.decode(errors="replace")
 
 

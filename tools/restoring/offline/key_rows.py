@@ -9,7 +9,6 @@ from peer.backup.target.names import BUCKETS, Record, Removal
 from peer.backup.target.records import VersionDescription
 from peer.errors import AtollError, Unavailable
 from tools.clikit.parallel import pages
-from tools.restoring.formatting import key_label
 from tools.restoring.offline.rows import Row, Rows, RowState
 from tools.restoring.parts import Scope, belongs_to
 from tools.restoring.reading.deletions import last_deletion
@@ -115,7 +114,7 @@ class KeyRows:
                 raise description
             self._on_fault(directory, description)
             state = "damaged" if isinstance(description, Damaged) else "unknown"
-            _, _, key = key_label(directory).partition("/")  # without the bucket
+            _, _, key = self._source.names.label(directory).partition("/")  # without the bucket
             return Row(key, state, record.time_us, record.version)
         if not (key := description.key.decode()).startswith(self._scope.name):
             return None

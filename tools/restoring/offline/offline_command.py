@@ -10,7 +10,7 @@ import sys
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import note
 from tools.restoring.base_command import BaseCommand, print_notes
-from tools.restoring.formatting import join_names, key_label
+from tools.restoring.formatting import join_names
 from tools.restoring.reading.history import History, unrecorded_contents
 
 JOBS = 8
@@ -28,7 +28,7 @@ class OfflineCommand(BaseCommand):
 
     def _add_fault(self, directory: str, reason: object) -> None:
         if len(self._faults) < MAX_FAULTS:
-            self._faults.append(f"{key_label(directory)}: {reason}")
+            self._faults.append(f"{self._source.names.label(directory)}: {reason}")
         elif len(self._faults) == MAX_FAULTS:
             self._faults.append("more files are in doubt; `atoll backup check --from` with --all names them")
 

@@ -20,7 +20,7 @@ from peer.backup.target.ciphers import Cipher
 from peer.backup.target.inventory import state_of
 from peer.backup.target.inventory_check import ListedFolder, Loss
 from peer.backup.target.listings import Span
-from peer.backup.target.names import Record, is_area
+from peer.backup.target.names import Names, Record, is_area
 from peer.backup.target.records import VersionDescription
 from peer.errors import AtollError, Unavailable
 from tools.clikit.exits import DEGRADED, DONE, PARTLY
@@ -29,7 +29,7 @@ from tools.clikit.parallel import Tally, pages, run_parallel
 from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import note
 from tools.restoring.caveats import time_caveats
-from tools.restoring.formatting import exact_time, human_time, key_label
+from tools.restoring.formatting import exact_time, human_time
 from tools.restoring.parts import stored_size
 from tools.restoring.reading.history import History, unrecorded_contents
 from tools.restoring.reading.lost_files import MAX_NAMED, limit_notes, loss_text, run_inventory_check
@@ -67,7 +67,7 @@ class CheckCommand:
 
             def add_result(result: ListedFolder | Loss) -> None:
                 if isinstance(result, Loss):
-                    self._add_finding(loss_text(result))
+                    self._add_finding(loss_text(result, self._source.names))
                 else:
                     # A key with many files is listed in pieces.
                     is_new = result.folder.name != self._last_listed
@@ -119,12 +119,12 @@ class CheckCommand:
                 file = span.file
                 if isinstance(file, Record) and file in suspects and not span.folder.is_intact(file):
                     self._add_finding(
-                        f"{_record_label(file)}: the target has lost a file of it, or a part of one"
+                        f"{_record_label(file, self._source.names)}: the target has lost a file of it, or a part of one"
                     )
         # A content file without a record cannot be restored.
         for name in unrecorded_contents(history, at_us=None, last_claim_us=self._last_claim_us):
             self._unrecorded_count += 1
-            self._print(clean(f"atoll: {key_label(history.name)}: {name} has no record"))
+            self._print(clean(f"atoll: {self._source.names.label(history.name)}: {name} has no record"))
         return history
 
     def _needed_records(self, history: History) -> Iterator[tuple[Record, Span]]:
@@ -168,7 +168,7 @@ class CheckCommand:
             )
             with closing(jobs) as outcomes:
                 for outcome in outcomes:
-                    if not tally.count(clean(key_label(outcome.job.name)), outcome.error):
+                    if not tally.count(clean(self._source.names.label(outcome.job.name)), outcome.error):
                         raise Unavailable(str(outcome.error))
                     for finding in outcome.result or ():
                         self._add_finding(finding)
@@ -202,7 +202,8 @@ class CheckCommand:
             )
 
         item = progress.begin(
-            key_label(history.name), sum(stored_size(record) for record, _ in present_records())
+            self._source.names.label(history.name),
+            sum(stored_size(record) for record, _ in present_records()),
         )
         errors: list[tuple[Record, AtollError]] = []
         needed_until_us: dict[Record, int] = {}  # of the damaged records
@@ -226,7 +227,11 @@ class CheckCommand:
                         needed_until_us[record] = until_us or max(self._last_claim_us, 1)
         item.end(worked=True)  # the key was checked; its errors are reported separately
         lost = self._really_lost(history.name, needed_until_us) if needed_until_us else set()
-        findings = [f"{_record_label(record)}: {error}" for record, error in errors if record in lost]
+        findings = [
+            f"{_record_label(record, self._source.names)}: {error}"
+            for record, error in errors
+            if record in lost
+        ]
         if not findings and (
             other_errors := [error for _, error in errors if not isinstance(error, Damaged)]
         ):
@@ -270,5 +275,5 @@ class CheckCommand:
         emit_one(row, address, lines + [("not proven", caveat) for caveat in caveats])
 
 
-def _record_label(record: Record) -> str:
-    return f"{key_label(record.folder)} (its state of {human_time(record.time_us)})"
+def _record_label(record: Record, names: Names) -> str:
+    return f"{names.label(record.folder)} (its state of {human_time(record.time_us)})"

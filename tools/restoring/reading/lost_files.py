@@ -15,10 +15,10 @@ from itertools import chain
 from peer.backup.target.folders import Folder
 from peer.backup.target.inventory import REMOVED
 from peer.backup.target.inventory_check import InventoryCheck, ListedFolder, Loss
-from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of, key_of, prefix_of
+from peer.backup.target.names import ACCOUNTS, BUCKETS, Names, folder_of
 from peer.errors import NotFound
 from tools.clikit.output import count_text
-from tools.restoring.formatting import human_time, join_names, key_label
+from tools.restoring.formatting import human_time, join_names
 from tools.restoring.parts import Scope
 from tools.restoring.reading.history import unrecorded_contents
 from tools.restoring.reading.source import Source
@@ -53,7 +53,7 @@ def run_inventory_check(
     return check
 
 
-def loss_text(loss: Loss) -> str:
+def loss_text(loss: Loss, names: Names) -> str:
     line = loss.line  # the inventory's line for the lost file
     if line.state == REMOVED:
         text = f"the target has lost its deletion of {human_time(line.time_us)}, so it comes back"
@@ -62,7 +62,7 @@ def loss_text(loss: Loss) -> str:
         has_older_state = not loss.vacant  # vacant: without the file, the version does not exist at that time
         text += ", so an older one takes its place" if has_older_state else ""
     period = f"; that concerns only an --at before {human_time(loss.until_us)}" if loss.until_us else ""
-    return f"{key_label(line.folder)}: {text}{period}"
+    return f"{names.label(line.folder)}: {text}{period}"
 
 
 def limit_notes(check: InventoryCheck, at_us: int | None) -> Iterator[str]:
@@ -102,13 +102,18 @@ class LostFiles:
         self._at_us, self._last_claim_us, self._on_progress = at_us, last_claim_us, on_progress
         # With --target-at, a versioned S3 bucket (the "store") is read as it was at an earlier time.
         self._reads_past_of_target = source.target_at_us is not None
+        self._names = source.names
         self._checks_everything = not scopes
         self._single_directories = {folder_of(BUCKETS, scope.bucket.encode()) for scope in scopes}
         self._single_directories |= {
-            folder_of(scope.bucket, scope.name.encode()) for scope in scopes if scope.is_single_key
+            self._names.folder_of(scope.bucket, scope.name.encode())
+            for scope in scopes
+            if scope.is_single_key
         }
         self._prefix_scopes = [scope for scope in scopes if not scope.is_single_key]
-        scope_prefixes = tuple(prefix_of(scope.bucket, scope.name.encode()) for scope in self._prefix_scopes)
+        scope_prefixes = tuple(
+            self._names.prefix_of(scope.bucket, scope.name.encode()) for scope in self._prefix_scopes
+        )
         # The check needs prefixes that do not overlap, so drop the directories that are below a scope's prefix.
         prefixes = [
             *scope_prefixes,
@@ -136,13 +141,13 @@ class LostFiles:
                 self._unrecorded_keys.add(result.folder.name)
             self._on_progress()
         elif self._is_in_scope(result.line.folder) and self._is_needed(result):
-            area, _, _ = key_of(result.line.folder)
+            area, _, _ = self._names.key_of(result.line.folder)
             self._losses_by_area[area] += 1
             if area == ACCOUNTS and result.vacant and len(self.accounts) < MAX_ACCOUNTS:
                 self.accounts.append(result.line.folder)
             if len(self._loss_texts) < MAX_NAMED and result.line.folder not in self._unrecorded_keys:
                 # The loss is known to concern this restore, so leave out the remark on which --at it concerns.
-                self._loss_texts.append(loss_text(result._replace(until_us=0)))
+                self._loss_texts.append(loss_text(result._replace(until_us=0), self._names))
 
     def _is_needed(self, loss: Loss) -> bool:
         """Return whether the restore would have read the lost file."""
@@ -156,7 +161,7 @@ class LostFiles:
         return (
             self._checks_everything
             or directory in self._single_directories
-            or any(scope.may_contain(directory) for scope in self._prefix_scopes)
+            or any(scope.may_contain(directory, self._names) for scope in self._prefix_scopes)
         )
 
     def _is_misdated(self, listing: Folder) -> bool:

@@ -13,6 +13,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
+from functools import cached_property
 from itertools import islice
 from pathlib import Path
 from typing import cast
@@ -22,10 +23,11 @@ from peer.backup.target.ciphers import PLAIN, Cipher
 from peer.backup.target.claims import BackupClaim, ClaimHistory, Cover, read_claims, read_cover
 from peer.backup.target.folder_store import FolderStore
 from peer.backup.target.folders import Folder, folders_in, read_folder
+from peer.backup.target.hidden_names import HiddenNames, name_key_of
 from peer.backup.target.interruptions import Interruption, interruption_at
 from peer.backup.target.inventory_check import InventoryCheck, ListedFolder, Loss
 from peer.backup.target.listings import Lister
-from peer.backup.target.names import Record, folder_of, is_area
+from peer.backup.target.names import VISIBLE, Names, Record, is_area
 from peer.backup.target.opening import open_to_read
 from peer.backup.target.prefetching import MAX_KEPT_FILE_BYTES
 from peer.backup.target.pruning import read_pruned_us
@@ -85,6 +87,8 @@ class Source:
         self._listing_store = self._store
         self._kept = KeptFiles(self._store)
         self._cipher = PLAIN
+        self.spare_keys: Sequence[Cipher] = ()
+        """Private keys to try for `names`, if `open` is not called."""
         self.caveats: Sequence[Caveat] = ()
         """Warnings from choosing this backup among several. The code that chose it sets them."""
         self.stopped = threading.Event()
@@ -127,7 +131,29 @@ class Source:
         elif identities is not None:
             # Anyone who can write to the target could have replaced the encrypted backup with an unencrypted one.
             raise Invalid("this backup is not encrypted; if that is as you expect, leave out --identity")
+        self.names = self._read_names(backup, self._cipher)
         return backup
+
+    @cached_property
+    def names(self) -> Names:
+        """The folders of this backup's keys. Unless `open` has set them, hidden names need one of `spare_keys`."""
+        backup = self.read(marks.Marks.read)
+        if not backup.marker.folder_bytes:
+            return VISIBLE
+        for cipher in self.spare_keys:
+            if backup.marker.fingerprint in cipher.openable_keys:
+                return self._read_names(backup, cipher)
+        raise Invalid("the names in the backup are encrypted, and their key is not at hand")
+
+    def _read_names(self, backup: marks.Marks, cipher: Cipher) -> Names:
+        if not backup.marker.folder_bytes:
+            return VISIBLE
+        if (salt := self._wait(backup.read_salt(self._store, cipher))) is None:
+            advice = self.damage_advice()
+            raise Damaged(
+                f"the backup has lost {marks.SALTS}, and has no intact record{advice and f'; {advice}'}"
+            )
+        return HiddenNames(name_key_of(salt), backup.marker.folder_bytes)
 
     def read[T](self, reader: Callable[[Store], Awaitable[T]]) -> T:
         return self._wait(reader(self._store))
@@ -237,7 +263,7 @@ class Source:
         return History(self._wait(self._lister.read(name)), self._iterate)
 
     def history_of(self, area: str, key: str) -> History:
-        return self.history(folder_of(area, key.encode()))
+        return self.history(self.names.folder_of(area, key.encode()))
 
     def histories(self, prefix: str) -> Iterator[History]:
         listings = self._lister.listings_in(self._listing_store.list(prefix))
@@ -333,12 +359,12 @@ class Source:
 
     def read_records(self, wanted: Sequence[Record]) -> list[VersionDescription | AtollError]:
         """Read records in parallel. For each, return its content, or the reason why it cannot be read."""
-        semaphore = asyncio.Semaphore(MAX_PARALLEL_RECORDS)
+        semaphore, names = asyncio.Semaphore(MAX_PARALLEL_RECORDS), self.names
 
         async def read_one(record: Record) -> VersionDescription | AtollError:
             try:
                 async with semaphore:
-                    return await records.read_record(cast(Store, self._kept), self._cipher, record)
+                    return await records.read_record(cast(Store, self._kept), self._cipher, record, names)
             except TargetError as error:
                 return _file_error(error)
 

@@ -18,7 +18,7 @@ from typing import Any
 from peer.backup.target.names import ACCOUNTS, Record
 from peer.backup.target.records import VersionDescription
 from tools.clikit.progress import Item, Transfers
-from tools.restoring.formatting import join_names, key_label
+from tools.restoring.formatting import join_names
 from tools.restoring.parts import Part, Scope, stored_size
 from tools.restoring.plan import RestorePlan
 from tools.restoring.reading.history import History, unrecorded_contents
@@ -123,7 +123,8 @@ class VersionReader:
                 # The names of content files begin with their time.
                 gets_older_version = newest_content is not None and newest_content.name < max(without_record)
                 self._report.warn(
-                    f"{key_label(history.name)}: {join_names(without_record, 1)} has no record, and is not restored; either "
+                    f"{self._plan.source.names.label(history.name)}: {join_names(without_record, 1)} has no record,"
+                    " and is not restored; either "
                     "the target has lost the record, or the object was deleted while it was being copied"
                     + ("; the key gets an older version in its place" if gets_older_version else "")
                 )
@@ -138,7 +139,9 @@ class VersionReader:
                 override = self._plan.overrides.get(listed.record)
                 yield listed, result._replace(state=result.state | override) if override else result
                 continue
-            self._report.fail(key_label(listed.record.folder) + old_version_suffix(listed), result)
+            self._report.fail(
+                self._plan.source.names.label(listed.record.folder) + old_version_suffix(listed), result
+            )
             if progress is not None:
                 progress.expect(-1, -stored_size(listed.record))
 

@@ -16,7 +16,7 @@ from functools import reduce
 from itertools import takewhile
 from typing import NamedTuple
 
-from peer.backup.target.names import key_of
+from peer.backup.target.names import Names
 from tools.restoring.reading.deletions import Deletion
 
 MINUTE_US = 60_000_000
@@ -62,12 +62,12 @@ class DeletionGroup(NamedTuple):
         )
 
 
-def group_deletions(deletions: Iterable[ClassifiedDeletion]) -> list[DeletionGroup]:
+def group_deletions(deletions: Iterable[ClassifiedDeletion], names: Names) -> list[DeletionGroup]:
     """Return the groups, oldest first. Memory grows with the number of minutes, not of keys."""
     by_minute: dict[tuple[BucketId, int], DeletionGroup] = {}
     for deletion, status, bucket_id in deletions:
         is_deleted = status is KeyStatus.STILL_DELETED
-        _, key, _ = key_of(deletion.record.folder)  # the key, from its path in the backup
+        _, key, _ = names.key_of(deletion.record.folder)  # the key, from its path in the backup
         single = DeletionGroup(
             bucket_id,
             first_us=deletion.time_us,

@@ -32,7 +32,7 @@ class DeletionScan:
         self._name_was_reused = any(state.bucket_id != self._last_bucket_id for state in bucket_states)
         self.replaced: list[Deletion] = []
         """The latest few keys that were deleted and got other content, or fell back to an older version; newest first."""
-        self.groups = group_deletions(self._classified_deletions())
+        self.groups = group_deletions(self._classified_deletions(), plan.source.names)
         """The bursts of deletions, oldest first."""
 
     def _classified_deletions(self) -> Iterator[ClassifiedDeletion]:

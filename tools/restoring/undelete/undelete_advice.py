@@ -11,10 +11,9 @@ import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from peer.backup.target.names import key_of
 from tools.clikit.common_options import cluster_options
 from tools.clikit.output import count_text
-from tools.restoring.formatting import exact_time, human_time, key_label
+from tools.restoring.formatting import exact_time, human_time
 from tools.restoring.parts import Scope, derived_bucket_name
 from tools.restoring.plan import RestorePlan
 from tools.restoring.reading.bucket_states import BucketState
@@ -51,14 +50,15 @@ class UndeleteAdvice:
         self, deletions: Sequence[Deletion], undone_group: DeletionGroup | None
     ) -> Iterator[str]:
         """For the first deletions whose keys have another content now, yield commands that restore a copy elsewhere."""
+        names = self.plan.source.names
         for deletion in deletions[:MAX_COMMANDS]:
             path_in_backup = deletion.record.folder
-            bucket, key, is_complete = key_of(path_in_backup)
+            bucket, key, is_complete = names.key_of(path_in_backup)
             name = key.decode(errors="ignore")
             if not is_complete:  # the path has only the beginning of a very long key
                 name = _parent_folder(name)
             yield (
-                f"not restored: what {key_label(path_in_backup)} was until {human_time(deletion.time_us)}, as it has"
+                f"not restored: what {names.label(path_in_backup)} was until {human_time(deletion.time_us)}, as it has"
                 " another content now; for a copy, run:"
             )
             # The object is known to have existed at `existed_us`.

@@ -148,6 +148,9 @@ function comparing({ comparison }) {
   return comparison.left_s === null ? done : `${done}, about ${duration(comparison.left_s)} left`;
 }
 
+const VISIBLE_NAMES =
+  "Visible at the target, as this backup has an older format. To hide them, run “atoll ring upgrade”, and add a new backup.";
+
 /** The lines of a backup's card. Empty ones are hidden. @type {[string, (one: Told) => string][]} */
 const FACTS = [
   ["Goes to", (one) => (one.machine ? `${one.to} on ${one.machine}` : one.to)],
@@ -165,6 +168,7 @@ const FACTS = [
   ["Old files stay", (one) => one.pruning_refused || (one.target_versions ? VERSIONS : "")],
   ["Limit", (one) => (one.bytes_per_s ? `${size(one.bytes_per_s)} a second` : "")],
   ["Public key", (one) => one.recipient ?? "None: it is not encrypted"],
+  ["File names", (one) => (one.recipient && !one.names_hidden ? VISIBLE_NAMES : "")],
 ];
 
 /** @param {{value: Told}} one @param {() => void} changed */
