@@ -23,9 +23,15 @@ FIRST_SEED = {"noted_ignored": 1, "read_before_listing": 1}
 """Their schedules need a key that the leader does not copy, and seed 0 has none."""
 
 
-def test_a_short_run_under_faults() -> None:
+@pytest.mark.parametrize(
+    ("encrypting", "folder_bytes"),
+    [(0, 0), *(pytest.param(1, size, marks=pytest.mark.slow) for size in (0, 208))],
+)
+def test_a_short_run_under_faults(encrypting: float, folder_bytes: int) -> None:
     """Goal (BACKUP-1, BACKUP-2): claims are true, files are pruned but not too early, and the backup ends complete."""
-    result = run_backup_seed(3, replace(BackupOptions(), peers=3, faulty_s=25.0, operations=0, keep_s=12))
+    options = BackupOptions(peers=3, faulty_s=25.0, operations=0, keep_s=12)
+    seed = 1 if encrypting else 3  # not every short run prunes
+    result = run_backup_seed(seed, replace(options, encrypting=encrypting, folder_bytes=(folder_bytes,)))
     assert result.problems == [] and result.safeguards["claims"] and result.safeguards["pruned"]
 
 

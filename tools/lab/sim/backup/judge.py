@@ -5,6 +5,7 @@ the key must stay linearizable with it. That is checked for every state of the t
 BACKUP-2: when the last whole copy of a state is deleted, a request that can have replaced it began at least `keep` before,
 and no read has found it since.
 BACKUP-5: a check names every folder that has lost a file of the inventory, and no other.
+HIDDEN-1: with hidden names, no part of a key is a folder's name.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ from tools.lab.sim.judges.versioned import (
 )
 
 _REMOVAL = re.compile(r"[^_]+_(?:deleted|removed)_([0-9a-v]{32}|null)")
+_RECORD_ENDINGS = (".json", ".json.age")
 _THINNED = (
     ".atoll/complete/",
     ".atoll/pruned/",
@@ -60,16 +62,28 @@ class Loss(NamedTuple):
 
 
 class BackupJudge:
-    """Watches a plain backup. Keys are named "bucket/key", and need no escaping."""
+    """Watches a backup whose files are not really encrypted. Keys are named "bucket/key". Records tell their folders."""
 
-    def __init__(self, target: MemoryStore, now: Callable[[], float], values: Mapping[str, bytes]) -> None:
-        """`values`: the bytes of each object, by the name that is its content type."""
+    def __init__(
+        self,
+        target: MemoryStore,
+        now: Callable[[], float],
+        bytes_of: Callable[[str, str], bytes],
+        *,
+        hides_names: bool = False,
+    ) -> None:
+        """`bytes_of` gives the bytes of an object, by the name that is its content type, and by its ETag."""
         self.problems: list[str] = []
         self.claimed_s = -math.inf
         """The latest claim so far, in true time."""
         self.keep_s: Callable[[], float] = lambda: math.inf
         """The keep that is in force."""
-        self._files, self._now, self._values = target.files, now, values
+        self._files, self._now, self._bytes_of = target.files, now, bytes_of
+        self._hides_names = hides_names
+        self._paths: dict[str, str] = {}
+        """Each key's folder, without the final "@/"."""
+        self._keys: dict[str, str] = {}
+        """The inverse."""
         self._written: dict[str, bytes] = {}
         self._sightings: dict[str, list[Sighting]] = defaultdict(list)
         self.losses: dict[str, list[Loss]] = defaultdict(list)
@@ -81,37 +95,50 @@ class BackupJudge:
         kind, name, data, _ = change
         if kind == "put" and self._written.setdefault(name, data) != data:
             self.problems.append(f"BACKUP-2 broken: {name} was written again with other bytes")
-        key, is_of_key, file = name.partition("@/")
+        path, is_of_key, file = name.partition("@/")
         if not is_of_key:
             if kind == "delete" and not name.startswith(_THINNED):
                 self.problems.append(f"BACKUP-2 broken: {name} was deleted")
             return
-        if key.startswith("."):
+        if path.startswith("."):
             return
+        if kind == "put" and file.endswith(_RECORD_ENDINGS):
+            self._learn(path, json.loads(data))
+        if (key := self._keys.get(path)) is None:
+            return  # the folder has never had a record
         self.look(key)
         if kind == "delete":
-            folder, now_s = self._folder(key), self._now()
+            folder, now_s = self._folder(path), self._now()
             before = self._states(folder)
             del folder[file]
             lost = sorted(before - self._states(folder))
             self.losses[key] += [Loss(version, now_s, now_s - self.keep_s()) for version in lost]
 
+    def _learn(self, path: str, record: Mapping[str, str]) -> None:
+        key = f"{record['area']}/{record['key']}"
+        if (self._paths.setdefault(key, path), self._keys.setdefault(path, key)) != (path, key):
+            self.problems.append(f"FILENAME-1 broken: {key} has two folders, or shares {path}")
+        if self._hides_names and set(record["key"].split("/")) & set(path.split("/")[1:]):
+            self.problems.append(f"HIDDEN-1 broken: {path} shows {key}")
+
     def look(self, key: str) -> None:
         """Note what the target shows of a key now."""
         if self.claimed_s == -math.inf:
             return
-        folder, slots = self._folder(key), dict[str, Version | None]()
-        for file in sorted(folder, key=lambda file: (file.partition("_")[0], file.endswith(".json"), file)):
+        folder, slots = self._folder(self._paths.get(key, key)), dict[str, Version | None]()
+        for file in sorted(
+            folder, key=lambda file: (file.partition("_")[0], file.endswith(_RECORD_ENDINGS), file)
+        ):
             if removal := _REMOVAL.fullmatch(file):
                 slots[removal[1]] = None
-            elif file.endswith(".json"):
+            elif file.endswith(_RECORD_ENDINGS):
                 version = self._version(folder, file)
                 slots[NULL_NAME if version.null else version.id] = version
         found = {version.id: version for version in slots.values() if version is not None}
         self._sightings[key].append(Sighting(self.claimed_s, self._now(), found))
 
-    def _folder(self, key: str) -> dict[str, bytes]:
-        prefix = f"{key}@/"
+    def _folder(self, path: str) -> dict[str, bytes]:
+        prefix = f"{path}@/"
         return {name[len(prefix) :]: one.data for name, one in self._files.items() if name.startswith(prefix)}
 
     def _version(self, folder: Mapping[str, bytes], file: str) -> Version:
@@ -119,13 +146,13 @@ class BackupJudge:
         record = json.loads(folder[file])
         state, is_marker = record["state"], "size" not in record
         value = "" if is_marker else state["content_type"]
-        if not is_marker and folder.get(record["name"][2]) != self._values[value]:
+        if not is_marker and folder.get(record["name"][2]) != self._bytes_of(value, state["etag"]):
             value = "?"
         tags = " ".join(f"{name}={text}" for name, text in sorted((state.get("tags") or {}).items()))
         return Version(record["version"], value, tags, is_marker, record["null"])
 
     def _states(self, folder: Mapping[str, bytes]) -> set[Version]:
-        versions = (self._version(folder, file) for file in folder if file.endswith(".json"))
+        versions = (self._version(folder, file) for file in folder if file.endswith(_RECORD_ENDINGS))
         return {version for version in versions if version.content != "?"}
 
     def of_inventory_check(self, named: Collection[str], taken: Collection[str]) -> None:
@@ -140,10 +167,14 @@ class BackupJudge:
     def last_records(self, until_us: int) -> list[str]:
         """Of each key the last file, if that is the only record of its state and was at the target by a time."""
         found = []
-        for key in sorted({name.partition("@/")[0] for name in self._files if "@/" in name}):
-            files = sorted(file for file in self._folder(key) if "_content_" not in file)
-            if files and files[-1].endswith(".json") and "".join(files).count(files[-1].split("_")[3]) == 1:
-                found.append(f"{key}@/{files[-1]}")
+        for path in sorted({name.partition("@/")[0] for name in self._files if "@/" in name}):
+            files = sorted(file for file in self._folder(path) if "_content_" not in file)
+            if (
+                files
+                and files[-1].endswith(_RECORD_ENDINGS)
+                and "".join(files).count(files[-1].split("_")[3]) == 1
+            ):
+                found.append(f"{path}@/{files[-1]}")
         return [name for name in found if self._files[name].modified_us < until_us]
 
     # --- the verdict

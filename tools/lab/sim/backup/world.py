@@ -2,25 +2,29 @@
 
 In addition the target fails, a third bucket is deleted and made again, and an operator changes the keep and restarts peers
 cleanly. Judged: BACKUP-1, BACKUP-2 and BACKUP-5 (`judge`), and that the backup becomes complete when the faults are over.
+A seed draws a plain backup, or an encrypted one of format 1 or 2, whose buckets are encrypted, too.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import random
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final, cast
+from unittest.mock import patch
 
 from peer.accounts.sealing import Sealer
 from peer.backup.lineage import CONFIRMED, Lineage
 from peer.backup.options import Options
-from peer.backup.records import Backup, Secrets, seal
+from peer.backup.records import FOLDER_BYTES, Backup, Secrets, seal
 from peer.backup.service import Backups
-from peer.backup.target.ciphers import PLAIN
+from peer.backup.target.ciphers import PLAIN, Cipher
 from peer.backup.target.creation import create_backup
+from peer.backup.target.hidden_names import LONG_FOLDER_BYTES, SHORT_FOLDER_BYTES
 from peer.backup.target.inventory_check import InventoryCheck, Loss
 from peer.backup.target.marks import Marks
 from peer.backup.target.names import time_from_name
@@ -45,6 +49,8 @@ NAME: Final = "offsite"
 FLEETING: Final = "fleeting"
 """The bucket that is deleted and made again."""
 FLEETING_KEYS: Final = ("f0", "f1")
+NESTED_KEYS: Final = ("folder/f0", "folder/" * 40 + "f1")
+"""Take their place in an encrypted backup. The second has a shortened folder."""
 CLAIMS: Final = ".atoll/complete/"
 SALT: Final = bytes(32)
 KEEPS_S: Final = (12, 20, 40)
@@ -76,6 +82,9 @@ EXPECTED_SAFEGUARDS: Final = {
     "comparisons: check": "files were read back",
     "inventory checks": "the target was held against its inventory, while it was written and pruned",
     "losses noticed": "a record was taken from a copy of the target, and the inventory showed that",
+    "plain backups": "the backup and its buckets were not encrypted",
+    "backups of format 1": "both were encrypted, and the names were visible",
+    "backups of format 2": "the names were hidden, too",
     "leaders": "a peer took the lead",
     "journals continued": "a peer started with the journal of its clean stop",
     "journals outdated": "a saved journal was ignored, because the database had changed since",
@@ -91,7 +100,7 @@ class BackupOptions(ObjectOptions):
     think_s: float = 0.4
     faulty_s: float = 60.0
     notifying: float = 0.0
-    recreating: float = 0.0  # it encrypts new buckets, which a plain backup leaves out
+    recreating: float = 0.0  # its buckets would not be judged
     coding: float = 0.0
     small: float = 0.0
     moving: float = 0.0
@@ -102,6 +111,12 @@ class BackupOptions(ObjectOptions):
     engine: Options = ENGINE
     keep_s: int | None = None  # drawn from KEEPS_S
     checks_inventory: bool = True
+    encrypting: float = 0.6  # the share of seeds without a schedule in which backup and buckets are encrypted
+    folder_bytes: tuple[int, ...] = (
+        0,
+        SHORT_FOLDER_BYTES,
+        LONG_FOLDER_BYTES,
+    )  # those draw one; 0 is format 1
 
 
 class _Unsealed:
@@ -113,6 +128,13 @@ class _Unsealed:
     open = seal
 
 
+def _mock_age() -> Cipher:
+    """In place of age, whose bytes are random."""
+    cipher = copy.copy(PLAIN)
+    cipher.suffix, cipher.fingerprint = ".age", "mock"
+    return cipher
+
+
 class BackupWorld(ObjectWorld):
     """A schedule begins when the first copy is complete."""
 
@@ -121,6 +143,12 @@ class BackupWorld(ObjectWorld):
     def __init__(self, seed: int, options: BackupOptions, story: bool = False) -> None:
         self.chance = random.Random(f"backup {seed}")
         options = replace(options, peers=options.peers or self.chance.choice((3, 3, 4, 5, 6)))
+        kind = random.Random(f"backup kind {seed}")
+        self._is_encrypted = options.schedule is None and kind.random() < options.encrypting
+        self._folder_bytes = kind.choice(options.folder_bytes) if self._is_encrypted else 0
+        self._cipher = _mock_age() if self._is_encrypted else PLAIN
+        self._fleeting_keys = NESTED_KEYS if self._is_encrypted else FLEETING_KEYS
+        options = replace(options, has_master_key=self._is_encrypted)
         schedule = options.schedule and partial(self._scheduled, options.schedule)
         super().__init__(seed, replace(options, schedule=schedule), story)
         self.engine, self._audited = options.engine, options.checks_inventory
@@ -132,7 +160,9 @@ class BackupWorld(ObjectWorld):
             )
         self.target = MemoryStore(self._true_us, self.stream("target"), self.chance.choice((5, 1000)))
         self.target.faults.delay_s = 0.02
-        self.judge = BackupJudge(self.target, self.loop.time, self.values)
+        self.judge = BackupJudge(
+            self.target, self.loop.time, self._bytes_of, hides_names=bool(self._folder_bytes)
+        )
         self.target.watchers.append(self._target_changes)
         self.backups: dict[str, Backups] = {}
         self.views: dict[str, MemoryStore] = {}
@@ -146,8 +176,24 @@ class BackupWorld(ObjectWorld):
         """What the peers' clocks have shown -> when."""
         self.cluster.on_serving = self._on_serving
 
+    def run(self) -> Result:
+        with patch("peer.backup.instance.cipher_of", lambda _: self._cipher):
+            return super().run()
+
+    async def _create_bucket(self) -> None:
+        while self._is_encrypted:
+            outcome, _ = await self._ask_any(lambda store: store.objects.keys.set_policy(new_buckets=True))
+            if outcome == linear.OK:
+                break
+            await asyncio.sleep(0.1)
+        await super()._create_bucket()
+
     def new_value(self, count: int | None = None) -> str:
         return super().new_value(self.chance.choice((0, 0, 0, 1, 3)) if count is None else count)
+
+    def _bytes_of(self, value: str, etag: str) -> bytes:
+        """An interrupted completion may have succeeded, with other bytes in one part."""
+        return self.named.named_bytes(value, etag) or self.values[value]
 
     def _true_us(self) -> int:
         return int((WALL_START_S + self.loop.time()) * 1e6)
@@ -296,16 +342,23 @@ class BackupWorld(ObjectWorld):
         cluster_id, keep_s = self.cluster.epoch.cluster_id, self._keeps[0][1]
         await create_backup(
             self.target,
-            PLAIN,
+            self._cipher,
             backup_id=NAME,
             salt=SALT,
             cluster=cluster_id,
             generation=0,
             keep_s=keep_s,
+            folder_bytes=self._folder_bytes,
         )
         sealed = seal(cast(Sealer, _Unsealed()), NAME, Secrets(None, SALT))
         address = "https://target.invalid/copy"
-        await self._set(Backup(NAME, NAME, address, "", sealed, False, "", keep_s, (), 0, self._true_us(), 0))
+        backup = Backup(NAME, NAME, address, "", sealed, False, "", keep_s, (), 0, self._true_us(), 0)
+        if self._is_encrypted:
+            backup = backup._replace(recipient="mock", more={FOLDER_BYTES: self._folder_bytes})
+            self.counts[f"backups of format {2 if self._folder_bytes else 1}"] += 1
+        else:
+            self.counts["plain backups"] += 1
+        await self._set(backup)
 
     async def _set(self, backup: Backup) -> None:
         async def change(backups: Backups) -> None:
@@ -363,7 +416,7 @@ class BackupWorld(ObjectWorld):
         if self.versions is not None:
             for key in self.versions.known:
                 await self.versions.list_all("final", peer, key)
-        for key in FLEETING_KEYS:
+        for key in self._fleeting_keys:
             await self.in_fleeting(linear.GET, key)
         if not await self.until_complete():
             said = [(peer.name, report) for peer, report in self._reports() if report["leads"]]
@@ -404,7 +457,8 @@ class BackupWorld(ObjectWorld):
         """End the hold of a backup that is newer than the cluster, as `atoll backup add --confirm` does."""
         peer = self.leader()
         serial = await peer.request(Lineage(peer.live_replica, self._backup, self.target).confirm)
-        await self._set(self._backup._replace(created_us=serial.time_us, more={CONFIRMED: list(serial)}))
+        more = (self._backup.more or {}) | {CONFIRMED: list(serial)}
+        await self._set(self._backup._replace(created_us=serial.time_us, more=more))
 
     async def _strike_target(self) -> None:
         await self._added.wait()
@@ -424,11 +478,11 @@ class BackupWorld(ObjectWorld):
         while not self.stopping:
             await self._ask_any(lambda store: store.objects.buckets.create(FLEETING, shards=1))
             for _ in range(chance.randrange(4)):
-                await self.in_fleeting(linear.PUT, chance.choice(FLEETING_KEYS))
+                await self.in_fleeting(linear.PUT, chance.choice(self._fleeting_keys))
                 await asyncio.sleep(chance.expovariate(1 / 3))
             if self.stopping:
                 return
-            for key in FLEETING_KEYS:
+            for key in self._fleeting_keys:
                 await self.in_fleeting(linear.DELETE, key)
             outcome, _ = await self._ask_any(lambda store: store.objects.buckets.delete(FLEETING))
             if outcome == linear.OK:
@@ -472,7 +526,7 @@ class BackupWorld(ObjectWorld):
         judge = self.judge
         yield from judge.problems
         history = [*self.history, *self.expiry.operations]
-        for bucket, keys in ((BUCKET, self.keys), (FLEETING, FLEETING_KEYS)):
+        for bucket, keys in ((BUCKET, self.keys), (FLEETING, self._fleeting_keys)):
             for key in keys:
                 yield from judge.of_plain(f"{bucket}/{key}", [op for op in history if op.key == key])
         if self.versions is not None:

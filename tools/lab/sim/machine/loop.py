@@ -164,7 +164,8 @@ class VirtualLoop(EventLoop):
         """Schedule `aclose` for an asynchronous generator that was dropped before its end, unless the loop is
         closed."""
         if not self._closed:
-            self.call_soon(self.create_task, generator.aclose())
+            # The coroutine is made late, as it would warn if `close` dropped it.
+            self.call_soon(lambda: self.create_task(generator.aclose()))
 
     def run_until_complete[T](self, future: Awaitable[T]) -> T:
         """Run the loop until `future` is done, and return its result. Raises Deadlock, Stuck, or RuntimeError if the

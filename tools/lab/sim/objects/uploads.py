@@ -57,6 +57,10 @@ class NamedParts:
             )
         self.bytes_of(head)
 
+    def named_bytes(self, upload: str, etag: str) -> bytes | None:
+        """The bytes of the completion that makes this ETag; None if there was none."""
+        return self._named.get(upload, {}).get(etag)
+
     def bytes_of(self, head: Head) -> bytes | None:
         """The bytes that an object must have; None unless an upload in parts has made it."""
         upload = head.content_type

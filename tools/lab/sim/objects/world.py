@@ -349,7 +349,7 @@ class ObjectWorld(ObjectRun):
     async def _work_under_faults(self) -> None:
         """Run clients and faults for at least `faulty_s`, and until `operations` requests have ended, failed ones
         included. Then begin no more faults, and wait until the clients have stopped. Faults under way go on."""
-        recreated = Recreated(self) if self.options.has_master_key else None
+        recreated = Recreated(self) if self.options.has_master_key and self.options.recreating else None
         if recreated is not None:
             await recreated.prepare()
         if self.cluster.coding and _drawn(f"code at first {self.seed}") < 0.7:
