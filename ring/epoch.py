@@ -31,7 +31,7 @@ import msgpack
 
 from ring.code import Code, tolerated_losses
 from ring.hashing import check_partition_power
-from ring.levels import CLUSTER_KEY_LEVEL, CODES_LEVEL, MACHINES_LEVEL
+from ring.levels import CLUSTER_KEY_LEVEL, CODES_LEVEL, MACHINES_LEVEL, SEALED_LEVEL
 from ring.members import ACTIVE, Member, by_id
 from ring.seats import Seats
 from ring.table import Table, check_replicas
@@ -76,7 +76,8 @@ class Epoch:
     previous: Table | None = field(repr=False)
     root_access_key: str
     """Empty if the root key is switched off."""
-    root_secret_key: str = field(repr=False)
+    root_secret_key: str | bytes = field(repr=False)
+    """Bytes if it is sealed with the cluster key, as from SEALED_LEVEL on."""
     previous_members: tuple[Member, ...] = ()
     wanted_replicas: int = 0
     """`replicas` rises to this number as members join (`changes.admitted`); 0 keeps it fixed."""
@@ -101,7 +102,11 @@ class Epoch:
             value = getattr(self, name)
             if type(value) is not int or not least <= value <= MAX_NUMBER:
                 raise ValueError(f"epoch: {name} must be from {least} to {MAX_NUMBER}, not {value!r}")
-        for key in (self.root_access_key, self.root_secret_key):
+        secret = self.root_secret_key
+        is_sealed = (
+            type(secret) is bytes and len(secret) <= 2 * MAX_KEY_BYTES and self.format_level >= SEALED_LEVEL
+        )
+        for key in (self.root_access_key, "" if is_sealed else secret):
             if not isinstance(key, str) or len(key.encode()) > MAX_KEY_BYTES:
                 raise ValueError(f"epoch: a root key is text of up to {MAX_KEY_BYTES} bytes")
         if type(self.wanted_replicas) is not int or self.wanted_replicas:
@@ -251,7 +256,7 @@ class Epoch:
         return tuple(sorted({zone_of[voter]: voter for voter in reversed(chosen)}.values()))
 
     def encode(self) -> bytes:
-        """The epoch as bytes, including the root credentials in plain text. Equal epochs give equal bytes."""
+        """The epoch as bytes, including the root credentials. Equal epochs give equal bytes."""
         if not self._encoded:
             self._encoded.append(self._pack())
         return self._encoded[0]

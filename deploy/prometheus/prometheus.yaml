@@ -9,7 +9,7 @@ rule_files:
 scrape_configs:
   - job_name: atoll
     metrics_path: /metrics
-    # One line, ACCESS:SECRET: both are in root.json of the peer that founded the cluster. Not needed with --metrics-public.
+    # One line, ACCESS:SECRET: `atoll key root --show DIR -o name` prints it. Not needed with --metrics-public.
     authorization:
       type: Bearer
       credentials_file: atoll.key

@@ -40,7 +40,7 @@ from peer.accounts.tenants import Tenants
 from peer.accounts.tokens import token_row_key
 from peer.accounts.users import Users
 from peer.base.caches import remember
-from peer.base.rootkey import ROOT_OFF
+from peer.base.rootkey import ROOT_OFF, new_root_key
 from peer.errors import Denied
 from peer.objects.callers import NOBODY, Caller
 from peer.replication.replica import Replica
@@ -99,20 +99,29 @@ class Credentials:
         self._policies = policies
         self._providers = providers
         self._epoch: Epoch | None = None
-        self._root = b""
+        self._root_secret = ""
         self._holders: OrderedDict[str, _CachedHolder] = OrderedDict()
         """By access key, to save decrypting the secret for each request. Valid while its records are fresh and unchanged."""
+
+    @property
+    def root_secret(self) -> str:
+        """That of the epoch in force. If this peer cannot open it, one that nobody knows."""
+        epoch = self._replica.epoch
+        if isinstance(epoch.root_secret_key, str):
+            return epoch.root_secret_key
+        if self._epoch is not epoch:
+            secret = self._replica.open_root(epoch).root_secret_key
+            self._epoch, self._root_secret = epoch, secret if isinstance(secret, str) else new_root_key()[1]
+        return self._root_secret
 
     # --- the Authorization header of the HTTP API
 
     def is_root(self, header: str | None) -> bool:
         """Whether the header carries the root key, as Bearer ACCESS:SECRET or as Basic authentication."""
-        epoch = self._replica.epoch
-        if self._epoch is not epoch:
-            self._epoch, self._root = epoch, f"{epoch.root_access_key}:{epoch.root_secret_key}".encode()
-        if header is None or not epoch.root_access_key:
+        access_key = self._replica.epoch.root_access_key
+        if header is None or not access_key:
             return False
-        return hmac.compare_digest(_credentials_in(header), self._root)
+        return hmac.compare_digest(_credentials_in(header), f"{access_key}:{self.root_secret}".encode())
 
     async def check(self, header: str | None) -> Principal:
         """Authenticate an Authorization header. Raises Denied: 401 for missing credentials, an ended session or an
@@ -147,7 +156,7 @@ class Credentials:
         """Look up an access key in the caches only. On None, the caller must ask `of_key`."""
         epoch = self._replica.epoch
         if access_key and access_key == epoch.root_access_key:
-            return Holder(ROOT, epoch.root_secret_key)
+            return Holder(ROOT, self.root_secret)
         cached = self._holders.get(access_key)
         key = None if cached is None else self._keys.fresh.known(cached.key.user + cached.key.number)
         user = None if key is None else self._users.fresh.known(key.user)
@@ -264,9 +273,7 @@ class Credentials:
         )
 
     async def _of_key_or_root(self, access_key: str) -> Holder | None:
-        return (
-            await self.of_key(access_key) if access_key else Holder(ROOT, self._replica.epoch.root_secret_key)
-        )
+        return await self.of_key(access_key) if access_key else Holder(ROOT, self.root_secret)
 
     async def _of_session(self, session: Session, user: User, tenant: Tenant) -> Principal:
         return _principal(user, tenant, await self._policies.limits(user), session=session)

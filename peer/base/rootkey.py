@@ -5,6 +5,8 @@ from typing import Final
 
 ROOT_OFF: Final = "(off)"
 """Both fields of that file. No key can have this id."""
+SEALED = "sealed"
+"""The entry of DIR/root.json and DIR/peer.json that holds their secrets in an encrypted cluster."""
 
 
 def new_root_key() -> tuple[str, str]:

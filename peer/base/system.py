@@ -17,7 +17,7 @@ import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import IO
+from typing import IO, Any
 
 # These numbers are the same on every processor.
 SEEK_DATA: int = getattr(os, "SEEK_DATA", 3)
@@ -141,3 +141,16 @@ def boot_id() -> str:
         return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
     except OSError:
         return ""
+
+
+def as_user(uid: int) -> dict[str, Any]:
+    """The arguments of `subprocess.run` with which a program gets only the rights of this user."""
+    import pwd  # Windows lacks it
+
+    if uid == os.geteuid():
+        return {}
+    try:
+        user = pwd.getpwuid(uid)
+    except KeyError:
+        return {"user": uid, "group": 65534, "extra_groups": []}  # nogroup
+    return {"user": uid, "group": user.pw_gid, "extra_groups": os.getgrouplist(user.pw_name, user.pw_gid)}

@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import errno
-import hashlib
 import json
 import os
 import shlex
@@ -20,6 +19,7 @@ from typing import Any
 import msgspec
 
 from peer.base.system import exists, is_dir
+from peer.clusterkey.sealed import Locked, fingerprints
 from peer.errors import StartupError
 from peer.machine.mounts import Location, MountStamp, has_own_file_system, location_of
 from peer.machine.roster import DiskRecord, PendingJoin, read_record
@@ -27,7 +27,8 @@ from peer.machine.settings import MachineConfig
 from peer.runtime.advertise import OWN, OWN_VPN
 from peer.runtime.cluster_file import Known, known_cluster
 from peer.runtime.identity_files import BOTH_KEYS
-from peer.runtime.settings import damaged_message, remembered
+from peer.runtime.local_keys import all_remembered, keys_of
+from peer.runtime.settings import damaged_message, merged, remembered
 from peer.storage import datadir
 from peer.storage.datadir import DataDir, read_cluster_keys, read_json
 from peer.storage.relocation import DATABASE
@@ -67,7 +68,9 @@ class DiskScan:
     known: Known = _NO_CLUSTER
     """What the member last knew about its cluster (DIR/cluster.json)."""
     key_digests: frozenset[bytes] = frozenset()
-    """Hashes of its cluster keys."""
+    """The fingerprints of its cluster keys."""
+    locked: str = ""
+    """Why its sealed cluster key does not open."""
     marked_failed: bool = False
     """DIR/failed says that its peer has met an I/O error since the disk was mounted."""
     lost_rows: str = ""
@@ -112,8 +115,9 @@ class DiskScan:
         return self.known.zone or str(self.options.get("zone", ""))
 
 
-def scan_disk(path: Path, machine: MachineConfig) -> DiskScan:
-    """Changes nothing and raises nothing. Errors are in the result, with whatever was read before them."""
+def scan_disk(path: Path, machine: MachineConfig, *, unseal: bool = True) -> DiskScan:
+    """Changes nothing and raises nothing. Errors are in the result, with whatever was read before them. Without `unseal`,
+    it needs no master key, and the result lacks the sealed options."""
     scan = DiskScan()
     try:
         scan = DiskScan(location=location_of(path), exists=exists(path))
@@ -133,6 +137,8 @@ def scan_disk(path: Path, machine: MachineConfig) -> DiskScan:
             )
         if scan.exists and exists(path / datadir.PEER_FILE):
             scan = _scan_member(scan, path, machine)
+            if unseal:
+                scan = _unsealed(scan, path, machine)
             if not scan.in_use and _refuses_writes(path / datadir.PEER_FILE):
                 return replace(scan, refusal="", damage=f"{path} is read-only", is_read_only=True)
             return replace(scan, refusal=_key_mismatch(scan, path, machine) or _peer_refusal(scan, path))
@@ -147,11 +153,11 @@ def scan_disk(path: Path, machine: MachineConfig) -> DiskScan:
 
 def scan_disks(machine: MachineConfig) -> dict[Path, DiskScan]:
     """Scan all directories in parallel. A failing disk can block forever, so after a deadline it is reported as
-    damaged."""
+    damaged. Sealed files stay closed."""
     disks = {path: DiskScan(damage=f"{path} does not answer") for path in machine.paths}
 
     def scan_one(path: Path) -> None:
-        disks[path] = scan_disk(path, machine)
+        disks[path] = scan_disk(path, machine, unseal=False)
 
     threads = [threading.Thread(target=scan_one, args=(path,), daemon=True) for path in disks]
     for thread in threads:
@@ -219,8 +225,17 @@ def _scan_member(scan: DiskScan, path: Path, machine: MachineConfig) -> DiskScan
     )
 
 
+def _unsealed(scan: DiskScan, path: Path, machine: MachineConfig) -> DiskScan:
+    given = {"cluster_key_file": None} | merged(machine.given, scan.options)  # as its peer will have them
+    try:
+        keys_of(path, given)
+        return replace(scan, options=all_remembered(path, given))
+    except Locked as error:
+        return replace(scan, locked=str(error))
+
+
 def _key_digests(key_file: Path) -> frozenset[bytes]:
-    return frozenset(hashlib.sha256(key).digest() for key in read_cluster_keys(key_file))
+    return frozenset(fingerprints(read_cluster_keys(key_file)))
 
 
 def _key_mismatch(scan: DiskScan, path: Path, machine: MachineConfig) -> str:

@@ -12,13 +12,14 @@ import contextlib
 import hmac
 import logging
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from itertools import chain
 from typing import Any
 
 from peer.base.remedies import TWO_MACHINES
 from peer.base.system import exists
+from peer.clusterkey.sealed import Keyring, recipients_in, recipients_of, with_sealed_root
 from peer.errors import ProtocolError, StartupError
 from peer.machine.admission import wait_for_admission, with_unique_names
 from peer.machine.bootstrap import Bootstrap, Candidate, HostPort, cluster_at
@@ -36,6 +37,7 @@ from peer.rpc.listener import Listener
 from peer.rpc.peers import Peers
 from peer.runtime import masterkeys
 from peer.runtime.cluster_file import known_cluster
+from peer.runtime.local_keys import keys_of
 from peer.runtime.realenv import LoopEnv
 from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import KEY_BYTES, KEY_FILE, ROOT_FILE, USE_FILE, read_cluster_keys
@@ -79,12 +81,13 @@ async def enroll(
         for disk in disks:
             disk.check_cluster_key(keys)
         await asyncio.gather(*(disk.store_id() for disk in disks))
-        master_fingerprints = masterkeys.masters_of(new[0]).fingerprints
+        masters = masterkeys.masters_of(new[0])
+        master_fingerprints = masters.fingerprints
         epoch = next((disk.epoch for disk in disks if disk.epoch), None)  # from an interrupted call
         if epoch is None and (machine.join or members):
             oldest_key = keys[-1]
             terms = _bootstrap_terms(new[0], machine.code, oldest_key, master_fingerprints)
-            candidate = _make_candidate(machine, disks, members, terms, may_bootstrap)
+            candidate = _make_candidate(machine, disks, members, keys, terms, may_bootstrap)
             joining = asyncio.ensure_future(
                 _join_or_bootstrap(env, machine, candidate, keys, disks, members, report, mount_warning)
             )
@@ -97,14 +100,18 @@ async def enroll(
             if not members:
                 _warn_if_two_machines(epoch, disks)
         elif epoch is None:
-            epoch = _bootstrap_alone(disks, machine.code, may_bootstrap)
-        await _install(disks, keys, epoch, encrypts=bool(master_fingerprints))
+            epoch = with_sealed_root(_bootstrap_alone(disks, machine.code, may_bootstrap), keys)
+        recipients = recipients_of(masters.keys)
+        for member in members:  # the master key may not be at hand now
+            recipients |= recipients_in(read_cluster_keys(member.data / KEY_FILE))
+        await _install(disks, keys, epoch, recipients, encrypts=bool(master_fingerprints))
 
 
 def _make_candidate(
     machine: MachineConfig,
     disks: Sequence[NewDisk],
     members: Sequence[PeerConfig],
+    keys: Sequence[bytes],
     terms: dict[str, str],
     may_bootstrap: bool,
 ) -> Candidate:
@@ -118,7 +125,9 @@ def _make_candidate(
         entries=tuple(dict.fromkeys((*own_peers, *machine.join))),
         may_bootstrap=may_bootstrap and not members,
         store_accepted=partial(_store_accepted, disks),
-        first_epoch=lambda founders: first_epoch(config, machine.code, with_unique_names(founders)),
+        first_epoch=lambda founders: with_sealed_root(
+            first_epoch(config, machine.code, with_unique_names(founders)), keys
+        ),
         port_count_at=partial(_port_count_at, machine),
     )
 
@@ -150,14 +159,14 @@ def cluster_keys(
     If there are none, return [] for a machine that creates a cluster alone, and raise StartupError for any other.
     """
     given_file = new[0].cluster_key_file
+    keyring = Keyring(partial(masterkeys.read, new[0]))
+    key_lists = [keys_of(config.data, machine.given) for config in members]
     # Keys are listed newest first. A member that has missed a key rotation lacks the newest, so start with the longest list.
-    key_lists = sorted(
-        (read_cluster_keys(config.data / KEY_FILE) for config in members), key=len, reverse=True
-    )
+    key_lists.sort(key=len, reverse=True)
     if keys := list(dict.fromkeys(chain(*key_lists))):
         return keys
     for path in (given_file, *(config.data / KEY_FILE for config in new)):
-        if path is not None and (keys := read_cluster_keys(path)):
+        if path is not None and (keys := keyring.read(path)):
             return keys
         if path is not None and path == given_file:
             raise StartupError(
@@ -294,7 +303,14 @@ def _port_count_at(machine: MachineConfig, entry: HostPort) -> int:
     return max(len(machine.paths), PORTS_TO_PROBE if entry[1] == FIRST_PEER_PORT else 0)
 
 
-async def _install(disks: Sequence[NewDisk], keys: Sequence[bytes], epoch: Epoch, *, encrypts: bool) -> None:
+async def _install(
+    disks: Sequence[NewDisk],
+    keys: Sequence[bytes],
+    epoch: Epoch,
+    recipients: Collection[bytes],
+    *,
+    encrypts: bool,
+) -> None:
     """Store the epoch on those disks that are its members.
 
     `encrypts` says that the machine has a master key. If it creates the cluster, new buckets will then be encrypted.
@@ -302,7 +318,7 @@ async def _install(disks: Sequence[NewDisk], keys: Sequence[bytes], epoch: Epoch
     admitted = [disk for disk in disks if epoch.member(disk.member.id) or disk.epoch is not None]
     is_first_epoch = epoch.order == (0, 1)  # (generation, number)
     for disk in admitted:
-        await disk.install(keys, disk.epoch or epoch, encrypts=encrypts and is_first_epoch)
+        await disk.install(keys, disk.epoch or epoch, recipients, encrypts=encrypts and is_first_epoch)
     log.info(
         "%s cluster %s with %s; the root key is in %s",
         "founded" if is_first_epoch else "joined",

@@ -71,6 +71,10 @@ def unusable(path: Path, scan: DiskScan) -> Exclusion:
     return _from_message("waiting", path, scan.refusal or scan.in_use)
 
 
+def locked(path: Path, scan: DiskScan) -> Exclusion:
+    return _from_message("waiting", path, scan.locked.replace(f"{path / KEY_FILE} ", f"its {KEY_FILE} ", 1))
+
+
 def _from_message(state: ExcludedState, path: Path, message: str) -> Exclusion:
     """Split an error message of the form "PATH is ...; remedy". An error without a remedy is put down to the disk."""
     if message.startswith(f"{path} "):

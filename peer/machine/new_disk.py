@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import partial
 
+from peer.clusterkey import sealed
 from peer.errors import Corrupt, Full, StartupError
 from peer.replication import meta
 from peer.replication.agreement.epochs import incompatibility, store, stored_in
@@ -24,6 +25,7 @@ from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import KEY_FILE, DataDir
 from peer.storage.sqlite import SqliteRows
 from ring.epoch import Epoch
+from ring.levels import SEALED_LEVEL
 
 ACCEPTED_KEY = b"accepted"
 
@@ -51,7 +53,8 @@ class NewDisk:
 
     def check_cluster_key(self, keys: Sequence[bytes]) -> None:
         """Refuse a directory that has a ring but none of these keys. That can happen if its peer.json was removed."""
-        if self.epoch is not None and set(keys).isdisjoint(self.directory.cluster_keys()):
+        kept = sealed.fingerprints(self.directory.cluster_keys())
+        if self.epoch is not None and set(kept).isdisjoint(sealed.fingerprints(keys)):
             raise StartupError(
                 f"{self.config.data} has been in cluster {self.epoch.cluster_id}, and its {KEY_FILE} is missing or is not"
                 " this machine's; copy the file from a peer of that cluster, or leave the directory out"
@@ -66,8 +69,11 @@ class NewDisk:
         await self._commit([meta.write(ACCEPTED_KEY, epoch.encode())])
         self.accepted = epoch
 
-    async def install(self, keys: Sequence[bytes], epoch: Epoch, *, encrypts: bool) -> None:
-        """Make the disk a member of `epoch`. With `encrypts`, its peer will first turn on encryption for new buckets."""
+    async def install(
+        self, keys: Sequence[bytes], epoch: Epoch, recipients: Collection[bytes], *, encrypts: bool
+    ) -> None:
+        """Make the disk a member of `epoch`. With `encrypts`, its peer will first turn on encryption for new buckets.
+        Its secrets are sealed for `recipients`, if the epoch's level allows."""
         if error := incompatibility(current=None, epoch=epoch):  # its format may be too new for this version
             raise StartupError(f"{self.config.data} cannot enter the cluster: {error}")
         # A peer merges the others' data after each forced recovery (a new generation). A new disk has none to catch up on.
@@ -76,16 +82,19 @@ class NewDisk:
         if encrypts:
             must_turn_on_encryption = meta.write(FOUNDER_KEY, b"")
             writes.append(must_turn_on_encryption)
+        if epoch.format_level < SEALED_LEVEL:
+            recipients = ()
+        key = (sealed.named_by(epoch, keys) or keys[-1]) if recipients else None
         try:
-            self.directory.write_cluster_keys(keys)
+            self.directory.write_cluster_keys(sealed.lines_for(keys, recipients))
             if self.epoch is None:
                 await durable(self._env, partial(store, self._rows, epoch, writes))
             cluster_file.note_cluster(self.directory, self.member.id, epoch)
-            identity_files.write_root_key(self.directory, epoch)
+            identity_files.write_root_key(self.directory, sealed.with_plain_root(epoch, keys), key)
             # The ring has another name for the member if the requested one was taken.
             name = (epoch.member(self.member.id) or self.member).name
             config = self.config if name == self.member.name else replace(self.config, name=name)
-            identity_files.write_options(self.directory, config, self.member.id)  # DIR/peer.json
+            identity_files.write_options(self.directory, config, self.member.id, key)  # DIR/peer.json
         except (OSError, Full) as error:
             raise StartupError(
                 f"{self.config.data} cannot store the ring ({error}); the cluster counts it as a member already. Mend"

@@ -64,7 +64,10 @@ class PeerOptions:
     ) -> None:
         """`replaces` maps a new disk to the dead one that it replaces."""
         self._machine, self._check, self._served, self._replaces = machine, check, served, replaces
-        first_member = next((check.scans[path] for path in check.present), DiskScan())
+        members = (check.scans[path] for path in check.present)
+        first_member = min(
+            members, key=lambda scan: bool(scan.locked), default=DiskScan()
+        )  # with all options
         self._inherited = {
             name: value for name, value in first_member.options.items() if name not in _NOT_INHERITED
         }

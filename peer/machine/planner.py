@@ -76,7 +76,8 @@ class Planner:
             job.send_signal(signal.SIGKILL)  # if it hangs in the kernel, it ends only when the disk answers
         for path in paths:
             scan = self._scan_jobs[path].value
-            if scan is not None or path not in running:  # a running peer keeps its last scan after a timeout
+            # A running peer keeps its last scan after a timeout, and while the master key is away.
+            if path not in running or (scan is not None and not scan.locked):
                 self.scans[path] = scan
         in_use = {*running, *starting}
         self.plan = self._previous_plan = disks.make_plan(

@@ -133,6 +133,8 @@ class Triage:
             self._refuse(path, exclusions.unusable(path, scan))
         elif scan.damage:
             self._exclude(path, exclusions.damaged(path, scan))
+        elif scan.locked:  # no refusal, as the master key's medium or server may come up later
+            self._exclude(path, exclusions.locked(path, scan))
         elif scan.lost_rows and not scan.approved:
             self._exclude(path, exclusions.rows_missing(path, scan, self._rows_on_other_disks()))
         elif mount_point := self._check.missing_mount(self._machine.rows or path / "rows", scan.new_rows):

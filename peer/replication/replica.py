@@ -145,6 +145,9 @@ class Replica:
         )
         self.proposals = Proposals(env, me, boot, self.epochs, self.send, self._holds_rows)
         self.raising = Raising(self, net)
+        self.seal_root: Callable[[Epoch], Epoch] = lambda epoch: epoch
+        """Seals the root secret of each epoch that `change_ring` proposes. Whoever has the cluster key sets it."""
+        self.open_root: Callable[[Epoch], Epoch] = lambda epoch: epoch
         self.progress = Progress(rows)
         self.tickets = TicketQueues(env, self.is_far)
         self.registers = Registers(env, me, boot, self, self.send, listeners.missed)
@@ -401,10 +404,15 @@ class Replica:
 
         Raises RingRefused (nothing changed) or Unavailable (the change may be decided later).
         """
+
+        def sealing(base: Epoch) -> Epoch:
+            wanted = transform(base)
+            return wanted if wanted == base else self.seal_root(wanted)
+
         if self.spin_ups.idle:
             await self.spin_ups.wake(list(self._zones))
         try:
-            return await self.proposals.propose(transform)
+            return await self.proposals.propose(sealing)
         except ChangeRefused as error:
             raise RingRefused(str(error), code=error.code) from error
 

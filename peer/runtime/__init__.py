@@ -23,6 +23,7 @@ chunk_trial     stores and reads a small and a large chunk
 identity_files  the files with the cluster key, the options and the root key
 cluster_file    the file with the last known addresses of the other peers
 mail            makes what sends mails and codes, from the options
+local_keys      opens the sealed files of a data directory, for commands and before its peer runs
 masterkeys      reads the master keys of encrypted buckets from where the options say
 tls_options     makes or reads the certificates for clients, as the options say
 

@@ -33,6 +33,7 @@ from peer.base.memory import Budget, memory_bytes
 from peer.base.stop_notice import StopNotice
 from peer.clusterkey.held import NOTE, ClusterKeys
 from peer.clusterkey.rotation import Rotation
+from peer.clusterkey.sealed import Keyring
 from peer.console.lab import Lab
 from peer.console.previews.service import Previews
 from peer.errors import AtollError, Unavailable
@@ -79,7 +80,7 @@ from peer.runtime.cluster_file import address_book
 from peer.runtime.compaction import Compaction
 from peer.runtime.dispatch import answer
 from peer.runtime.faults import dev_socket
-from peer.runtime.identity_files import cluster_keys
+from peer.runtime.identity_files import cluster_keys, follow_root_key
 from peer.runtime.mail import carrier_of, hook_of, receivers_of
 from peer.runtime.masterkeys import masters_of
 from peer.runtime.network import Network
@@ -146,12 +147,14 @@ class Assembly:
         """For the name in certificates and alerts. A moved disk starts in the zone of its former machine."""
         self._budget = Budget(memory_bytes(), 1 if shared is None else shared.disks)
         self.running = Running(is_dev=bool(dev_socket()))
-        cluster_keys(config, directory)
+        self._masters = masters_of(config)
+        keyring = Keyring(lambda: self._masters.keys)
+        cluster_keys(config, directory, keyring)
         stale_log.settle(directory.path)
         self.watermark = watermark.read(directory.segments_path)
         """The watermark as it was before this start."""
         self.env = LoopEnv(loop)
-        self.changes = Changes(directory)
+        self.changes = Changes()
         self.vitals = Vitals(directory.rows_path, directory.segments_path, self.changes)
         self.rows = SqliteRows(
             directory.rows_path,
@@ -168,7 +171,7 @@ class Assembly:
             self.me = self._member_id()
             logs.PEER.name, logs.PEER.id = config.name or self.me[:8], self.me
             self.cluster_keys = ClusterKeys(
-                loop, directory, config.cluster_key_file, meta.load(self.rows, NOTE)
+                loop, directory, config.cluster_key_file, meta.load(self.rows, NOTE), keyring
             )
             self._storage()
             self._replication()
@@ -216,6 +219,10 @@ class Assembly:
         self.replica.spin_ups.own_disk = self.vitals.is_waking
         epochs = self.replica.epochs
         self.cluster_keys.follow(epochs.current)
+        self.replica.seal_root, self.replica.open_root = (
+            self.cluster_keys.seal_root,
+            self.cluster_keys.open_root,
+        )
         self.files.may_sum = lambda: epochs.current is not None and epochs.current.format_level >= SEEKS_LEVEL
         self.replica.throttle.disk_waits = lambda: (
             self.vitals.rows.waited_for or self.vitals.segments.waited_for
@@ -327,6 +334,7 @@ class Assembly:
 
     def _on_epoch(self, epoch: Epoch) -> None:
         self.cluster_keys.follow(epoch)
+        follow_root_key(self._directory, self.cluster_keys.open_root(epoch), self.cluster_keys.sealing_key)
         self.changes.epoch(epoch)
         self.accounts.counting.wake()
         if error := self.cluster_keys.missing():
@@ -423,7 +431,7 @@ class Assembly:
 
     def _surfaces(self) -> None:
         """Build the S3 and API servers, the objects and accounts behind them, and the workers for expiry and
-        notifications. Nothing listens or runs yet. Reads the master keys. Raises StartupError if the options for mails
+        notifications. Nothing listens or runs yet. Raises StartupError if the options for mails
         or the code hook are wrong."""
         config, sources = self._config, self.sources
         objects = Objects(
@@ -431,11 +439,13 @@ class Assembly:
             self.chunks,
             self.client_pool,
             garbage=self.healing.garbage,
-            masters=masters_of(config),
+            masters=self._masters,
             work=self.disk.work,
             budget=self._budget,
         )
         self.keys = self.running.keys = objects.keys
+        self._masters.on_reload = self.cluster_keys.follow_masters
+        self.keys.on_checked = partial(self.cluster_keys.follow_masters, checked=True)
         self.watch_keys = partial(objects.keys.watch, partial(objects.buckets.page, "", MAX_LISTED))
         self.running.upload_turns = objects.uploads.queues.buffers
         self.keys.founding = meta.load(self.rows, join.FOUNDER_KEY) is not None

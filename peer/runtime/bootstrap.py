@@ -23,7 +23,9 @@ from itertools import combinations
 from pathlib import Path
 
 from peer.base.system import exists, is_dir
+from peer.clusterkey.sealed import fingerprints
 from peer.errors import StartupError
+from peer.runtime.local_keys import plain_file
 from peer.runtime.run import found
 from peer.runtime.settings import PeerConfig, is_initialised
 from peer.storage.datadir import KEY_FILE, ROOT_FILE, read_cluster_keys
@@ -54,7 +56,10 @@ def found_once(config: PeerConfig, secrets: Path, others: Sequence[Path]) -> str
             keys[secrets] = kept
         if gone := [path for path, key in keys.items() if not key]:
             raise StartupError(f"{gone[0] / KEY_FILE} is missing; copy it from another peer's directory")
-        if any(set(one).isdisjoint(other) for one, other in combinations(keys.values(), 2)):
+        if any(
+            set(fingerprints(one)).isdisjoint(fingerprints(other))
+            for one, other in combinations(keys.values(), 2)
+        ):
             names = ", ".join(map(str, keys))
             raise StartupError(
                 f"{names} belong to different clusters; nothing was done. Name only directories of one cluster"
@@ -62,7 +67,7 @@ def found_once(config: PeerConfig, secrets: Path, others: Sequence[Path]) -> str
         if kept:
             return f"nothing to do: the cluster exists already, as {secrets / KEY_FILE} is there"
         if used:
-            _copy_keys(used[0], secrets)
+            _copy_keys(used[0], secrets, config)
             done = (
                 f"nothing was founded: a peer has run in {used[0]}; its cluster's key was copied to {secrets}"
             )
@@ -72,7 +77,7 @@ def found_once(config: PeerConfig, secrets: Path, others: Sequence[Path]) -> str
         # Founding prints the root key, which must not get into the logs of containers.
         with contextlib.redirect_stdout(io.StringIO()):
             found(config)
-        _copy_keys(config.data, secrets)
+        _copy_keys(config.data, secrets, config)
         return f"founded a cluster in {config.data}; its keys are in {secrets}"
 
 
@@ -82,11 +87,13 @@ def _was_used(path: Path, own: bool) -> bool:
     return is_initialised(path) or (not own and exists(path / KEY_FILE))
 
 
-def _copy_keys(data: Path, secrets: Path) -> None:
-    """Copy KEY_FILES from a data directory to `secrets`, as far as they exist."""
+def _copy_keys(data: Path, secrets: Path, config: PeerConfig) -> None:
+    """Copy KEY_FILES from a data directory to `secrets`, as far as they exist, and unsealed."""
+    sources = ("encryption_key_file", "encryption_key_command")
+    given = {name: value for name in sources if (value := getattr(config, name))}
     for name in KEY_FILES:
         with contextlib.suppress(FileNotFoundError):
-            write_file(secrets / name, (data / name).read_bytes())
+            write_file(secrets / name, plain_file(data / name, given))
 
 
 @contextlib.contextmanager

@@ -9,14 +9,12 @@ from peer.membership.addressbook import AddressBook
 from peer.membership.service import MemberView
 from peer.rpc.peers import Peers
 from peer.runtime.cluster_file import joined_at
-from peer.runtime.identity_files import follow_root_key
 from peer.status.local.about import about
 from peer.status.local.sources import Sources
 from peer.status.local.vitals import DEGRADED, IDLE, WAKING
 from peer.status.node_status import LIVING
 from peer.status.timeline.events import Events
 from peer.status.timeline.reporter import Reporter
-from peer.storage.datadir import DataDir
 from ring.epoch import Epoch
 
 
@@ -27,8 +25,7 @@ class Changes:
     report changes to it. So this object is made before them, and `connect` completes it before the peer runs.
     """
 
-    def __init__(self, directory: DataDir) -> None:
-        self._directory = directory
+    def __init__(self) -> None:
         self.on_any: list[Callable[[], None]] = []
         """Called after each change of the ring, of a member, or of this peer's flags."""
         self.on_readiness: list[Callable[[], None]] = []
@@ -65,7 +62,6 @@ class Changes:
         longer lists are dropped from `Running.forgetful`."""
         if epoch.has_fragments:
             erasure.load()
-        follow_root_key(self._directory, epoch)
         self._book.ring(joined_at(epoch, self._replica.me))
         self._running.forgetful.intersection_update(member.id for member in epoch.everybody)
         self._healing.ring_changed(epoch)

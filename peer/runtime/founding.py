@@ -46,10 +46,13 @@ def entry(given: Given, stored: Any) -> dict[str, dict[str, str]]:
 
 def check(given: Given, stored: Any, epoch: Epoch) -> list[str]:
     """Raise StartupError for a changed value that is not the ring's, and return a warning for each unchanged one.
-    `stored` is the content of DIR/peer.json."""
+    `stored` is the content of DIR/peer.json. A root secret that is still sealed is not compared."""
     recorded, outdated = _recorded(stored), []
+    secret = epoch.root_secret_key
     actual = {
-        ROOT_KEY: _hash(epoch.root_access_key, epoch.root_secret_key),
+        ROOT_KEY: _hash(epoch.root_access_key, secret)
+        if isinstance(secret, str)
+        else dict(given).get(ROOT_KEY, ""),
         "--replicas": str(max(epoch.replicas, epoch.wanted_replicas)),
         "--code": str(epoch.code or OFF),
         "--partition-power": str(epoch.partition_power),

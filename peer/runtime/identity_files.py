@@ -6,11 +6,15 @@ from __future__ import annotations
 import logging
 import os
 import sys
+from functools import partial
 
 from peer.base.rootkey import ROOT_OFF
 from peer.base.system import exists
+from peer.clusterkey import sealed
+from peer.clusterkey.sealed import Keyring
 from peer.errors import StartupError
-from peer.runtime import advertise, founding
+from peer.runtime import advertise, founding, masterkeys
+from peer.runtime.local_keys import KEY_FILE_ENTRY
 from peer.runtime.settings import PEER_FILE, PeerConfig
 from peer.storage.datadir import CLUSTER_FILE, KEY_BYTES, KEY_FILE, ROOT_FILE, DataDir, read_cluster_keys
 from ring.epoch import Epoch
@@ -20,15 +24,16 @@ log = logging.getLogger(__name__)
 BOTH_KEYS = "If the key was replaced, write both into that file, the new one above the old one"
 
 
-def cluster_keys(config: PeerConfig, directory: DataDir) -> list[bytes]:
+def cluster_keys(config: PeerConfig, directory: DataDir, keyring: Keyring | None = None) -> list[bytes]:
     """Return the keys of both key files, and write DIR/cluster.key if the peer is new. `ClusterKeys` keeps it from then on.
 
     Until the peer has entered a ring, the key of `--cluster-key-file` replaces the directory's, which a refused start
     may have left. If neither exists, `--found` makes a random key, unless a peer was in a ring with this directory.
 
-    Raises StartupError if there is no key, if a key file is damaged, or if the named file is missing. After the peer
-    has entered a ring, it also does so if the two files have no key in common.
+    Raises StartupError if there is no key, if a key file is damaged or does not open, or if the named file is missing.
+    After the peer has entered a ring, it also does so if the two files have no key in common.
     """
+    keyring = keyring or Keyring(partial(masterkeys.read, config))
     kept = directory.cluster_keys()
     given = read_cluster_keys(config.cluster_key_file) if config.cluster_key_file is not None else []
     if config.cluster_key_file is not None and not given:
@@ -37,12 +42,13 @@ def cluster_keys(config: PeerConfig, directory: DataDir) -> list[bytes]:
         )
     entered = directory.read_json(PEER_FILE) is not None
     if kept and (entered or not given):
-        if given and set(given).isdisjoint(kept):
+        if given and set(sealed.fingerprints(given)).isdisjoint(sealed.fingerprints(kept)):
             raise StartupError(
                 f"{config.cluster_key_file} is the key of another cluster than that of {directory.path}. {BOTH_KEYS}"
             )
-        return list(dict.fromkeys((*given, *kept)))
-    keys = given
+        opened, _ = keyring.open(given, kept)
+        return list(dict.fromkeys((*opened, *keyring.read(directory.path / KEY_FILE, kept))))
+    keys = keyring.read(config.cluster_key_file, given) if config.cluster_key_file else []
     if not keys:
         if entered or exists(directory.path / CLUSTER_FILE):
             raise StartupError(
@@ -55,49 +61,59 @@ def cluster_keys(config: PeerConfig, directory: DataDir) -> list[bytes]:
                 f" running peer, or put it into {directory.path}"
             )
         keys = [os.urandom(KEY_BYTES)]
-    directory.write_cluster_keys(keys)
+    # Sealed before the ring's level is known, because a plain key would stay in the disk's free space.
+    recipients = sealed.recipients_in(given) | sealed.recipients_of(keyring.masters())
+    directory.write_cluster_keys(sealed.lines_for(keys, recipients))
     return keys
 
 
-def write_files(directory: DataDir, config: PeerConfig, me: str, epoch: Epoch) -> None:
+def write_files(
+    directory: DataDir, config: PeerConfig, me: str, epoch: Epoch, key: bytes | None = None
+) -> None:
     """Write the member id `me` and the options for a restart to DIR/peer.json. With `--found`, if DIR/root.json is
-    missing, also write the root key there, and print it; its secret only to a terminal."""
+    missing, also write the root key there, and print it; its secret only to a terminal.
+
+    Here and below, the epoch's root secret has been opened, and `key` is `ClusterKeys.sealing_key`.
+    """
     if directory.read_json(ROOT_FILE) is None and config.found and epoch.root_access_key:
-        write_root_key(directory, epoch)
-        secret = f"  secret key  {epoch.root_secret_key}\n" if sys.stdout.isatty() else ""
+        write_root_key(directory, epoch, key)
+        secret = f"  secret key  {epoch.root_secret_key!s}\n" if sys.stdout.isatty() else ""
         print(
             f"founded cluster {epoch.cluster_id}\n  access key  {epoch.root_access_key}\n"
             f"{secret}  kept in     {directory.path / ROOT_FILE}",
             flush=True,
         )
-    follow_root_key(directory, epoch)
-    write_options(directory, config, me)
+    follow_root_key(directory, epoch, key)
+    write_options(directory, config, me, key)
 
 
-def write_root_key(directory: DataDir, epoch: Epoch) -> None:
-    """Write DIR/root.json."""
-    directory.write_json(ROOT_FILE, _root_file(epoch))
+def write_root_key(directory: DataDir, epoch: Epoch, key: bytes | None) -> None:
+    """Write DIR/root.json, unless the root secret could not be opened."""
+    if isinstance(epoch.root_secret_key, str):
+        directory.write_json(ROOT_FILE, sealed.sealed_document(_root_file(epoch), key))
 
 
-def follow_root_key(directory: DataDir, epoch: Epoch) -> None:
+def follow_root_key(directory: DataDir, epoch: Epoch, key: bytes | None) -> None:
     """Keep DIR/root.json, if there is one, at the epoch's key. A failure is only logged."""
     try:
-        if directory.read_json(ROOT_FILE) not in (None, _root_file(epoch)):
-            write_root_key(directory, epoch)
+        stored = directory.read_json(ROOT_FILE)
+        if stored is not None and not sealed.is_form_of(stored, _root_file(epoch), key):
+            write_root_key(directory, epoch, key)
     except (OSError, StartupError) as error:
         log.warning("%s may not have the present root key: %s", directory.path / ROOT_FILE, error)
 
 
-def _root_file(epoch: Epoch) -> dict[str, str]:
+def _root_file(epoch: Epoch) -> dict[str, str | bytes]:
     if not epoch.root_access_key:  # commands that need no key, such as health checks, still read the file
         return {"access_key": ROOT_OFF, "secret_key": ROOT_OFF}
     return {"access_key": epoch.root_access_key, "secret_key": epoch.root_secret_key}
 
 
-def write_options(directory: DataDir, config: PeerConfig, me: str) -> None:
+def write_options(directory: DataDir, config: PeerConfig, me: str, key: bytes | None) -> None:
     """Write DIR/peer.json. It comes last, because it shows that the peer has entered a ring."""
     before = directory.read_json(PEER_FILE)
     own = advertise.own_address_entry(config, before)
-    directory.write_json(
-        PEER_FILE, config.to_json() | {"id": me} | own | founding.entry(config.founding, before)
-    )
+    options = config.to_json() | {"id": me} | own | founding.entry(config.founding, before)
+    if config.cluster_key_file is not None:
+        options[KEY_FILE_ENTRY] = str(config.cluster_key_file.absolute())
+    directory.write_json(PEER_FILE, sealed.sealed_document(options, key))

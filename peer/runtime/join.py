@@ -137,7 +137,11 @@ async def enter(config: PeerConfig, member: Member, replica: Replica, peers: Pee
     Raises StartupError if a seed refuses this peer or if there is no room for the epoch, Invalid if the only seed is
     this peer, and Unavailable if no seed admits it within JOIN_FOR_S.
     """
-    epoch = founding_epoch(config, member) if config.found else await join(config, member, peers)
+    epoch = (
+        replica.seal_root(founding_epoch(config, member))
+        if config.found
+        else await join(config, member, peers)
+    )
     try:
         await replica.epochs.install(epoch)
     except Full as error:

@@ -15,6 +15,7 @@ from typing import Final
 
 from peer.accounts.mail.hook import environment
 from peer.backup.records import Backup, BackupTable
+from peer.base.system import as_user
 from peer.base.words import names
 from peer.errors import AtollError, Invalid, StartupError
 from peer.objects.encryption.masters import Masters, masters_in, read_masters
@@ -43,7 +44,7 @@ def check(config: PeerConfig) -> None:
     before = remembered(config.data)
     if not (before.get("encryption_key_file") or before.get("encryption_key_command")):
         try:
-            _read(config)
+            read(config)
         except AtollError as error:
             raise StartupError(str(error)) from None
 
@@ -58,11 +59,11 @@ def masters_of(config: PeerConfig) -> Masters:
     every_s = FILE_EVERY_S if config.encryption_key_file is not None else COMMAND_EVERY_S
 
     async def source() -> Sequence[bytes]:
-        """Read the keys again, in a thread. Raises Invalid, as `_read`."""
-        return await asyncio.to_thread(_read, config)
+        """Read the keys again, in a thread. Raises Invalid, as `read`."""
+        return await asyncio.to_thread(read, config)
 
     try:
-        return Masters(_read(config), source, every_s=every_s)
+        return Masters(read(config), source, every_s=every_s)
     except AtollError as error:
         log.warning("this peer starts without master keys: %s", error)
         return Masters((), source, every_s=every_s, problem=str(error))
@@ -92,30 +93,34 @@ def backup_obstacle(backups: Sequence[Backup]) -> str:
     )
 
 
-def _read(config: PeerConfig) -> list[bytes]:
+def read(config: PeerConfig, uid: int | None = None) -> list[bytes]:
     """Read the keys from the file, or else the command, or else VARIABLE; [] if none of them is given. A command may
-    take COMMAND_S. Raises Invalid, whose message never contains what was read, but may quote the command's stderr."""
+    take COMMAND_S, and runs as the user `uid`, if that is given. Raises Invalid, whose message never contains what was
+    read, but may quote the command's stderr."""
     if config.encryption_key_file is not None:
         return read_masters(config.encryption_key_file, f"--encryption-key-file {config.encryption_key_file}")
     if config.encryption_key_command:
-        return masters_in(_printed_by(config.encryption_key_command), "what --encryption-key-command prints")
+        return masters_in(
+            _printed_by(config.encryption_key_command, uid), "what --encryption-key-command prints"
+        )
     given = os.environ.get(VARIABLE)
     return masters_in(given, VARIABLE) if given else []
 
 
-def _printed_by(command: str) -> bytes:
+def _printed_by(command: str, uid: int | None) -> bytes:
     """Run the command without a shell and without the variables `ATOLL_*`, and return its stdout. Raises Invalid
     if it fails or takes longer than COMMAND_S."""
     if not command.strip():
         raise Invalid("--encryption-key-command is empty")
     try:
-        ended = subprocess.run(
+        ended: subprocess.CompletedProcess[bytes] = subprocess.run(
             shlex.split(command),
             stdin=subprocess.DEVNULL,
             env=environment(),
             capture_output=True,
             timeout=COMMAND_S,
             check=False,
+            **({} if uid is None else as_user(uid)),
         )
     except (OSError, ValueError, subprocess.TimeoutExpired) as error:
         why = (

@@ -58,7 +58,7 @@ LAST_WRITE_S = 15.0
 """Long enough for a disk to spin up."""
 
 
-def _keys_of(epoch: Epoch) -> tuple[str, bytes]:
+def _keys_of(epoch: Epoch) -> tuple[str | bytes, bytes]:
     return epoch.root_secret_key, epoch.key_record
 
 
@@ -129,7 +129,9 @@ class Peer:
         newest = None if before is None else await self._check_membership(before)
         await self._enter_ring()
         stored = self._directory.read_json(PEER_FILE)
-        for warning in founding.check(config.founding, stored, newest or self._replica.epoch):
+        for warning in founding.check(
+            config.founding, stored, self._replica.open_root(newest or self._replica.epoch)
+        ):
             log.warning("%s", warning)
         await self._replica.begin()
         await self._watermark.begin()
@@ -146,9 +148,10 @@ class Peer:
             await join.check_seeds(config, before.cluster_id, parts.peers, may_lag)
         if error := parts.cluster_keys.missing():
             raise error
-        write_files(self._directory, config, self.me, self._replica.epoch)
+        opened, key = self._replica.open_root(self._replica.epoch), parts.cluster_keys.sealing_key
+        write_files(self._directory, config, self.me, opened, key)
         if parts.api_port is not None and self._directory.read_json(ROOT_FILE) is None:
-            write_root_key(self._directory, self._replica.epoch)  # every disk of `atoll serve` has it
+            write_root_key(self._directory, opened, key)  # every disk of `atoll serve` has it
         parts.keys.check_own_copy(OwnRows(self._replica, parts.rows))
         await parts.timekeeper.compare()  # before the first certificate and the first stamp
         self._secure()

@@ -49,6 +49,7 @@ _OURS = {
 OWN_FILES = (*sorted(_OURS), MACHINE_FILE, FAILED_FILE, SPARE)
 HARMLESS = {"lost+found", ".zfs", USE_FILE}
 """What an empty directory may hold."""
+_SEALED_LINE = re.compile(r"sealed [0-9a-f]{16}(\s+[0-9a-f]{64}:[0-9a-f]{160})+")
 _REMEDIES = {
     errno.ENOSPC: "free some space there, or give another directory",
     errno.EDQUOT: "free some of this user's space there, or give another directory",
@@ -81,6 +82,17 @@ class Concern(NamedTuple):
 
     message: str
     remedy: str
+
+
+class SealedKey(NamedTuple):
+    """A line of a key file that only a master key opens (`peer.clusterkey.sealed`)."""
+
+    fingerprint: bytes
+    boxes: tuple[tuple[bytes, bytes], ...]
+    """Each recipient, with the key as it is encrypted for that recipient."""
+
+
+type KeyLine = bytes | SealedKey
 
 
 class DataDir:
@@ -232,11 +244,11 @@ class DataDir:
         unreadable."""
         return read_json(self.path / name)
 
-    def write_cluster_keys(self, keys: Sequence[bytes]) -> None:
+    def write_cluster_keys(self, keys: Sequence[KeyLine]) -> None:
         """Keep these keys in DIR/cluster.key, durably. Raises OSError, as `write_file`."""
-        write_file(self.path / KEY_FILE, "".join(f"{key.hex()}\n" for key in keys).encode())
+        write_file(self.path / KEY_FILE, key_file_text(keys).encode())
 
-    def cluster_keys(self) -> list[bytes]:
+    def cluster_keys(self) -> list[KeyLine]:
         """The keys in DIR/cluster.key, as `read_cluster_keys`."""
         return read_cluster_keys(self.path / KEY_FILE)
 
@@ -268,12 +280,31 @@ def _refuse_failing_disk(path: Path, error: Exception) -> None:
         raise StartupError(f"{path} cannot be read: {error.strerror}; {_REMEDIES[errno.EIO]}") from error
 
 
-def read_cluster_keys(path: Path) -> list[bytes]:
-    """The keys in a file with 64 hex digits in each line, the newest first; [] if there is no file. `#` begins a comment.
-    Raises StartupError if the file is unreadable or holds anything else."""
+def key_file_text(keys: Sequence[KeyLine]) -> str:
+    return "".join(f"{_line_of(key)}\n" for key in keys)
+
+
+def _line_of(key: KeyLine) -> str:
+    if isinstance(key, bytes):
+        return key.hex()
+    boxes = (f"{recipient.hex()}:{box.hex()}" for recipient, box in key.boxes)
+    return " ".join(("sealed", key.fingerprint.hex(), *boxes))
+
+
+def _key_in(line: str) -> KeyLine:
+    if not _SEALED_LINE.fullmatch(line.strip()):
+        return bytes.fromhex(line)
+    _, fingerprint, *boxes = line.split()
+    pairs = ((bytes.fromhex(box[:64]), bytes.fromhex(box[65:])) for box in boxes)
+    return SealedKey(bytes.fromhex(fingerprint), tuple(pairs))
+
+
+def read_cluster_keys(path: Path) -> list[KeyLine]:
+    """The keys in a file, the newest first; [] if there is no file. A line has 64 hex digits, or a sealed key. `#` begins a
+    comment. Raises StartupError if the file is unreadable or holds anything else."""
     try:
         lines = [line.partition("#")[0] for line in read_text(path).splitlines()]
-        keys = [bytes.fromhex(line) for line in lines if line.strip()]
+        keys = [_key_in(line) for line in lines if line.strip()]
     except FileNotFoundError:
         return []
     except (OSError, ValueError, Invalid) as error:
@@ -282,9 +313,10 @@ def read_cluster_keys(path: Path) -> list[bytes]:
         raise StartupError(
             f"{path} is not a readable cluster key: {why}; copy DIR/cluster.key of a running peer there"
         ) from error
-    if sum(map(len, keys)) == KEY_BYTES:  # one key may be wrapped, as by `xxd -p`
-        return [b"".join(keys)]
-    if not 0 < len(keys) <= KEYS_MOST or any(len(key) != KEY_BYTES for key in keys):
+    plain = [key for key in keys if isinstance(key, bytes)]
+    if plain == keys and sum(map(len, plain)) == KEY_BYTES:  # one key may be wrapped, as by `xxd -p`
+        return [b"".join(plain)]
+    if not 0 < len(keys) <= KEYS_MOST or any(len(key) != KEY_BYTES for key in plain):
         raise StartupError(
             f"{path} is not a cluster key of 64 hex digits, or a few such lines; copy DIR/cluster.key of a running peer"
             " there"

@@ -212,6 +212,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.base.imports",
         "peer.base.system",
         "peer.runtime.founding",
+        "peer.runtime.local_keys",
         "peer.runtime.option",
         "peer.runtime.settings",
         "peer.errors",
@@ -236,7 +237,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
             "peer.runtime.settings",
             "peer.storage.datadir",
         ),
-        *("peer.accounts.machine", "peer.accounts.sealing"),
+        *("peer.accounts.machine", "peer.accounts.sealing", "peer.runtime.local_keys"),
     ),
     "tools.cli.machine.serve_command": (
         *("tools", "peer.errors", "peer.base.imports"),
@@ -266,7 +267,14 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         *("tools", "peer.client", "peer.errors", "peer.base.words", "peer.runtime.option", "ring.levels"),
     ),
     "tools.container": ("tools.container",),  # probes run often, so they import nothing large
-    "tools.container.keys": ("tools.cli", "tools.clikit", "peer.errors", "peer.base", "peer.storage"),
+    "tools.container.keys": (
+        "tools.cli",
+        "tools.clikit",
+        "peer.errors",
+        "peer.base",
+        "peer.storage",
+        "peer.runtime.local_keys",
+    ),
     **dict.fromkeys(
         ("tools.restoring", "tools.cli.backup.restore"),
         (

@@ -9,6 +9,7 @@ from contextlib import closing, suppress
 from functools import partial
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
+from typing import Any
 
 from peer.accounts.machine import MACHINE, machine_secret
 from peer.accounts.sealing import Sealer
@@ -16,19 +17,28 @@ from peer.base.addresses import address_text
 from peer.base.remedies import FROM_OLDER_VERSION
 from peer.client.protocol.attempts import PATIENCE_S
 from peer.client.sync import Client
-from peer.errors import Conflict, Invalid
+from peer.errors import Conflict, Invalid, StartupError
 from peer.runtime import settings
-from peer.storage.datadir import KEY_FILE, read_cluster_keys
+from peer.runtime.local_keys import keys_of, root_document
+from peer.storage.datadir import KEY_FILE
 
 ASK_S = 25.0
 
 
 def machine_pass(data: Path) -> tuple[str, str]:
     """A new pass, as access key and secret."""
-    keys = read_cluster_keys(data / KEY_FILE)
+    keys = keys_of(data)
     if not keys:
         raise Invalid(f"{data / KEY_FILE} is missing; give the data directory of a running peer")
     return MACHINE, machine_secret(Sealer(keys[-1]), int(time.time()))  # lines above it are not in use yet
+
+
+def open_root_file(path: Path) -> dict[str, Any]:
+    """The content of a sealed root.json. Raises Invalid."""
+    try:
+        return root_document(path)
+    except StartupError as error:
+        raise Invalid(str(error)) from None
 
 
 def local_url(peer: settings.PeerConfig) -> str:

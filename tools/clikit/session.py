@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 import click
 
 from peer.base.documents import BadDocument, parse_json
+from peer.base.rootkey import SEALED
 from peer.base.textfile import read_text
 from peer.base.uncoded import MISSING_BUCKET
 from peer.client.profile import Profile, config_path, load_profile, read_profiles
@@ -214,11 +215,23 @@ def _credentials_in(path: Path) -> tuple[str, str, str]:
         raise Invalid(f"{path} cannot be read: {problem.strerror}") from None
     except BadDocument as error:
         raise Invalid(f"{error}; {wanted}") from None
+    if isinstance(keys, dict) and SEALED in keys and "secret_key" not in keys:
+        keys = _unsealed(path)
     access_key, secret_key = (_text(keys, name) for name in ("access_key", "secret_key"))
     if not access_key or not secret_key:
         missing = "secret_key" if access_key else "access_key"
         raise Invalid(f"{path} has no {missing}, or an empty one; {wanted}")
     return access_key, secret_key, _text(keys, "region")
+
+
+def _unsealed(path: Path) -> dict[str, Any]:
+    if sys.platform != "linux":
+        raise Invalid(
+            f"{path} is sealed; get a plain copy on its machine with `atoll key root --show DIR -o json`"
+        )
+    from tools.clikit.local_peer import open_root_file
+
+    return open_root_file(path)
 
 
 def store_credentials(keys: Path | None, ca: str | None) -> dict[str, str] | None:

@@ -19,6 +19,7 @@ from pathlib import Path
 from peer.base.rootkey import new_root_key
 from peer.base.system import exists
 from peer.errors import AtollError, Invalid
+from peer.runtime.local_keys import plain_file
 from peer.storage.datadir import KEY_FILE, PEER_FILE, ROOT_FILE
 from peer.storage.durable import write_file
 from tools.clikit.exits import USAGE
@@ -40,7 +41,7 @@ def share(shared: Path, environment: Mapping[str, str]) -> dict[str, str]:
         fcntl.flock(lock, fcntl.LOCK_EX)
         for name in (ROOT_FILE, KEY_FILE):
             if exists(own / name) and not exists(shared / name):
-                write_file(shared / name, (own / name).read_bytes())
+                write_file(shared / name, plain_file(own / name, {"cluster_key_file": shared / KEY_FILE}))
         if not exists(shared / KEY_FILE):
             access, secret = given if all(given) else new_root_key()
             write_file(shared / ROOT_FILE, json.dumps({"access_key": access, "secret_key": secret}).encode())

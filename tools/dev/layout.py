@@ -231,10 +231,11 @@ def credentials_file(members: Sequence[Place]) -> Path:
 
 def root_credentials(file: Path) -> tuple[str, str]:
     """Root access key and secret from a founder's root.json. Raises DevError if there are none."""
+    from tools.clikit.session import keys_in
+
     try:
-        document = json.loads(read_text(file))
-        return str(document["access_key"]), str(document["secret_key"])
-    except (OSError, ValueError, KeyError, TypeError, Invalid) as error:
+        return keys_in(file)
+    except Invalid as error:
         raise DevError(f"no credentials in {file}: {error}") from None
 
 

@@ -34,8 +34,7 @@ class _Listener:
         self._principal = call.principal
         self._view = call.request.headers.get(VIEW)
         self._check: asyncio.Task[bool] | None = None
-        self._replica = call.context.replica
-        self._root = self._replica.epoch.root_secret_key
+        self._root = self._credentials.root_secret
 
     async def is_still_authorized(self) -> bool:
         """Whether the listener's rights are unchanged since the stream began.
@@ -43,7 +42,7 @@ class _Listener:
         If the account cannot be read, a valid view pass decides, since it works without a majority (PASS-3). A listener
         with a pass waits at most CHECK_TIMEOUT_S for the read. The read continues, and a later call returns its result.
         """
-        if self._principal is ROOT and self._replica.epoch.root_secret_key != self._root:
+        if self._principal is ROOT and self._credentials.root_secret != self._root:
             return False
         if self._check is None:
             self._check = asyncio.ensure_future(self._credentials.has_same_rights(self._principal))

@@ -86,8 +86,7 @@ async def switch_root_key_off(call: Call) -> RootKeyChanged:
                 code="NoOperator", status=409,
             )  # fmt: skip
         # The unknown secret keeps anything that is derived from it unguessable.
-        secret = secrets.token_hex(20) if epoch.root_access_key else epoch.root_secret_key
-        return await _replace_key(call, epoch, "", secret)
+        return await _replace_key(call, epoch, "", secrets.token_hex(20))
 
 
 async def _authenticated_epoch(call: Call) -> Epoch:
@@ -98,7 +97,14 @@ async def _authenticated_epoch(call: Call) -> Epoch:
 
 
 async def _replace_key(call: Call, epoch: Epoch, access_key: str, secret_key: str) -> RootKeyChanged:
-    await call.context.replica.change_ring(lambda base: rekeyed(base, epoch, access_key, secret_key))
+    replica = call.context.replica
+
+    def change(base: Epoch) -> Epoch:
+        plain = replica.open_root(base)  # equal secrets differ once they are sealed
+        wanted = rekeyed(plain, replica.open_root(epoch), access_key, secret_key)
+        return base if wanted is plain else wanted
+
+    await replica.change_ring(change)
     links = call.context.accounts.links
     try:
         return RootKeyChanged(await links.revoke_all(ROOT_USER))

@@ -132,6 +132,8 @@ class BucketKeys:
         self._pool = pool
         self._garbage = garbage
         self._opened: OrderedDict[KeyId, BucketCipher] = OrderedDict()
+        self.on_checked: Callable[[], None] = lambda: None
+        """Called whenever this peer has found that it has the master key that the cluster uses."""
         self._kept: list[tuple[KeyId, BucketCipher]] = []
         self._reloaded_s = replica.env.now() - RELOAD_EVERY_S
 
@@ -259,6 +261,7 @@ class BucketKeys:
         with suppress(MissingMaster):
             await self._require_master(policy.master)
             self.lacking = b""
+            self.on_checked()
 
     async def set_policy(self, new_buckets: bool) -> Policy:
         """Set whether new buckets are encrypted. This implies `set_up`."""

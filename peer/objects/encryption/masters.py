@@ -83,9 +83,11 @@ class Masters:
         self._source = source
         self.every_s = every_s
         self.problem = problem
+        self.on_reload: Callable[[], None] = lambda: None
         self._set_keys(keys)
 
     def _set_keys(self, keys: Sequence[bytes]) -> None:
+        self.keys = tuple(keys)
         seals = {fingerprint_of(key): blake3(key, derive_key_context=_SEALS).digest() for key in keys}
         self._seals = {fingerprint: AESGCM(key) for fingerprint, key in seals.items()}
 
@@ -99,6 +101,7 @@ class Masters:
         except AtollError as error:
             self.problem = str(error)
             raise
+        self.on_reload()
 
     @property
     def fingerprints(self) -> list[bytes]:

@@ -255,10 +255,8 @@ def test_a_run_that_is_killed_at_any_step_is_finished_by_the_next(site):
     server = Server(site, 1, {"disk1": "k1", "usb": "kusb"})
     kit = insist(server, FLAGS)
     secrets = parse(kit, "the only kit").secrets
-    assert server.sh("cat /mnt/disk1/cluster.key /etc/atoll/master").split() == [
-        secrets[name] for name in KEYS[:2]
-    ]
-    assert secrets["root-key"].partition(":")[2] in server.sh("cat /mnt/disk1/root.json")
+    assert server.sh("cat /etc/atoll/key /etc/atoll/master").split() == [secrets[name] for name in KEYS[:2]]
+    assert secrets["root-key"].partition(":")[2] in server.sh("atoll key root --show /mnt/disk1")
     server.sh(STORE)
     for disk, words in (("k1", ""), ("k2", "--no-drill")):
         server.sh("atoll backup status --wait; atoll user show admin")

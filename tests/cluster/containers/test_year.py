@@ -105,7 +105,7 @@ class Year:
         """At each step, a program on another machine stores a file and reads one."""
         trust = ssl.create_default_context(cadata=self.authority.pem.decode())
         trust.check_hostname = False
-        root = json.loads(self.root("cat /mnt/disk2/root.json"))
+        root = json.loads(self.root("atoll key root --show /mnt/disk2 -o json"))
         keys = {name: root[name] for name in ("access_key", "secret_key")}
         with Client(
             f"https://{self.server.address}:7401", **keys, pin=True, tls=trust, patience_s=120

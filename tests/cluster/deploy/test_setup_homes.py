@@ -15,6 +15,7 @@ from contextlib import closing, contextmanager
 import pytest
 
 from peer.client.sync import Client
+from peer.runtime.local_keys import root_document
 from tests import ROOT
 from tests.support.deploy.households import Server, Street, inside
 from tests.support.documents import fences
@@ -81,7 +82,7 @@ class Owner:
     @contextmanager
     def laptop(self, server: Server):
         """An operator's client on the LAN of this machine, which checks the certificate for the LAN's address."""
-        keys = json.loads((server.disk / "root.json").read_text())
+        keys = root_document(server.disk / "root.json")
         tls = ssl.create_default_context(cafile=server.disk / "ca.pem")
         url = f"https://{server.address}:7401"
         with inside(server.router), Client(url, **keys, tls=tls, patience_s=120) as client:

@@ -21,7 +21,8 @@ from peer.replication.messages import Failed
 from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.listener import Listener
 from peer.rpc.peers import Peers
-from peer.storage.datadir import CLUSTER_FILE, KEY_FILE, read_cluster_keys
+from peer.runtime.local_keys import keys_of
+from peer.storage.datadir import CLUSTER_FILE
 from ring.changes import joined, joint_of
 from ring.epoch import Epoch
 from ring.levels import FLOOR
@@ -43,7 +44,7 @@ class Stopped:
     def __init__(self, machine: LocalHost) -> None:
         self.machine = machine
         with Disk(machine.disk) as disk:
-            self._base = replace(disk.epoch(), format_level=FLOOR)
+            self._base = replace(disk.epoch(), root_secret_key="plain", format_level=FLOOR)
         (self.own,) = self._base.members
         self.other = replace(self.own, id="ab" * 8, name="nas-2", zone="nas-2", host="127.0.0.3")
 
@@ -63,7 +64,7 @@ class Stopped:
             yield
             return
         hello = Hello(self._base.cluster_id, member.id, 1, wire_level, 0)
-        keys = read_cluster_keys(self.machine.disk / KEY_FILE)
+        keys = keys_of(self.machine.disk)
 
         async def start() -> tuple[Listener, Peers]:
             peers = Peers(

@@ -20,6 +20,7 @@ from peer.machine.new_disk import NewDisk
 from peer.machine.settings import MachineConfig
 from peer.recovery.disks import Disk
 from peer.replication.messages import Join
+from peer.runtime.local_keys import root_document
 from peer.runtime.peer import Peer
 from peer.runtime.realenv import LoopEnv
 from peer.runtime.settings import PeerConfig, is_initialised
@@ -68,7 +69,9 @@ def test_all_disks_are_in_the_first_epoch_with_the_copies_that_they_allow(
     }
     assert len({(one.data / name).read_text() for one in new for name in ("cluster.key", "root.json")}) == 2
     assert f"{new[0].data}/root.json" in caplog.text
-    assert ring.root_secret_key not in caplog.text + "".join(capsys.readouterr())
+    assert root_document(new[0].data / "root.json")["secret_key"] not in caplog.text + "".join(
+        capsys.readouterr()
+    )
 
 
 @pytest.mark.parametrize(

@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from peer.client import Client
+from peer.runtime.local_keys import root_document
 from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers
 from tests.support.cluster.machine_world import ACCESS, SECRET, Machine, MachineWorld
 from tests.support.cluster.tools import Writer
@@ -93,7 +94,7 @@ def test_machines_say_what_differs_and_then_found_in_one_epoch(tmp_path: Path) -
         for machine in world.machines:
             assert f"{machine.disks[0]}/root.json" in machine.log and SECRET not in machine.log
             for disk in machine.disks:
-                assert json.loads((disk / "root.json").read_text()) == {
+                assert root_document(disk / "root.json") == {
                     "access_key": ACCESS,
                     "secret_key": SECRET,
                 }

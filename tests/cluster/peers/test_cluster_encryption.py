@@ -41,7 +41,7 @@ def world(tmp_path: Path) -> Iterator[ClusterWorld]:
     world = ClusterWorld(tmp_path / "peers", options=options, environment=environment, under=hidden)
     try:
         for index in range(3):
-            world.start(index)
+            world.start(index, *(world.plain_key_option() if index == 2 else ()))
             if index < 2:  # without the key the last one does not become ready
                 world.wait_ready(index)
         world.wait_all_alive()

@@ -238,7 +238,9 @@ def test_a_new_master_key_turns_encryption_on_before_any_bucket_is_made(tmp_path
 @pytest.mark.slow
 def test_a_peer_that_lacks_the_clusters_key_advises_no_new_one(tmp_path: Path) -> None:
     with_key = ["/usr/bin/env", f"ATOLL_ENCRYPTION_KEY={'ab' * 32}"]
-    with ClusterWorld(tmp_path / "peers", 1, replicas=1, under=lambda _: with_key) as world:
+    (tmp_path / "key").write_text("cd" * 32)
+    key = {"ATOLL_CLUSTER_KEY_FILE": str(tmp_path / "key")}
+    with ClusterWorld(tmp_path / "peers", 1, replicas=1, environment=key, under=lambda _: with_key) as world:
         s3 = boto(world, **ONCE)
         encrypted = new_bucket(s3)
         assert world.call("POST", "/v1/cluster/encryption", b'{"new_buckets": false}').status == 200

@@ -499,7 +499,7 @@ def a_peer_lacks_the_master_key(you: Operator) -> None:
         (you.home / name).write_text(secrets.token_hex(32))
     world = you.peers(environment={"ATOLL_ENCRYPTION_KEY_FILE": str(you.home / "master")})
     world.stop(2)
-    world.start(2, "--encryption-key-file", str(you.home / "other"))
+    world.start(2, "--encryption-key-file", str(you.home / "other"), *world.plain_key_option())
     you.advice("encryption_key", "Put your existing master key back on peer-3")
     world.stop(2)
     world.start(2, "--encryption-key-file", str(you.home / "master"))

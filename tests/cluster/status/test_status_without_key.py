@@ -12,7 +12,8 @@ from tests.support.waiting import wait_until
 @pytest.mark.slow
 def test_it_is_never_healthy_although_no_request_has_failed(tmp_path: Path) -> None:
     key = {"ATOLL_ENCRYPTION_KEY": "ab" * 32}
-    with MachineWorld(tmp_path, 1, 1, environment=key) as world:
+    plain = {"ATOLL_CLUSTER_KEY_FILE": str(tmp_path / "cluster.key")}  # with it, the sealed disk starts
+    with MachineWorld(tmp_path, 1, 1, environment=key | plain) as world:
         (machine,) = world.machines
         assert machine.call("PUT", "/v1/buckets/closed").status < 300
         machine.environment = {name: value for name, value in machine.environment.items() if name not in key}

@@ -20,12 +20,17 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from peer.client import Client
 from peer.client.trust import Trust, trust
+from peer.runtime.local_keys import keys_of
+from peer.runtime.masterkeys import VARIABLE
+from peer.storage.datadir import key_file_text
 from tests.support.cluster import forked
 from tests.support.ports import Block
 from tests.support.waiting import pause
@@ -299,8 +304,22 @@ class ClusterWorld:
     def credentials(self) -> tuple[str, str]:
         """Access key and secret of the root key, from the founding peer's root.json."""
         if self._credentials is None:
-            self._credentials = self.layout.credentials()
+            with self._master_key():
+                self._credentials = self.layout.credentials()
         return self._credentials
+
+    def plain_key_option(self) -> tuple[str, str]:
+        """The option with which a peer starts although it lacks the master key."""
+        with self._master_key():
+            (file := self.layout.data / "plain.key").write_text(
+                key_file_text(keys_of(self.place(0).directory))
+            )
+        return "--cluster-key-file", str(file)
+
+    def _master_key(self) -> AbstractContextManager[object]:
+        """Let this process open the peers' sealed files."""
+        key = self._environment.get(VARIABLE)
+        return patch.dict(os.environ, {VARIABLE: key}) if key else nullcontext()
 
     @property
     def authorization(self) -> str:

@@ -329,7 +329,7 @@ class Edges:
     def _read_state(self) -> SetupState:
         return msgspec.json.decode(self.machine.state, type=SetupState)
 
-    def _host(self, _directories=()) -> Host:
+    def _host(self, _directories=(), _kit=None) -> Host:
         machine, cluster = self.machine, self.machine.cluster
         secrets, options = dict(machine.secrets), dict(machine.options)
         if cluster:

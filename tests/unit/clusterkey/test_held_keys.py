@@ -15,6 +15,7 @@ from peer.accounts.sealing import fingerprint_of
 from peer.clusterkey.held import ClusterKeys
 from peer.errors import Corrupt, StartupError
 from peer.storage.datadir import KEY_FILE, DataDir, read_cluster_keys
+from ring.levels import READS
 
 OLD, NEW, THIRD, TYPO = (bytes([number]) * 32 for number in range(1, 5))
 
@@ -27,7 +28,7 @@ def directory(tmp_path: Path) -> Iterator[DataDir]:
 
 
 def epoch(record: bytes) -> Any:
-    return SimpleNamespace(key_record=record)
+    return SimpleNamespace(key_record=record, format_level=READS)
 
 
 def started(

@@ -8,7 +8,7 @@ from peer.runtime.changes import Changes
 
 
 def test_readiness_follows_deaths_and_returns_but_not_suspicions() -> None:
-    changes, everything, judged = Changes(Mock()), [], []
+    changes, everything, judged = Changes(), [], []
     replica = Mock(tag=0, preference=Mock(degraded=frozenset()))
     changes.connect(Mock(replica=replica), Mock(), Mock(), Mock(), Mock())
     changes.on_any.append(lambda: everything.append(state))

@@ -18,7 +18,7 @@ from tools.clikit.common_options import confirms, connects, current, lists
 from tools.clikit.exits import PARTLY, need_linux
 from tools.clikit.output import count_text, emit_one
 from tools.clikit.rules import excludes
-from tools.clikit.session import client_of, confirm, note, resolve
+from tools.clikit.session import client_of, confirm, keys_in, note, resolve
 
 Keys = tuple[str, str]
 _QUESTION = "Programs that use it are refused from then on, and its share links end. Go on?"
@@ -26,19 +26,30 @@ _QUESTION = "Programs that use it are refused from then on, and its share links 
 
 @click.command("root")
 @excludes("--replace", "--off")
+@excludes("--show", "--replace", "--off")
+@click.option(
+    "--show", type=click.Path(path_type=Path, file_okay=False), metavar="DIR",
+    help="Print the root key that this data directory has, also if it is sealed.",
+)  # fmt: skip
 @click.option("--replace", is_flag=True, help="Make a new root key, and show it.")
 @click.option("--off", is_flag=True, help="Disable the root key. Needs an operator who can sign in.")
 @confirms
 @lists
 @connects
-def key_root(replace: bool, off: bool) -> int:
-    """Replace the root key, or switch it off. For operators.
+def key_root(show: Path | None, replace: bool, off: bool) -> int:
+    """Show or replace the root key, or switch it off. For operators.
 
     The old key's temporary keys, presigned URLs and share links stop working. If your profile has the old key, it gets
     the new one. If you lock yourself out, run `atoll recover root`.
     """
+    if show is not None:
+        keys = keys_in(show / "root.json")
+        if keys[0] == ROOT_OFF:
+            raise Conflict(f"the root key is off; `atoll recover root --data {show}` makes a new one")
+        _show(keys)
+        return 0
     if not (replace or off):
-        raise click.UsageError("give --replace or --off")
+        raise click.UsageError("give --show DIR, --replace or --off")
     settings = current()
     profile = resolve(settings)
     with client_of(profile, settings) as client:

@@ -16,6 +16,7 @@ from peer.base.addresses import redacted
 from peer.base.imports import import_server
 from peer.base.system import exists, is_file
 from peer.runtime import founding, settings
+from peer.runtime.local_keys import all_remembered
 from peer.runtime.option import Option
 from tools.cli.machine.mistakes import check_unread_settings, refuse_wrong_directories
 from tools.clikit.common_options import Folder, current, lists, read_secret, to_be_set, warn
@@ -209,7 +210,7 @@ class Choice:
         refuse_wrong_directories([options["data"]])
         now = Given(options, more_seeds)
         given, self.sources = now.values, now.sources
-        kept = settings.remembered(given["data"])
+        kept = all_remembered(given["data"], given)
         merged = settings.merged(given, kept)
         declared = [item for item in fields(settings.PeerConfig) if item.name in settings.OPTIONS]
         for item in declared:

@@ -25,6 +25,7 @@ from peer.backup.target.creation import require_empty, require_not_nested
 from peer.backup.target.store import Address, Credentials
 from peer.base.addresses import covers
 from peer.base.memory import Budget, memory_bytes
+from peer.clusterkey.sealed import with_plain_root
 from peer.errors import Conflict, Invalid, StartupError, Unavailable
 from peer.machine import database_moves, disks, network_identity
 from peer.machine.admission import plan_arrivals
@@ -256,7 +257,9 @@ class Preflight:
         root_key = founding.given_in(
             {"root_access_key": configured.get("root-access-key"), "root_secret_key": secret}
         )
-        founding.check((*self._peer.founding, *root_key), read_json(member_dir / PEER_FILE), self.ring)
+        keys = list(map(bytes.fromhex, self._plan.host.secrets.get(CLUSTER, "").split()))
+        ring = with_plain_root(self.ring, keys)
+        founding.check((*self._peer.founding, *root_key), read_json(member_dir / PEER_FILE), ring)
 
     def _check_certificate(self, certificate: str, key: str) -> None:
         try:

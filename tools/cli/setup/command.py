@@ -140,10 +140,10 @@ def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers,
             return 0 if dry_run else _apply(run)
 
 
-def _checked_host(directories: tuple[Path, ...]) -> Host:
+def _checked_host(directories: tuple[Path, ...], kit: Kit | None) -> Host:
     """Read the machine, and refuse the settings that the service would refuse at its start."""
     check_files(system.ETC / "atoll.toml", system.read_if_exists(system.ETC / "environment") or "")
-    host = observe_host(directories)
+    host = observe_host(directories, kit)
     refuse_wrong_directories(host.disks)
     return host
 
@@ -203,7 +203,8 @@ def _start_plan(
     """Observe the machine, choose the task, and run the checks that come before any question."""
     state = SetupState.read()
     plan = SetupPlan(
-        observe(_checked_host(directories), state, given_kit, answers.kit, answers.advertise), state
+        observe(_checked_host(directories, given_kit), state, given_kit, answers.kit, answers.advertise),
+        state,
     )
     if source and os.path.isfile(source):
         _remember_kit(plan, Path(source).resolve())

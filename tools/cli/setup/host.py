@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shlex
 import socket
 from collections.abc import Iterable, Mapping, Sequence
@@ -20,22 +21,23 @@ from peer.base.addresses import address_text, is_own
 from peer.base.rootkey import ROOT_OFF
 from peer.base.textfile import plain_bytes
 from peer.client.sync import Client
+from peer.clusterkey.sealed import Keyring, Locked, plain_document
 from peer.errors import AtollError
 from peer.machine.disk_scan import DiskScan, scan_disks
 from peer.machine.enrollment import newest_ring_at
 from peer.machine.settings import MachineConfig
 from peer.objects.encryption.masters import masters_in
 from peer.runtime import settings
+from peer.runtime.local_keys import secret_options
 from peer.status.local.vpn import lan_addresses, vpn_of
-from peer.storage.datadir import KEY_FILE, PEER_FILE, ROOT_FILE, read_cluster_keys
+from peer.storage.datadir import KEY_FILE, PEER_FILE, ROOT_FILE, read_cluster_keys, read_json
 from ring.epoch import Epoch
 from tools.cli.machine import braces
 from tools.cli.setup import options, system
-from tools.cli.setup.kit import CLUSTER, MASTER, ROOT
+from tools.cli.setup.kit import CLUSTER, MASTER, ROOT, Kit
 from tools.cli.setup.options import KEY_COMMAND, SECRET_FILES, SMTP_PASSWORD, Options
 from tools.cli.setup.state import SetupState
 from tools.clikit.local_peer import local_client
-from tools.clikit.session import keys_in
 from tools.clikit.user_files import with_home
 
 PATIENCE_S = 60.0
@@ -63,6 +65,8 @@ class Host:
     secrets: Mapping[str, str] = field(default_factory=dict)
     unreadable: frozenset[str] = frozenset()
     """The names of the secrets that should be there but cannot be read."""
+    is_locked: bool = False
+    """Whether the cluster key of `member_dir` is sealed, and no key of the machine or the kit opens it."""
 
     @property
     def config_file(self) -> Path:
@@ -116,9 +120,9 @@ class Host:
         return fetch_ring([address_text(host, self.peer.peer_port)], self.secrets[CLUSTER].split())
 
 
-def observe_host(directories: Sequence[Path] = ()) -> Host:
+def observe_host(directories: Sequence[Path] = (), kit: Kit | None = None) -> Host:
     """Read the machine. `directories`, from the command line, are added to the configured ones. If the service is not
-    installed yet, they replace them."""
+    installed yet, they replace them. The keys of `kit` only serve to open the disks' sealed files."""
     variables = options.from_environment(system.read_if_exists(system.ETC / "environment") or "")
     configured = options.from_file(system.ETC / "atoll.toml") | variables
     configured_dirs = _expand_paths(map(Path, configured.get("data", ())))
@@ -156,32 +160,69 @@ def observe_host(directories: Sequence[Path] = ()) -> Host:
             variables=variables,
             configured=configured,
             options=merged,
-        )
+        ),
+        kit,
     )
 
 
-def _with_secrets(host: Host) -> Host:
+def _with_secrets(host: Host, kit: Kit | None) -> Host:
     secrets, unreadable = {}, set()
+    keys: list[bytes] = []
+    try:
+        keys = _cluster_keys(host, kit)
+    except (AtollError, OSError) as error:
+        unreadable.add(CLUSTER)
+        host = replace(host, is_locked=isinstance(error, Locked))
+    if keys:
+        secrets[CLUSTER] = "\n".join(key.hex() for key in keys)
+    if member_dir := host.member_dir:
+        with suppress(AtollError):
+            sealed_options = options.from_disk(secret_options(member_dir, keys))
+            host = replace(host, options=sealed_options | host.options)
+        with suppress(AtollError, KeyError, TypeError, ValueError):
+            root = plain_document(read_json(member_dir / ROOT_FILE) or {}, keys)
+            if root["access_key"] != ROOT_OFF:  # it stands in for a root key that has been disabled
+                secrets[ROOT] = ":".join((root["access_key"], root["secret_key"]))
     for name in SECRET_FILES:
         try:
-            if text := _read_secret(host, name):
+            if name != CLUSTER and (text := _read_secret(host, name)):
                 secrets[name] = text
         except AtollError, OSError:
             unreadable.add(name)
-    with suppress(AtollError):
-        # ROOT_OFF stands in for a root key that has been disabled.
-        if host.member_dir and ROOT_OFF not in (keys := keys_in(host.member_dir / ROOT_FILE)):
-            secrets[ROOT] = ":".join(keys)
     return replace(host, secrets=secrets, unreadable=frozenset(unreadable))
+
+
+def _cluster_keys(host: Host, kit: Kit | None) -> list[bytes]:
+    """The keys of the member, or else those of the service's file. After a reinstallation, only the kit opens them."""
+
+    def versions_in_kit(name: str) -> list[bytes]:
+        if kit is None:
+            return []
+        retired = [key.removeprefix(f"{name}=") for key in kit.earlier_keys if key.startswith(f"{name}=")]
+        return [
+            bytes.fromhex(key) for key in (*kit.keys(name), *retired) if re.fullmatch("[0-9a-f]{64}", key)
+        ]
+
+    def masters() -> list[bytes]:
+        with suppress(AtollError, OSError):
+            return [*map(bytes.fromhex, _read_secret(host, MASTER).split()), *versions_in_kit(MASTER)]
+        return versions_in_kit(MASTER)
+
+    option, default_file = SECRET_FILES[CLUSTER]
+    file = Path(options.as_text(host.options.get(option, "")) or system.ETC / default_file)
+    keyring = Keyring(masters)
+    keyring.open(versions_in_kit(CLUSTER))
+    if host.member_dir is None:
+        return keyring.read(file)
+    with suppress(AtollError):
+        keyring.open(read_cluster_keys(file))
+    return keyring.read(host.member_dir / KEY_FILE)
 
 
 def _read_secret(host: Host, name: str) -> str:
     """Return the text of one of the SECRET_FILES, or "" if the machine does not use that secret."""
     option, default_file = SECRET_FILES[name]
     value = options.as_text(host.options.get(option, ""))
-    if name == CLUSTER:
-        file = host.member_dir / KEY_FILE if host.member_dir else Path(value or system.ETC / default_file)
-        return "\n".join(key.hex() for key in read_cluster_keys(file))
     if name == MASTER:
         if KEY_COMMAND in host.options:
             text = _run_as_disk_owner(host, *shlex.split(host.options[KEY_COMMAND]))

@@ -42,6 +42,8 @@ def choose_keys(
     is_encrypted = bool(keys[MASTER])
     if MASTER in host.unreadable and not is_encrypted:  # the kit did not have it either
         return Refusal.MASTER_KEY_MISSING
+    if host.is_locked:
+        return Refusal.DISKS_LOCKED
     if encrypt is not None and encrypt != is_encrypted:
         return Refusal.ENCRYPTION_IS_FIXED
     return {name: text for name, text in keys.items() if text}

@@ -135,6 +135,10 @@ _REFUSALS: Mapping[Refusal, tuple[type[AtollError], str]] = {
         Invalid,
         "the master key is missing; give the recovery kit or an invitation as --from",
     ),
+    Refusal.DISKS_LOCKED: (
+        Invalid,
+        "no key of this machine or of the kit opens the disks' cluster key; give a newer kit or an invitation as --from",
+    ),
     Refusal.MASTER_KEY_OUTDATED: (
         Invalid,
         "the cluster has a newer master key; give its newest kit, or a new invitation, as --from",

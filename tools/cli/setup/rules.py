@@ -45,6 +45,7 @@ class Refusal(Enum):
     MASTER_KEY_UNREADABLE = auto()
     MASTER_KEY_MISSING = auto()
     MASTER_KEY_OUTDATED = auto()
+    DISKS_LOCKED = auto()
     ENCRYPTION_IS_FIXED = auto()
     CLUSTER_NOT_ANSWERING = auto()
     STORE_UNCLEAR = auto()

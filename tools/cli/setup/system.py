@@ -15,6 +15,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, TextIO
 
+from peer.base.system import as_user
 from peer.errors import AtollError, Conflict, Invalid
 from peer.machine.mounts import Location, location_of
 from peer.storage.durable import sync_directory
@@ -55,11 +56,7 @@ def run(*command: str | Path, timeout_s: float = COMMAND_TIMEOUT_S, **popen_opti
 def run_as(uid: int, *command: str) -> str:
     """Run a program as another user, so that a command or path from that user's files never gets root's rights
     (SETUP-5)."""
-    gid, groups = 65534, []  # nogroup, for a uid without an account
-    with suppress(KeyError):
-        user = pwd.getpwuid(uid)
-        gid, groups = user.pw_gid, os.getgrouplist(user.pw_name, user.pw_gid)
-    return run(*command) if uid == os.geteuid() else run(*command, user=uid, group=gid, extra_groups=groups)
+    return run(*command, **as_user(uid))
 
 
 @contextmanager

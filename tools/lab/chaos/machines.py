@@ -44,7 +44,11 @@ class Machines:
         hosts = tuple(map(network.address, self.peers)) if network else ()
         self._layout = Layout(directory, peers, port, min(3, peers), hosts=hosts)
         self.places = self._layout.places
-        settings = {"ATOLL_ENCRYPTION_KEY": secrets.token_hex(32)} if encrypts else {}
+        settings = {}
+        if encrypts:  # in a file, so that this process can open the sealed root.json
+            directory.mkdir(parents=True, exist_ok=True)
+            (directory / "master.key").write_text(secrets.token_hex(32))
+            settings["ATOLL_ENCRYPTION_KEY_FILE"] = str((directory / "master.key").absolute())
         self._cluster = DevCluster(self._layout, command=self._command, settings=settings)
         self._runner = asyncio.Runner()
         self._chunk_bytes = chunk_bytes
