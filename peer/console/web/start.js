@@ -57,7 +57,7 @@ async function loadLater(rest) {
   // The other modules would compete with the first list for the browser's few connections.
   const latest = Date.now() + FIRST_VIEW_MS;
   do await new Promise((go) => setTimeout(go, IDLE_MS)); while (isWaiting() && Date.now() < latest);
-  Promise.all([rest?.(), signing(), import("./ui/newcomers.js")]).catch(() => {});
+  Promise.all([rest?.(), signing(), import("./ui/newcomers.js"), import("./ui/help.js")]).catch(() => {});
 }
 
 const lose = () => {

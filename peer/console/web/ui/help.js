@@ -1,7 +1,7 @@
 /** The list of the shortcuts that work on the page that is shown. */
 
 import { h } from "../core/dom.js";
-import { keyName, shortcut, shortcuts } from "../core/keys.js";
+import { keyName, shortcuts } from "../core/keys.js";
 import { dialog } from "./dialog.js";
 
 /** Opens the list. */
@@ -13,5 +13,3 @@ export function help() {
     h("li", {}, h("span", {}, does), ...names.map((name) => h("kbd", {}, name)));
   void dialog("Keys", [h("ul", { class: "keys" }, ...[...keys].map(row))], () => true, { does: "Done", told: true });
 }
-
-shortcut("?", "This list", help);

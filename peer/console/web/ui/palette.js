@@ -7,7 +7,6 @@ import { keyName, shortcut } from "../core/keys.js";
 import { go } from "../core/route.js";
 import { signal } from "../core/signal.js";
 import { seesCluster, user } from "../link/api.js";
-import { help } from "./help.js";
 import { changeTheme } from "./shell.js";
 
 /** @typedef {import("../core/commands.js").Command} Command */
@@ -115,6 +114,8 @@ function palette() {
   box.showModal();
 }
 
+const help = () => void import("./help.js").then((its) => its.help());
+shortcut("?", "This list", help);
 shortcut("Ctrl+K", "Commands", palette);
 addCommands(() => [
   { name: "Light or dark", words: "theme colours", group: "Do", icon: "moon", run: changeTheme },
