@@ -11,6 +11,7 @@ from peer.status.members import Snapshot
 from peer.status.verdict.redundancy import Redundancy
 from ring.changes import completed, drained, joined, joint_of, removed
 from ring.epoch import Epoch
+from ring.levels import READS
 from tests.support.replication.world import member, ring_of
 from tests.support.status.machines import Machines
 from tools.cli.cluster import text
@@ -44,7 +45,7 @@ def judged(
 ) -> Any:  # fmt: skip
     for one in ids(epoch, *behind):
         told[one]["healing"]["behind"] = True
-    alive: Any = SimpleNamespace(state="alive", flags=())
+    alive: Any = SimpleNamespace(state="alive", flags=(), format_level=READS)
     views = {one.id: alive for one in epoch.everybody if one.id not in ids(epoch, *dead)}
     return Redundancy(Snapshot(epoch, member(1).id, views, told, views, ids(epoch, *silent), {})).to_map()
 
