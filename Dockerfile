@@ -1,7 +1,7 @@
 # `atoll serve`, or any other `atoll` command: docker build -t atoll . && docker run --rm atoll version
 # docs/containers.md says how to run it.
 
-FROM python:3.14-slim-bookworm AS build
+FROM python:3.15-slim-bookworm AS build
 WORKDIR /src
 COPY requirements.txt requirements-media.txt ./
 RUN python -m venv /opt/atoll \
@@ -19,7 +19,7 @@ COPY tui/ tui/
 COPY tools/ tools/
 RUN /opt/atoll/bin/pip install --no-cache-dir --disable-pip-version-check --no-deps --no-build-isolation .
 
-FROM python:3.14-slim-bookworm
+FROM python:3.15-slim-bookworm
 # A fixed number, so that volumes keep their owner from one image to the next. The directories are what fresh volumes are
 # mounted on: they take their owner and mode from here.
 RUN groupadd --system --gid 10001 atoll \

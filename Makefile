@@ -23,8 +23,9 @@ unexport PYTHONDONTWRITEBYTECODE
 run: $(STAMP)
 	$(BIN)/atoll dev
 
+# Unless PYTHON is given, a server gets the newest Python, as it runs no fuzzers.
 install:
-	@sh deploy/install.sh $(PYTHON)
+	@sh deploy/install.sh $(if $(filter file,$(origin PYTHON)),python$(lastword $(TESTED)) $(TESTED:%=python%) python3,$(PYTHON))
 
 uninstall:
 	@sh deploy/uninstall.sh
@@ -86,11 +87,11 @@ test-newest test-oldest: test-%: .venv-%/.installed
 	.venv-$*/bin/python -m pip list --format freeze --exclude-editable
 	$(call tests,.venv-$*,quick or rest,$(ONLY))
 
-# A short tour on conda-forge's Pythons and the system's, each installed as `make run` does it.
-PYTHONS ?= $(TESTED) system
+# A short tour on conda-forge's Pythons, each installed as `make run` does it.
+PYTHONS ?= $(TESTED)
 test-pythons: $(DEV)
 	@set -e; for one in $(PYTHONS); do \
-	  home=.venv-pythons/$$one; python=$$home/conda/bin/python; [ $$one != system ] || python=/usr/bin/python3; \
+	  home=.venv-pythons/$$one; python=$$home/conda/bin/python; \
 	  [ -x $$python ] || $(CONDA) $$home/conda python=$$one; \
 	  $(MAKE) --silent VENV=$$home/venv PYTHON=$$python $$home/venv/.installed; \
 	  $$home/venv/bin/python -VV; \

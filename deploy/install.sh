@@ -3,19 +3,13 @@
 # Each state of the source gets a directory of its own, so a running service keeps its files.
 set -eu
 umask 022
-python=$1 link=/usr/local/bin/atoll clone=$PWD
+link=/usr/local/bin/atoll clone=$PWD
 sources="pyproject.toml README.md LICENSE requirements.txt requirements-media.txt deploy/launcher.sh atoll gossip peer ring tools tui"
 fail() { echo "$1" >&2; exit 1; }
 
 [ "$(id -u)" = 0 ] || fail "This needs root: sudo make install"
-"$python" -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null ||
-  fail "Atoll needs Python 3.11 or newer, with venv. On Debian or Ubuntu: sudo apt install python3-venv"
-# Not a link such as python3, which the next release of the distribution points to another version.
-python=$("$python" -c 'import os, sys; print(os.path.realpath(sys.executable))')
+python=$(sh deploy/find-python.sh "$@")
 base=$("$python" -c 'import sys; print(sys.base_prefix, *sys.version_info[:2])')
-case $base in /root/* | /home/*)
-  fail "A service cannot use a Python in a home directory. Try: sudo make install PYTHON=/usr/bin/python3" ;;
-esac
 
 # pip builds in place, and would leave root's files in the checkout.
 copy=$(mktemp -d)

@@ -1,6 +1,8 @@
 #!/bin/sh
 # The command `atoll` of `make install`. It is a shell script, so that it can still speak when its Python is gone.
 home=@HOME@
+# A Python that is not the distribution's would miss the certificate authorities that were added to the system.
+[ ! -d /etc/ssl/certs ] || export SSL_CERT_DIR="${SSL_CERT_DIR:-/etc/ssl/certs}"
 
 if [ -x "$home/bin/python" ] && [ -e "$home/.stdlib" ]; then
   # Starting Python twice would slow down every command, so only the service does.

@@ -15,7 +15,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 360
     container: # the tests install Debian's packages
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm # as in .python-version
       options: --init --shm-size 2g
     steps:
       - uses: actions/checkout@v7

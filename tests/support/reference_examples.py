@@ -56,7 +56,7 @@ X-Content-Type-Options: nosniff
 Content-Length: 9
 x-request-id: eb8c55e6-a
 Date: Mon, 04 Jan 2027 18:59:05 GMT
-Server: Python/3.11 aiohttp/3.14.5""",
+Server: Python/3.15 aiohttp/3.14.5""",
     ),
     "GET /v1/buckets/{bucket}/objects": Example(
         "List the objects in a folder",

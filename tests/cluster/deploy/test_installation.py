@@ -100,6 +100,37 @@ def test_the_service_is_tried_again_only_if_its_python_was_killed(
     assert done.returncode == code and ("make install" in done.stderr) == (code == 2)
 
 
+@pytest.mark.skipif(not os.path.isdir("/etc/ssl/certs"), reason="this system has no certificates there")
+@pytest.mark.parametrize("own", [{}, {"SSL_CERT_DIR": "/own"}])
+def test_the_command_trusts_the_authorities_of_the_system(tmp_path: Path, own: dict[str, str]) -> None:
+    text = (ROOT / "deploy/launcher.sh").read_text()
+    launcher = program(tmp_path / "bin/atoll", text.replace("@HOME@", str(tmp_path)))
+    program(tmp_path / "libexec/atoll", 'printf %s "$SSL_CERT_DIR"')
+    program(tmp_path / "bin/python", WORKS)
+    (tmp_path / ".stdlib").touch()
+    folder = subprocess.check_output([launcher], env=own, text=True, timeout=120)
+    assert folder == own.get("SSL_CERT_DIR", "/etc/ssl/certs")
+
+
+def find_python(folders: list[Path], *names: str) -> subprocess.CompletedProcess[str]:
+    path = ":".join([*map(str, folders), os.defpath])
+    command = ["sh", ROOT / "deploy/find-python.sh", *names]
+    return subprocess.run(command, env={"PATH": path}, capture_output=True, text=True, timeout=120)
+
+
+def test_the_installation_passes_over_pythons_that_a_service_cannot_use(tmp_path: Path) -> None:
+    shim = program(tmp_path / "shims/snake", "echo /home/ann/.pyenv/versions/3.15/bin/python3.15")
+    too_old = program(tmp_path / "old/snake", "exit 1")
+    usable = program(tmp_path / "with space/snake", "echo /opt/python3.15/bin/python3.15")
+    folders = [shim.parent, too_old.parent, usable.parent]
+    assert find_python(folders, "missing", "snake").stdout == "/opt/python3.15/bin/python3.15\n"
+
+    refused = find_python(folders, str(shim))
+    assert (refused.returncode, refused.stdout) == (1, "") and "cannot use /home/ann/" in refused.stderr
+    advice = [line.strip() for line in refused.stderr.splitlines() if line.startswith("  sudo")]
+    assert advice and "\n".join(advice) in (ROOT / "docs/operate.md").read_text()
+
+
 class Inbox(Message):
     def __init__(self) -> None:
         super().__init__()

@@ -143,7 +143,7 @@ def refuse_hidden(path: Path, remedy: str) -> None:
 def refuse_hidden_program() -> None:
     refuse_hidden(PROGRAM, "run `sudo make install`, and then /usr/local/bin/atoll")
     refuse_hidden(Path(__file__), "run `sudo make install`, and then /usr/local/bin/atoll")
-    refuse_hidden(Path(sys.executable).resolve(), "run `sudo make install PYTHON=/usr/bin/python3`")
+    refuse_hidden(Path(sys.executable).resolve(), "run `sudo make install` with a Python below /usr or /opt")
 
 
 def mount_point(location: Location) -> Path:
