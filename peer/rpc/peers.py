@@ -239,6 +239,7 @@ class Peers:
         try:
             await self._loop.connect_accepted_socket(lambda: link, sock)
         except BaseException as e:
+            link.connection_lost(None)  # if this is cancelled, uvloop closes an open link without telling it
             sock.close()
             if isinstance(e, OSError):
                 raise Unavailable(f"the connection with {session.where} broke: {e}") from None

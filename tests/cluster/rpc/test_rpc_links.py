@@ -271,3 +271,22 @@ def test_a_call_to_an_address_uses_no_link_that_has_said_goodbye(run: Run, repla
             assert await call == ["answered"]
 
     run(main())
+
+
+def test_a_call_that_is_cancelled_while_its_link_opens_leaves_no_closed_link_in_use(run: Run) -> None:
+    async def main() -> None:
+        async with pair() as (a, b):
+            opened = a.peers.opened
+
+            def cancel_and_open(link: link_module.Link) -> None:
+                a.peers.opened = opened
+                calling.cancel()
+                opened(link)
+
+            a.peers.opened = cancel_and_open
+            calling = asyncio.create_task(a.peers.call_address(*a.peers._address_of(b.id), ("echo", 1), 60.0))
+            await asyncio.wait([calling])
+            assert calling.cancelled() and not a.peers.is_linked(b.id)
+            assert await a.call(b.id, "echo", 2, deadline_s=60.0) == [2]
+
+    run(main())
