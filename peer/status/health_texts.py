@@ -490,17 +490,14 @@ def recovering(peer: str) -> Reason:
 
 OLD_VERSION = _code(
     "old_version",
-    "Start {peers} with the version of the others.",
+    'Stop Atoll on {peers}, and upgrade it there: see "From an older version" in docs/upgrade.md.',
     _serious(160, "Atoll is too old on {machine}"),
     per_machine=True,
 )
 
 
 def old_version(peer: str, version: str) -> Reason:
-    return OLD_VERSION(
-        f"{peer} runs version {version}, which is too old for this cluster; start it with the version of the others",
-        node=peer,
-    )
+    return OLD_VERSION(f"{peer} runs version {version}, which is too old for this cluster", node=peer)
 
 
 WRITES_WAIT = _code(

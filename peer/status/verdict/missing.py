@@ -34,6 +34,8 @@ def add_steps_for_missing_members(snapshot: Snapshot, reasons: list[Reason]) -> 
     if not (outages and are_disks_known) and not snapshot.stranded:
         return
     codes = {reason["code"] for reason in reasons}
+    if snapshot.outdated and codes & UNREACHABLE_DATA_CODES:
+        return  # their upgrade comes first, and may bring all data back
     common_plan = _plan_to_regain_data(snapshot, outages, codes) if codes & UNREACHABLE_DATA_CODES else []
     outage_of_peer = {member.name: outage for outage in outages for member in outage.members}
     for reason in reasons:

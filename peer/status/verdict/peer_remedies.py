@@ -9,6 +9,8 @@ from peer.base.addresses import is_loopback
 from peer.base.remedies import TWO_MACHINES
 from peer.reports.advice import GO_ALONG as GIVE_SAME_OPTIONS
 from peer.reports.advice import INVITATION, Advice, Step, advice, step
+from peer.status.health_texts import OLD_VERSION
+from peer.status.health_texts import remedy as usual_remedy
 from peer.status.members import Snapshot
 from peer.status.tolerance.coding import add_disks_step
 from ring.changes import too_few_for
@@ -125,12 +127,17 @@ def remedy_for_lost_majority(snapshot: Snapshot) -> str:
     missing = {member.id for member in snapshot.epoch.members if member.id in absent_ids}
     if not missing:
         return ""
+    verb = "Bring back" if snapshot.by_machine else "Start"
+    if outdated := {member.id for member in snapshot.outdated}:
+        # They run and have their data, so nothing may be given up before they are upgraded.
+        upgrade = usual_remedy(OLD_VERSION.name, snapshot.display_names(outdated))
+        down = missing - outdated
+        return f"{upgrade} {verb} {snapshot.describe(down)}." if down else upgrade
     see_manual = 'see "A lost majority" in docs/troubleshoot.md.'
     if absent_ids & snapshot.rolled_back:  # started from an old copy of their data
         others = absent_ids - snapshot.rolled_back
         first = f"Bring back {snapshot.describe(others)}, or" if others else "To go on,"
         return f"A peer that was rolled back does not vote. {first} {see_manual}"
-    verb = "Bring back" if snapshot.by_machine else "Start"
     remedy = f"{verb} {snapshot.describe(missing)}{_dev_start(snapshot, missing)}."
     if _any_one_is_enough(snapshot, missing):
         remedy += " One of them is enough."

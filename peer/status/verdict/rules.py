@@ -126,8 +126,8 @@ def _no_quorum(cluster: Assessment) -> Iterator[Reason]:
     snapshot, remedy = cluster.snapshot, peer_remedies.remedy_for_lost_majority(cluster.snapshot)
     reason = texts.no_quorum(
         cluster.without_quorum,
-        # The general hint is needless if the remedy names the machines to bring back.
-        with_start_hint=not (snapshot.stranded or (remedy and snapshot.by_machine)),
+        # The general hint is needless if the remedy names the machines to bring back or to upgrade.
+        with_start_hint=not (snapshot.stranded or snapshot.outdated or (remedy and snapshot.by_machine)),
         emptied=[member.name for member in snapshot.without_database],
         rolled_back=any(member.id in snapshot.rolled_back for member in snapshot.without_database),
     )

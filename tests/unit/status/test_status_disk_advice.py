@@ -10,7 +10,7 @@ import pytest
 
 from peer.reports.advice import Action, advice, for_services, step
 from ring.changes import joined, joint_of
-from ring.levels import READS
+from ring.levels import FLOOR, READS
 from tests.support.status.machines import TROUBLES, Machines
 
 
@@ -124,6 +124,24 @@ def test_a_disk_that_is_lost_while_it_joins_is_only_waited_out(state: str) -> No
     assert world.told()["verdict"] == "unavailable" and len(world.told()["summary"]["advice"]) == 1
     assert [one.get("command", one["do"]) for one in steps(world)] == ["wait", "atoll ring abort"]
     assert "--accept-data-loss" not in json.dumps(world.told())
+
+
+@pytest.mark.parametrize("served", [True, False])
+@pytest.mark.parametrize("old", [("m2", "m3"), ("m2",)])
+def test_machines_that_are_too_old_are_upgraded_and_not_given_up(served: bool, old: tuple[str, ...]) -> None:
+    """Goal: they cost the majority, but they run and have all their data. If only m2 is old, m3 is down."""
+    world = Machines(1, 1, 1, served=served)
+    if "m3" not in old:
+        world.kill("m3")
+    old_ids, known = {world.member(f"{machine}-1").id for machine in old}, world.get
+    world.get = lambda id_: replace(known(id_), format_level=FLOOR - 1) if id_ in old_ids else known(id_)
+    told = world.told()
+    advice = told["summary"]["advice"]
+    assert told["verdict"] == "unavailable"
+    assert advice[0].startswith("Stop Atoll on m2") and "upgrade it" in advice[0]
+    assert "m3" in advice[0]
+    for misleading in ("recover", "A lost majority", "--join", "Start m2", "Bring back m2"):
+        assert misleading not in json.dumps([advice, told["reasons"]])
 
 
 def test_missing_databases_are_not_blamed_on_the_data_disks() -> None:
