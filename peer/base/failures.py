@@ -71,8 +71,12 @@ class Failures:
     def refused(self, sender: str, error: ProtocolError) -> None:
         """Count a malformed message of another peer, and log it, once a minute at most for each sender and operation.
         `sender` is "" if it is not known."""
-        if times := self._count(self._refusals, (sender, str(error).partition(":")[0]), False):
+        if times := self.count_refusal(sender, str(error).partition(":")[0]):
             log.warning("a message from %s is refused (%d so far): %s", sender or "a stranger", times, error)
+
+    def count_refusal(self, sender: str, kind: str) -> int:
+        """Count a refusal. Returns the count for this sender and kind if it should be logged now, else 0."""
+        return self._count(self._refusals, (sender, kind), False)
 
     def _count(self, places: dict[Key, _Place], key: Key, fault: bool) -> int:
         """Count one error in `places[key]`, and with `fault` also in `faults`. Returns the place's count if the error

@@ -17,6 +17,7 @@ from typing import Any, Final, Protocol
 
 from peer.base.accepting import accept
 from peer.base.addresses import address_text
+from peer.base.failures import Failures
 from peer.base.tasks import cancel_all
 from peer.errors import AtollError, Refused, StartupError
 from peer.jobs.loops import supervised
@@ -67,6 +68,7 @@ class Listener:
         self._accepting: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._strangers = 0
+        self._refusals = Failures()
 
     async def start(self, host: str, port: int) -> int:
         """Listen, and return the port, which the system chooses if `port` is 0. Raises StartupError, with the remedy.
@@ -142,18 +144,24 @@ class Listener:
             self.stats.strangers_timed_out += 1
         except WrongKeyError as e:
             self.stats.wrong_key += 1
-            log.warning("refused on the peer port: %s", e)
+            self._log(logging.WARNING, where, "wrong key", f"refused on the peer port: {e}")
         except Refused as e:
             self.stats.refuse(e.code)
             # Peers look for missing ones at former addresses, also while a peer joins: that is no fault.
             level = logging.INFO if e.code in SEARCHING else logging.WARNING
-            log.log(level, "refused %s on the peer port: %s", where, e)
+            self._log(level, where, e.code, f"refused {where} on the peer port: {e}")
         except AtollError as e:
             self.stats.malformed += 1
-            log.warning("dropped on the peer port: %s", e)
+            self._log(logging.WARNING, where, "malformed", f"dropped on the peer port: {e}")
         except EOFError, OSError:
             pass  # the other side closed the connection; a port scan looks like this
         return None
+
+    def _log(self, level: int, where: str, kind: str, text: str) -> None:
+        """Log a refusal once a minute at most for each host and kind, as a refused peer dials several times a second."""
+        host = where.rpartition(":")[0] or where
+        if times := self._refusals.count_refusal(host, kind):
+            log.log(level, "%s%s", text, f" ({times} times so far)" if times > 1 else "")
 
     def _refusal_of(self, kind: str, theirs: Hello) -> AtollError | None:
         """Why a connection of this kind is refused; None if it is not."""

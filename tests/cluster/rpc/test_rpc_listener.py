@@ -7,6 +7,7 @@ import contextlib
 import os
 import socket
 from collections.abc import Coroutine
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -14,6 +15,7 @@ import uvloop
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from peer.base import failures
 from peer.base.addresses import address_text
 from peer.errors import Invalid, ProtocolError, Refused, StartupError, Unavailable
 from peer.rpc import exchange as exchange_module
@@ -45,6 +47,28 @@ async def raw(peer: EchoPeer, data: bytes) -> bytes:
 
 async def open_as(peer: EchoPeer, kind: str, to: EchoPeer) -> tuple[socket.socket, Session]:
     return await connect(to.address, keys=[KEY], hello=lambda: peer.hello, kind=kind, wanted="", timeout_s=5)
+
+
+def test_repeated_refusals_are_all_counted_and_logged_once(
+    run: Run, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: a peer of an old version, or with a wrong key, dials several times a second, and must not flood the log."""
+    monkeypatch.setattr(failures, "AGAIN_S", 3600.0)
+
+    async def main() -> None:
+        a, old = EchoPeer(1), EchoPeer(2, level=2)
+        a.hello = replace(a.hello, least_level=3)
+        async with peers(a, old):
+            for _ in range(3):
+                with pytest.raises(Refused, match="old version"):
+                    await open_as(old, "calls", a)
+                await raw(a, b"\x00\x30" + bytes(48))
+                await raw(a, b"\x00\x05hello")
+            await until(lambda: not a.stats.strangers)
+            assert (a.stats.malformed, a.stats.wrong_key) == (3, 3)
+
+    run(main())
+    assert len([record for record in caplog.records if record.name == listener_module.__name__]) == 3
 
 
 def test_connections_with_a_wrong_protocol_or_key_are_closed_and_counted(run: Run) -> None:
