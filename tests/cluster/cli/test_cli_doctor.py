@@ -160,7 +160,8 @@ def test_mixed_versions_full_disks_and_clock_skew_are_reported() -> None:
         )
 
     assert checkup.versions([node("a"), node("b")]).state == OK
-    assert "2 on b" in checkup.versions([node("a"), node("b", version="2")]).message
+    mixed = checkup.versions([node("a"), node("b", version="2"), node("c")])
+    assert mixed.message.endswith("1 on a and c; 2 on b") and "docs/upgrade.md" in mixed.remedy
     assert [one.state for one in checkup.space([node("a"), node("b")])] == [OK]
     (full,) = checkup.space([node("a"), node("b", used_bytes=90), node("c", used_bytes=None)])
     assert full.state == WARNING and full.message.startswith("b uses")

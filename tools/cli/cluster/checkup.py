@@ -8,6 +8,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, cast
 
+from peer.base.words import names
 from peer.client.methods.people import KeyInfo
 from peer.client.model import ClusterInfo, NodeInfo, parse_time
 from peer.client.sync import Client
@@ -172,16 +173,19 @@ def clocks(cluster: Cluster, now: datetime) -> Finding:
 
 
 def versions(nodes: Sequence[Node]) -> Finding:
-    name_by_version = {version: node["name"] for node in nodes if (version := node["version"])}
-    if len(name_by_version) > 1:
-        examples = ", ".join(f"{version} on {name}" for version, name in sorted(name_by_version.items()))
+    by_version: dict[str, list[str]] = {}
+    for node in nodes:
+        if version := node["version"]:
+            by_version.setdefault(version, []).append(node["name"])
+    if len(by_version) > 1:
+        listing = "; ".join(f"{version} on {names(peers)}" for version, peers in sorted(by_version.items()))
         return Finding(
             "versions",
             WARNING,
-            f"the peers run different versions: {examples}",
-            "upgrade those with older versions, one by one",
+            f"the peers run different versions: {listing}",
+            "upgrade those with older versions, as docs/upgrade.md says",
         )
-    return Finding("versions", OK, f"all peers run version {next(iter(name_by_version), '?')}")
+    return Finding("versions", OK, f"all peers run version {next(iter(by_version), '?')}")
 
 
 def space(nodes: Sequence[Node], todo: str = "") -> Iterator[Finding]:
@@ -236,7 +240,7 @@ def _providers(
 ) -> Iterator[Finding]:
     """Check each provider from every living peer that this machine reaches. Only operators get findings."""
     try:
-        names = [entry["name"] for entry in client.providers()]
+        providers = [entry["name"] for entry in client.providers()]
     except AtollError:
         return
 
@@ -245,15 +249,15 @@ def _providers(
             return peer_client.providers(check=True)
         return None
 
-    living = {node.api_url: node for node in nodes if names and node.state == "alive" and node.api_url}
+    living = {node.api_url: node for node in nodes if providers and node.state == "alive" and node.api_url}
     by_peer = {node.name: rows for node, rows in _ask_each(list(living.values()), ask) if rows is not None}
-    if names and not by_peer:  # as behind a proxy
+    if providers and not by_peer:  # as behind a proxy
         try:
             by_peer = {"the peer that was asked": client.providers(check=True)}
         except AtollError as problem:
             yield Finding("providers", WARNING, sentence(problem), "ask another peer with --endpoint")
             return
-    for name in names:
+    for name in providers:
         peers: dict[str, list[str]] = {}
         for peer, answer in by_peer.items():
             for issue in (issue for entry in answer if entry["name"] == name for issue in entry["problems"]):
