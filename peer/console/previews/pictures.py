@@ -55,10 +55,10 @@ def encoded(picture: Image.Image, size: Size) -> bytes:
         picture = picture.convert(mode)
     picture.thumbnail((EDGES[size], EDGES[size]))
     ImageOps.exif_transpose(picture, in_place=True)
-    picture.info = {}
+    picture = picture.copy()  # to save an opened picture, Pillow looks at files, which a worker may not
+    picture.info = {}  # only of the copy: an opened WebP needs its own
     made = io.BytesIO()
     kept = profile if profile and len(profile) <= PROFILE_BYTES else b""
-    picture = picture.copy()  # to save an opened picture, Pillow looks at files, which a worker may not
     picture.save(made, "WEBP" if mode == "RGBA" else "JPEG", quality=82, method=0, icc_profile=kept)
     return made.getvalue()
 
