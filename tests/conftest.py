@@ -11,7 +11,6 @@ import shutil
 import sqlite3
 import sys
 import sysconfig
-import tarfile
 from collections import Counter
 from collections.abc import Generator, Iterator
 from pathlib import Path
@@ -30,8 +29,6 @@ from tests.support.guest.qemu import run_deferred
 from tests.support.network.rpc_world import Run
 
 pytest_plugins = ["tests.support.targets"]
-if hasattr(tarfile, "data_filter"):  # Debian 12's Python lacks it
-    tarfile.TarFile.extraction_filter = staticmethod(tarfile.data_filter)
 gc.disable()  # until all tests are imported, which creates many objects but no garbage
 
 

@@ -9,7 +9,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
-from itertools import islice
+from itertools import batched, islice
 from typing import Any
 
 from peer.base.system import HANG_UP
@@ -80,10 +80,8 @@ def check_stopped() -> None:
 
 
 def pages[J](items: Iterable[J]) -> Iterator[Sequence[J]]:
-    """Split the items into lists of PAGE; the last may be shorter."""
-    rest = iter(items)
-    while page := list(islice(rest, PAGE)):
-        yield page
+    """Split the items into pages of PAGE; the last may be shorter."""
+    return batched(items, PAGE, strict=False)
 
 
 class Tally:

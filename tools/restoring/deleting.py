@@ -9,7 +9,7 @@ It also deletes the extra objects that an earlier full restore has recovered, un
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import islice
+from itertools import batched
 from typing import Any
 
 from peer.client.sync import Client
@@ -25,7 +25,7 @@ def delete_later_objects(plan: RestorePlan, client: Client, *, dry: bool, names_
     count, entries = 0, _entries_to_delete(plan)
     progress_label = "compared" if dry else "looked at"
     with Steps(progress_label) as steps:
-        while batch := list(islice(entries, MAX_BATCH_RECORDS)):
+        for batch in batched(entries, MAX_BATCH_RECORDS, strict=False):
             outcomes = client.restore_step("delete", batch, dry=dry)
             for entry, outcome in zip(batch, outcomes, strict=True):
                 is_already_done = outcome.outcome == "there"  # "there" is the API's word for "nothing to do"

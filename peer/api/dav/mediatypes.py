@@ -8,24 +8,14 @@ from typing import Final
 
 from peer.api.headers import DEFAULT_TYPE
 
-_OFFICE: Final = "application/vnd.openxmlformats-officedocument"
 _CORRECTIONS: Final = {
-    ".docx": f"{_OFFICE}.wordprocessingml.document",
-    ".xlsx": f"{_OFFICE}.spreadsheetml.sheet",
-    ".pptx": f"{_OFFICE}.presentationml.presentation",
     ".3g2": "video/3gpp2",
     ".3gp": "video/3gpp",
-    ".flac": "audio/flac",
-    ".gz": "application/gzip",
     ".hif": "image/heif",
-    ".m4a": "audio/mp4",
     ".m4v": "video/mp4",
-    ".md": "text/markdown",
     ".mkv": "video/x-matroska",
-    ".ogg": "audio/ogg",
-    ".webp": "image/webp",
 }
-"""The types that earlier versions of Python lack, or take for audio."""
+"""The types that Python lacks, takes for audio, or calls by another name."""
 
 
 @cache

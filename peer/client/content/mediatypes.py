@@ -12,7 +12,7 @@ WEB_TYPES = {
     ".js": "text/javascript", ".mjs": "text/javascript", ".wasm": "application/wasm", ".woff": "font/woff",
     ".woff2": "font/woff2", ".ttf": "font/ttf", ".otf": "font/otf", ".webp": "image/webp", ".avif": "image/avif",
 }  # fmt: skip
-"""Media types that some versions of Python or some systems lack, or have wrong."""
+"""Media types that some systems have wrong. Python prefers the system's table to its own."""
 
 
 def type_of(name: str) -> str | None:

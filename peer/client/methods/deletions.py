@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import islice
+from itertools import batched
 from typing import Any
 
 from peer.client.model import Deleted
@@ -106,6 +106,5 @@ class Deletions:
 
 def pages(bucket: str, keys: Iterable[KeyOrVersion]) -> Iterator[Deletions]:
     """Divide the objects into deletions of at most MOST objects."""
-    rest = iter(keys)
-    while page := list(islice(rest, MOST)):
-        yield Deletions(bucket, page)
+    for page in batched(keys, MOST, strict=False):
+        yield Deletions(bucket, list(page))

@@ -123,9 +123,8 @@ class _Html(HTMLParser):
         super().__init__()
         self.nodes: Nodes = []
         self._unseen = False
-        with contextlib.suppress(AssertionError):  # some versions of Python refuse `<![x[` so
-            self.feed(source)
-            self.close()
+        self.feed(source)
+        self.close()
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         self._unseen = tag in ("script", "style")

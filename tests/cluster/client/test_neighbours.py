@@ -38,7 +38,7 @@ def test_the_command_ignores_a_programs_folders(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_the_simulators_workers_ignore_a_programs_folders(tmp_path: Path) -> None:
-    """NEIGHBOUR-2, with the start method of Python 3.14."""
+    """NEIGHBOUR-2, in the processes of a fork server."""
     write(tmp_path, *TWINS, text=REFUSE)
-    start = "import multiprocessing as m, atoll.__main__ as a; m.set_start_method('forkserver'); a.main()"
+    start = "import atoll.__main__ as a; a.main()"
     run(tmp_path, sys.executable, "-c", start, "sim", "--seeds=2", "--jobs=2", "--operations=20")

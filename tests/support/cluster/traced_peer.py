@@ -50,7 +50,7 @@ def leak_with_each_connection() -> None:
 
 def report(*_: object) -> None:
     tracemalloc.start()
-    (getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache)()  # it keeps names of attributes
+    sys._clear_internal_caches()  # it keeps names of attributes
     lines = {str(line.traceback): line.size for line in tracemalloc.take_snapshot().statistics("lineno")}
     file = Path(os.environ["TRACED_TO"])
     file.with_suffix(".new").write_text(json.dumps(lines))

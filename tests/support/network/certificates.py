@@ -67,7 +67,7 @@ def new_authority(name: str = "Test authority", days: float = 400) -> TestAuthor
         .not_valid_before(now - timedelta(days=400))
         .not_valid_after(now + timedelta(days=days))
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-        # From Python 3.13 on, clients insist on what RFC 5280 asks of an authority.
+        # Python's clients insist on what RFC 5280 asks of an authority.
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .add_extension(x509.KeyUsage(*[False] * 5, True, True, False, False), critical=True)
         .sign(key, hashes.SHA256())
