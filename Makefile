@@ -2,7 +2,9 @@
 # The Pythons that Atoll is tested with. PYTHON is the first of them that works here and can make an environment.
 TESTED := 3.14 3.15
 USABLE := import ensurepip, sqlite3, ssl, sys, sysconfig; sys.exit(sysconfig.get_config_var("Py_GIL_DISABLED") or 0)
-PYTHON ?= $(shell for one in $(TESTED:%=python%); do $$one -c '$(USABLE)' 2>/dev/null && echo $$one && exit; done; echo python3)
+# The last resort is asked outside the checkout, where pyenv does not insist on the version in .python-version.
+PYTHON ?= $(shell for one in $(TESTED:%=python%); do $$one -c '$(USABLE)' 2>/dev/null && echo $$one && exit; done; \
+  cd / && python3 -c 'import sys; print(sys.executable)' 2>/dev/null || echo python3)
 VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
@@ -132,26 +134,22 @@ ceph:
 	set -e; . /etc/os-release; if [ "$$ID $$(id -u)" = "debian 0" ]; then tests/install-deps.sh ceph; fi
 
 # What test-outside builds the image with, without a registry, and tries unit, Helm chart and alerts with. The base image is this
-# machine's Debian with its Python. Elsewhere, or without root, those tests are skipped.
+# machine's Debian with conda-forge's Pythons. Elsewhere, or without root or micromamba, those tests are skipped.
 containers: .venv-containers/.installed
-.venv-containers/.installed: requirements.txt Makefile | $(DEV)
+.venv-containers/.installed: requirements.txt Makefile tests/support/deploy/base_image.sh | $(DEV)
 	rm -rf .venv-containers && mkdir .venv-containers
-	set -e; . /etc/os-release; if [ "$$ID $$(id -u)" = "debian 0" ]; then \
-	  tests/install-deps.sh containers; \
-	  mmdebstrap --quiet --variant=essential --include=make,passwd,procps,sudo,systemd,python3-venv,python-is-python3 \
-	    $$VERSION_CODENAME .venv-containers/base.tar; \
-	  $(BIN)/python -m pip --python /usr/bin/python3 download --quiet --require-hashes --requirement requirements.txt \
-	    --dest .venv-containers/wheels; fi
+	set -e; . /etc/os-release; if [ "$$ID $$(id -u)" = "debian 0" ] && command -v micromamba >/dev/null; then \
+	  tests/install-deps.sh containers; tests/support/deploy/base_image.sh .venv-containers $(BIN)/python $(TESTED); fi
 	if command -v micromamba >/dev/null; then $(CONDA) .venv-containers/programs \
 	  docker-compose kubernetes-helm kubernetes-server etcd; fi
 	@touch $@
 
-# qemu-user and a Python for ARM64, with which test-outside tries the processors of a NAS; only on Debian for x86-64.
+# qemu-user and a Python for ARM64, with which test-outside tries the processors of a NAS; only on Debian for x86-64, with micromamba.
 processors: .venv-arm64/.installed
 .venv-arm64/.installed: requirements.txt requirements-media.txt tests/support/guest/arm64.sh | $(DEV)
-	set -e; . /etc/os-release; if [ "$$ID $$(uname -m)" = "debian x86_64" ]; then \
+	set -e; . /etc/os-release; if [ "$$ID $$(uname -m)" = "debian x86_64" ] && command -v micromamba >/dev/null; then \
 	  command -v qemu-aarch64 >/dev/null || tests/install-deps.sh processors; \
-	  tests/support/guest/arm64.sh .venv-arm64 $(BIN)/uv; touch $@; fi
+	  tests/support/guest/arm64.sh .venv-arm64 $(BIN); touch $@; fi
 
 # Wine, and Windows' Python with the locked wheels. Without Debian on x86-64, root or micromamba, that test is skipped.
 windows: .venv-windows/.installed

@@ -32,7 +32,6 @@ PATH=$PATH:/usr/sbin command -v mkfs.btrfs >/dev/null || need+=(btrfs-progs)
 [ -e /usr/include/fuse3/fuse.h ] || need+=(libfuse3-dev)
 command -v mergerfs >/dev/null || need+=(mergerfs)
 command -v caddy >/dev/null || need+=(caddy)
-/usr/bin/python3 -c "import ensurepip" 2>/dev/null || need+=(python3-venv)
 if [ "${1:-}" = containers ]; then
   for one in podman runc catatonit netavark aardvark-dns iptables iproute2 mmdebstrap; do
     dpkg-query --show --showformat='${Status}' "$one" 2>/dev/null | grep -q "ok installed" || need+=("$one")

@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 import re
 import ssl
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -26,7 +24,6 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.outside, pytest.mark.timeout(3600)]
 
-NEXT = ROOT / ".venv-pythons/3.13"
 FILE = "/clone/docs/control-room.png"
 STEP_DAYS = 6
 """A single machine doubts a jump of more than a week."""
@@ -36,42 +33,14 @@ import boto3
 assert boto3.client("s3").get_object(Bucket="photos", Key="kept")["Body"].read() == open("{FILE}", "rb").read()
 """
 NEW_RELEASE = """
-dpkg --purge --force-depends $(dpkg-query --show --showformat='${Package} ' '*python3.11*') 2>&1 | tail -n 3
-test ! -e /usr/bin/python3.11 -a ! -e /usr/lib/python3.11/os.py
-ln -s /next/conda/bin/python3.13 /usr/bin/python3.13; ln -sf python3.13 /usr/bin/python3
-mkdir -p .config/pip; printf '[global]\\nfind-links = /next/wheels\\n' > .config/pip/pip.conf
+rm -r /opt/python3.14 /usr/local/bin/python3.14
+ln -s /opt/python3.15/bin/python3.15 /usr/local/bin/
 """
 """What an upgrade of the distribution does to Python."""
 
 
 @pytest.fixture
-def next_python() -> None:
-    """Python 3.13 with the locked wheels, installed at the first use."""
-    python = NEXT / "conda/bin/python"
-    if not python.exists():
-        create = ["micromamba", "create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"]
-        try:
-            subprocess.run([*create, NEXT / "conda", "python=3.13"], check=True)
-        except FileNotFoundError:
-            pytest.skip("micromamba is missing, which installs Python 3.13")
-    wanted, stamp = (ROOT / "requirements.txt").read_text(), NEXT / "requirements.txt"
-    if not stamp.exists() or stamp.read_text() != wanted:
-        download = [
-            sys.executable,
-            "-m",
-            "pip",
-            "--python",
-            python,
-            "download",
-            "--quiet",
-            "--require-hashes",
-        ]
-        subprocess.run([*download, "-r", ROOT / "requirements.txt", "--dest", NEXT / "wheels"], check=True)
-        stamp.write_text(wanted)
-
-
-@pytest.fixture
-def site(next_python, tmp_path):
+def site(tmp_path):
     with servers.site(tmp_path, installs=False) as site:
         yield site
 
@@ -87,7 +56,7 @@ class Year:
         self.tls.mkdir()
         old = checkout(COMMIT, site.home / "old")
         mounted = disks("d", 3) | {"usb": "usb", "spare1": "spare1", "spare2": "spare2"}
-        folders = {"/clock": clock, "/next": NEXT, "/old": old, "/tls": self.tls}
+        folders = {"/clock": clock, "/old": old, "/tls": self.tls}
         self.server = Server(site, 1, mounted, BARE, folders)
         self.stored, self.content = {"kept"}, (ROOT / FILE.removeprefix("/clone/")).read_bytes()
         self.root("sed -i /spare/d /etc/fstab; echo /clock/wrong_clock.so > /etc/ld.so.preload")
@@ -167,11 +136,15 @@ def commands(advice: str, start: str) -> list[str]:
 
 
 def upgrade_from_the_last_release(year: Year) -> None:
+    """The last release runs on Debian's Python, which is too old for this one."""
+    year.root("rm /usr/local/bin/python3.15")
     year.ann("cd /old; sudo make install")
     few_partitions = "[serve]\npartition-power = 8\n"  # so that a new disk joins sooner
     year.server.sh("mkdir /etc/atoll; cat > /etc/atoll/atoll.toml", few_partitions)
     year.ann(f"sudo atoll setup /mnt/disk* --backup /mnt/usb/atoll --alert {HOOK} --yes")
     assert RELEASE in year.ann(f"sudo atoll mb photos; sudo atoll put {FILE} photos/kept; atoll version")
+    assert "Python 3.14 or newer" in year.server.attempt("sudo make -C /clone install", user="ann").stdout
+    year.root("ln -s /opt/python3.14/bin/python3.14 /usr/local/bin/")
     upgrade, finish, _ = fences(ROOT / "docs/upgrade.md", "sh")
     year.ann(f"sudo atoll backup status --wait; cd /clone; {upgrade.strip()} --yes")
     year.ann(finish)
@@ -228,7 +201,7 @@ def get_a_new_python(year: Year) -> None:
     ):
         assert re.findall("^  (sudo .*)", said, re.MULTILINE) == advised and "/clone" in said
     year.ann(f"cd /clone; {'; '.join(advised)} --yes")
-    assert "Python 3.13" in year.ann("atoll version")
+    assert "Python 3.15" in year.ann("atoll version")
 
 
 def uninstall(year: Year) -> None:

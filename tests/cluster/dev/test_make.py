@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -41,3 +42,14 @@ def test_the_first_run_announces_each_installation(tmp_path: Path) -> None:
     *steps, last = make(tmp_path, "run")
     assert [line.split()[0] for line in steps] == ["Installing", "ran"] * 3
     assert "requirements.txt" in steps[0] and last == "ran atoll dev"
+
+
+def test_a_pyenv_that_lacks_the_version_of_the_checkout_gives_its_default(tmp_path: Path) -> None:
+    for name in ("python3", "python3.14", "python3.15"):
+        (shim := tmp_path / name).write_text("#!/bin/sh\n[ ! -e .python-version ] && echo /pyenv/python\n")
+        shim.chmod(0o755)
+    command = ["make", "--dry-run", f"VENV={tmp_path}/venv", f"{tmp_path}/venv/bin/python"]
+    steps = subprocess.check_output(
+        command, cwd=ROOT, env={"PATH": f"{tmp_path}:{os.environ['PATH']}"}, text=True
+    )
+    assert "/pyenv/python -m venv" in steps

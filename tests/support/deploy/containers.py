@@ -82,10 +82,12 @@ class Engine:
         lines = (source / "Dockerfile").read_text().splitlines()
         for base in {line.split()[1] for line in lines if line.startswith("FROM ")}:
             if self.attempt("image", "exists", base).returncode:
-                self.podman("import", "--change=ENV PATH=/usr/sbin:/usr/bin", TOOLS / "base.tar", base)
+                version = base.removeprefix("python:").partition("-")[0]
+                path = f"--change=ENV PATH=/opt/python{version}/bin:/usr/sbin:/usr/bin"
+                self.podman("import", path, TOOLS / "base.tar", base)
                 # Python's official images have no bytecode.
                 self.podman(
-                    "run", "--name=base", "--network=none", base, "find", "/usr", "-name", "*.pyc", "-delete"
+                    "run", "--name=base", "--network=none", base, "find", "/opt", "-name", "*.pyc", "-delete"
                 )
                 self.podman("commit", "base", base)
                 self.podman("rm", "base")

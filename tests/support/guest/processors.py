@@ -47,9 +47,8 @@ class Processor:
         script.write_text(f'#!/bin/sh\nulimit -c 0\nexec {command} "$@"\n')
         script.chmod(0o755)
         # Compiling under qemu would take minutes.
-        compiler = sys.executable if self.python == Path(sys.executable) else "/usr/bin/python3"
         source = ("peer", "ring", "gossip", "tools")
-        subprocess.run([compiler, "-m", "compileall", "-q", *source], cwd=ROOT, check=True, timeout=600)
+        subprocess.run([sys.executable, "-m", "compileall", "-q", *source], cwd=ROOT, check=True, timeout=600)
         return script
 
 
@@ -57,7 +56,7 @@ PROCESSORS = {
     "cortex-a53": Processor(
         "qemu-aarch64",
         ("-cpu", "cortex-a53", "-L", str(ARM64_ROOT)),
-        ARM64_ROOT / "usr" / "bin" / "python3",
+        ARM64_ROOT.with_name("python") / "bin" / "python3",
         ARM64_ROOT.with_name("packages"),
         returns=bytes.fromhex("c0035fd6"),
         lacks=bytes.fromhex("e0033ff8"),  # ldadd xzr, x0, [sp]: an atomic of ARMv8.1

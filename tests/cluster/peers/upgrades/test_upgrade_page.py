@@ -40,13 +40,13 @@ STEP_S = 600
 CURL_REFUSED = 22
 PACKAGES = f"lib/python{sysconfig.get_python_version()}/site-packages"
 VENV = f"""
-python3() {{
+python3.15() {{
     mkdir -p "$3/bin" "$(dirname "$3/{PACKAGES}")"
     ln -s '{ROOT}' "$3/{PACKAGES}"
     ln -s /bin/true "$3/bin/pip"
 }}
 """
-"""Stands in for `python3 -m venv` and pip, which needs a registry: the new environment has this checkout."""
+"""Stands in for `python3.15 -m venv` and pip, which needs a registry: the new environment has this checkout."""
 SYSTEMCTL = 'systemctl() { printf "\\nsystemctl %s\\n" "$*"; read -r; }\n'
 """Hands the call to `Host`, and waits for it."""
 
