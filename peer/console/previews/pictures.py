@@ -22,6 +22,7 @@ PROFILE_BYTES: Final = 16 * 1024
 for _format in ("Jpeg", "Mpo", "Png", "Gif", "WebP", "Bmp", "Tiff"):
     importlib.import_module(f"PIL.{_format}ImagePlugin")
 importlib.import_module("copy")  # for GIF
+importlib.import_module("decimal")  # for cropping and turning
 Image.preinit()
 AvifImagePlugin.DEFAULT_MAX_THREADS = 1
 Image.MAX_IMAGE_PIXELS = MOST_PIXELS // 2  # Pillow refuses twice as many
