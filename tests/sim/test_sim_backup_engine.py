@@ -13,14 +13,12 @@ import pytest
 from peer.backup.items import VersionChanged
 from peer.backup.objects import BucketArea
 from peer.backup.options import DEFAULT
-from peer.backup.service import Backups
 from peer.backup.target.ciphers import PLAIN
 from peer.backup.target.creation import take_over
 from peer.backup.target.folders import read_folder
 from peer.backup.target.marks import MARKER
 from peer.backup.target.store import TargetError
 from peer.errors import Corrupt
-from peer.replication.messages import BackupPull, BackupSync, BackupWake, Failed
 from tests.support.backup.schedules import BUCKETS, ask, contents, put, report, run
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import CLAIMS, NAME, SALT, BackupWorld
@@ -260,20 +258,6 @@ def test_more_changes_than_the_leader_remembers_are_compared(backlog: int) -> No
         assert (world.counts["comparisons: gap"] > gaps) == (backlog < 20)
 
     run(schedule, backlog=backlog)
-
-
-def test_another_peer_leads_when_the_leader_returns_in_a_version_without_backups() -> None:
-    async def schedule(world: BackupWorld) -> None:
-        (older := world.leader()).crash()
-        with patch.object(Backups, "begin"):
-            older.start()
-            await world.nemesis.until(lambda: older.serving, 30.0)
-        for kind in (BackupPull, BackupSync, BackupWake):
-            older.replica.serve(kind, lambda _, reply: reply(Failed("NotImplemented", "")), votes=False)
-        await put(world, 0)
-        assert await world.until_complete() and contents(world, 0)
-
-    run(schedule, refresh_s=3.0)
 
 
 def test_while_it_is_held_a_backup_copies_but_neither_records_deletions_nor_claims() -> None:

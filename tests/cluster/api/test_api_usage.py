@@ -83,7 +83,7 @@ def test_a_put_beyond_a_quota_gets_403_through_the_api_and_s3(cluster: ClusterWo
         for body in (b"x" * 600_000, iter([b"x" * 300_000, b"x" * 300_000])):
             refused = cluster.call("PUT", path + "2", body, peer=peer)
             assert (refused.status, refused.code) == (403, "QuotaExceeded")
-            assert "of 1,000,000 bytes" in refused.message
+            assert "of 977 KiB" in refused.message
             check(refused, "PUT", route)
     with pytest.raises(ClientError) as error:
         boto(cluster, 1).put_object(Bucket=name, Key="k2", Body=b"x" * 600_000)

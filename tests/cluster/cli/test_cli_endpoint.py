@@ -135,8 +135,7 @@ def test_a_profile_matches_although_its_first_endpoint_is_down(
     assert {profile_for(other.url) for _ in range(12)} == {"one"}  # the client shuffles its endpoints
 
 
-def test_a_profile_matches_peers_that_name_members_only_to_operators(atoll: Atoll) -> None:
-    """Goal: another peer can be used with peers of the first version, too."""
+def test_a_profile_matches_other_peers_of_its_cluster(atoll: Atoll) -> None:
     with fake_cluster() as ours, fake_cluster() as theirs:
         write_profile("ours", ours.urls[:1], ACCESS_KEY, SECRET_KEY, True)
         assert atoll("ls", "--endpoint", ours.urls[1]).code == 0

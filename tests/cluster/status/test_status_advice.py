@@ -31,7 +31,8 @@ from tui.model import cluster_of, headline
 MIB = 1 << 20
 DRILLS: list[Any] = []
 ELSEWHERE = {
-    "old_version": "such a peer refuses to start on an upgraded directory, so gossip shows it only in a race",
+    "old_version": "the tests of upgrades follow its advice",
+    "writes_wait": "it needs an earlier version; the simulated tests of the raising follow its advice",
     "not_ready": "the advice is to wait, and the state ends before a command has started",
     "clock_skew": "the tests of clocks follow its advice",
     "cannot_restart": "the tests of alerts and of the first year follow its advice",

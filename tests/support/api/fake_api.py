@@ -23,6 +23,7 @@ from urllib.parse import unquote_to_bytes
 from aiohttp import web
 
 from peer.base.etag import etag_of, etag_of_parts
+from peer.status.verdict.opinions import with_opinion
 from tests.support.ports import Block
 from tools.dev.layout import Layout
 
@@ -170,7 +171,8 @@ class FakePeer:
         if path == "/health/cluster":
             verdict = self.cluster.verdict
             return web.json_response({"verdict": verdict}, status=503 if verdict == "unavailable" else 200)
-        if request.headers.get("Authorization") != f"Bearer {ACCESS_KEY}:{SECRET_KEY}":
+        is_open = path == "/v1/console" and "Authorization" not in request.headers
+        if not is_open and request.headers.get("Authorization") != f"Bearer {ACCESS_KEY}:{SECRET_KEY}":
             raise ApiError(401, "AccessDenied", "no or wrong credentials")
         parts = [unquote_to_bytes(part).decode() for part in path.split("/", 5)[1:]]
         if parts[:2] == ["v1", "cluster"]:
@@ -289,7 +291,7 @@ class FakePeer:
             views = [
                 {**member, "answers": True, "believes": store.believes, "heard_s": {}} for member in members
             ]
-            return web.json_response({"members": members, "views": views})
+            return web.json_response(with_opinion({"members": members, "views": views}))
         if path == "/v1/cluster/epochs":
             names = [node["name"] for node in nodes]
             return web.json_response({"epochs": [epoch | {"members": names, "replicas": store.replicas}]})
@@ -419,7 +421,7 @@ class FakeCluster:
         """What every user may know about the cluster."""
         members = [
             {
-                "id": peer.name,
+                "id": peer.url,  # unlike the name, it differs between clusters
                 "name": peer.name,
                 "url": peer.url,
                 "s3_url": "",

@@ -102,10 +102,15 @@ class FakeState:
         self.looks += 1
 
     def snapshot(self) -> Any:
-        info: dict[str, Any] = {"process": {"uptime_s": self.uptime_s}, "requests": dict(self.requests)}
+        info: dict[str, Any] = {
+            "process": {"uptime_s": self.uptime_s, "cpu_s": 0.0, "rss_bytes": 0},
+            "storage": dict.fromkeys(("read_bytes", "append_bytes", "syncs", "groups"), 0),
+            "requests": dict(self.requests),
+        }
         info |= {"traffic": self.traffic} if self.traffic is not None else {}
         workers = [{"name": "hints", "queue": 3}, {"name": "garbage", "queue": 100}]
         info["healing"] = {"workers": [worker | {"state": "idle", "done": 0} for worker in workers]}
+        info["healing"] |= dict.fromkeys(("read_repairs", "fetched", "taken_over"), {"count": 0, "last_us": 0})
         answering = [SimpleNamespace(id=ID)] if self.answers else []
         return SimpleNamespace(answering=answering, info=lambda member: info, infos={ID: info})
 

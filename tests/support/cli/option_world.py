@@ -290,7 +290,7 @@ class OptionWorld:
             self._note(client._core.book.urls(), client._core._authorization, types)
             yield Event("cluster", tui_canned.cluster())
 
-        def pool(workers: int, **_: Any) -> ThreadPoolExecutor:
+        def pool(workers: int, *_: Any, **__: Any) -> ThreadPoolExecutor:
             self._note("workers", workers)
             return ThreadPoolExecutor(1)
 
@@ -370,7 +370,8 @@ def _answer(path: str, body: bytes | None) -> dict[str, Any]:
     if route == "/v1/cluster/key/rotate":
         return {"key": "0f", "new": True, "away": [], "resealed": 1, "unreadable": 0, "next": None}
     if route.startswith("/v1/cluster/ring"):
-        return tui_canned.ring() | {"epoch": {"generation": 1, "number": 3, "kind": "joint"}}
+        ring = tui_canned.ring()
+        return ring | {"epoch": {"generation": 1, "number": 3, "kind": "joint"}, "before": ring["owners"]}
     if route.startswith("/v1/cluster"):
         return tui_canned.node(1) | tui_canned.cluster() | {"sealed": 1}
     return RECORD | ({last: LISTS[last]} if last in LISTS else {"events": []})
