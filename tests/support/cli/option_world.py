@@ -32,6 +32,7 @@ from peer.client.protocol.calls import Call
 from peer.machine.settings import MachineConfig
 from peer.reports.records import Backup, BackupCheck
 from peer.runtime.settings import PeerConfig
+from peer.status.verdict.opinions import with_opinion
 from tests.support.terminal import canned as tui_canned
 from tools.cli.root import cli, run
 from tools.importing import places
@@ -357,7 +358,9 @@ def _answer(path: str, body: bytes | None) -> dict[str, Any]:
         return RECORD | {"members": []}
     if last == "moves":
         return {"shares": []}
-    if last in ("workers", "views", "epochs"):
+    if last == "views":
+        return with_opinion({"members": [], "views": []})
+    if last in ("workers", "epochs"):
         return {last: [], "members": []}
     if last == "rewind":
         return {"as_of": LONG_AGO, "changes": [RECORD | {"change": "returns"}]}

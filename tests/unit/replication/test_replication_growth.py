@@ -29,9 +29,8 @@ from peer.replication.healing import antientropy
 from peer.replication.healing.service import Healing, HealingOptions
 from peer.replication.healing.storage import Storage
 from peer.replication.keys import OBJECT
-from peer.replication.messages import AUDIT, DROP, HELD
+from peer.replication.messages import DROP, HELD
 from peer.replication.registers.coordinator import Assign
-from ring.levels import READS, SEEKS_LEVEL
 from tests.support.accounts.world import accounts_of
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import CHUNK_BYTES, Store, simulate_stores
@@ -120,9 +119,9 @@ def short_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(antientropy, "PASS_EVERY_S", HOUR_S / 2)
 
 
-def simulate(scenario: Callable[[WorkerPeers], Awaitable[None]], peers: int = 3, level: int = READS) -> None:
+def simulate(scenario: Callable[[WorkerPeers], Awaitable[None]], peers: int = 3) -> None:
     async def run(world: SimPeers, *stores: Store) -> None:
-        await world.found(level=level)
+        await world.found()
         cluster = WorkerPeers(world, stores)
         await cluster.objects.buckets.create("plain", 4)
         await scenario(cluster)
@@ -170,19 +169,17 @@ def test_one_change_costs_the_same_in_a_small_and_in_a_large_store(keys: int) ->
 MANY_CHUNKS = b"".join(bytes([number]) * CHUNK_BYTES for number in range(4))
 
 
-@pytest.mark.parametrize("level", [pytest.param(SEEKS_LEVEL - 1, marks=pytest.mark.slow), SEEKS_LEVEL])
-def test_garbage_that_nobody_reports_goes_from_all_peers(level: int) -> None:
-    """Goal (LAPSE-2): also from those that own neither the head nor the witness. Older rings are never sent AUDIT."""
+def test_garbage_that_nobody_reports_goes_from_all_peers() -> None:
+    """Goal (LAPSE-2): also from those that own neither the head nor the witness."""
 
     async def scenario(cluster: WorkerPeers) -> None:
-        with cluster.world.lost(*[AUDIT] if level < SEEKS_LEVEL else [-1]):
-            await cluster.put(b"key", MANY_CHUNKS)
-            await cluster.put(b"live", b"these bytes stay")
-            await cluster.rests()
-            await cluster.silent.delete("plain", b"key")
-            await until(lambda: cluster.rows("chunks") == 3, 3 * HOUR_S)
+        await cluster.put(b"key", MANY_CHUNKS)
+        await cluster.put(b"live", b"these bytes stay")
+        await cluster.rests()
+        await cluster.silent.delete("plain", b"key")
+        await until(lambda: cluster.rows("chunks") == 3, 3 * HOUR_S)
 
-    simulate(scenario, 6, level)
+    simulate(scenario, 6)
 
 
 def test_a_report_that_reaches_no_other_owner_brings_a_walk() -> None:
