@@ -153,7 +153,7 @@ def check_drive(ann: Client, bob: Client, diary: dict[str, bytes], folder: str) 
 def test_the_steps_upgrade_a_cluster_under_load(tmp_path: Path) -> None:
     """Goal: three machines with TLS fail no request and lose no acknowledged write, also if one
     goes back. Versions, shares, links and the backup outlive the upgrade, and the new features work."""
-    install, catch_up, restart, finish = fences(ROOT / "docs/internals/setup.md", "sh")
+    install, catch_up, restart = fences(ROOT / "docs/internals/setup.md", "sh")
     target = Target.folder(tmp_path / "target")
     options = [*FEW, "--tls", "auto"]
     with MachineWorld(tmp_path, 3, options=options, start=False) as world, ExitStack() as stack:
@@ -204,7 +204,7 @@ def test_the_steps_upgrade_a_cluster_under_load(tmp_path: Path) -> None:
             step(first, re.sub(r"/opt/atoll-[\d.]+", "/opt/atoll", restart), RELEASE)
             for host in hosts:
                 step(host, restart, __version__)
-            step(first, finish, __version__)
+            step(first, "until atoll health; do sleep 5; done; atoll ring upgrade --yes", __version__)
         assert reader.failure is None, f"a read failed: {reader.failure!r}"
         assert writer.check(ann)
         check_ledgers(ann, "box", [ledger])
