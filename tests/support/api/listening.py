@@ -110,7 +110,9 @@ class FakeState:
         info |= {"traffic": self.traffic} if self.traffic is not None else {}
         workers = [{"name": "hints", "queue": 3}, {"name": "garbage", "queue": 100}]
         info["healing"] = {"workers": [worker | {"state": "idle", "done": 0} for worker in workers]}
-        info["healing"] |= dict.fromkeys(("read_repairs", "fetched", "taken_over"), {"count": 0, "last_us": 0})
+        info["healing"] |= {
+            key: {"count": 0, "last_us": 0} for key in ("read_repairs", "fetched", "taken_over")
+        }
         answering = [SimpleNamespace(id=ID)] if self.answers else []
         return SimpleNamespace(answering=answering, info=lambda member: info, infos={ID: info})
 
