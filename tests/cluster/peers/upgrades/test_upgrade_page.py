@@ -248,7 +248,7 @@ def advised_commands() -> list[str]:
     in_blocks = re.findall(r"^((?:atoll|aws) .+?)(?: +#.*)?$", "".join(fences(page, "sh")), re.MULTILINE)
     in_text = re.findall(r"`(atoll .+?)`", prose(page))
     only_named = {"atoll recover epoch", "atoll sync --delete", "atoll sync --checksum", "atoll versions"}
-    only_named |= {"atoll import", "atoll peer --found"}
+    only_named |= {"atoll import", "atoll peer --found", "atoll backup restore --target-at"}
     needs_btrfs = {"atoll repair start compaction"}
     return [check for check in dict.fromkeys(in_blocks + in_text) if check not in only_named | needs_btrfs]
 

@@ -328,6 +328,10 @@ async def _none_is_coded(self: Coder, references: list[Any]) -> list[bool]:
     return [False] * len(references)
 
 
+async def _settles_nothing(*_: Any) -> None:
+    pass
+
+
 async def _takes_any_part(self: uploads.Multipart, rows: UploadRows, *_: Any) -> tuple[Any, bytes]:
     return rows.known, b""
 
@@ -416,7 +420,7 @@ OBJECT_CONTROLS = by_name(
     ),
     _control(
         "other_parts", "a completion succeeds with the object of other parts", completed_again,
-        Replaced(uploads, "is_stale", lambda *_: False), Replaced(uploads.Multipart, "_check_open", _takes_any_part),
+        Replaced(uploads, "settle", _settles_nothing), Replaced(uploads.Multipart, "_check_open", _takes_any_part),
         wrapped(completion.Completion, "_find_object", lambda real, self, wanted: real(self, None)),
         seeds=12, in_parts=1.0,
     ),
