@@ -22,6 +22,7 @@ PROFILE_BYTES: Final = 16 * 1024
 for _format in ("Jpeg", "Mpo", "Png", "Gif", "WebP", "Bmp", "Tiff"):
     importlib.import_module(f"PIL.{_format}ImagePlugin")
 importlib.import_module("copy")  # for GIF
+importlib.import_module("decimal")  # for cropping and turning
 Image.preinit()
 AvifImagePlugin.DEFAULT_MAX_THREADS = 1
 Image.MAX_IMAGE_PIXELS = MOST_PIXELS // 2  # Pillow refuses twice as many
@@ -55,10 +56,10 @@ def encoded(picture: Image.Image, size: Size) -> bytes:
         picture = picture.convert(mode)
     picture.thumbnail((EDGES[size], EDGES[size]))
     ImageOps.exif_transpose(picture, in_place=True)
-    picture.info = {}
+    picture = picture.copy()  # to save an opened picture, Pillow looks at files, which a worker may not
+    picture.info = {}  # only of the copy: an opened WebP needs its own
     made = io.BytesIO()
     kept = profile if profile and len(profile) <= PROFILE_BYTES else b""
-    picture = picture.copy()  # to save an opened picture, Pillow looks at files, which a worker may not
     picture.save(made, "WEBP" if mode == "RGBA" else "JPEG", quality=82, method=0, icc_profile=kept)
     return made.getvalue()
 

@@ -32,6 +32,7 @@ from peer.client.protocol.calls import Call
 from peer.machine.settings import MachineConfig
 from peer.reports.records import Backup, BackupCheck
 from peer.runtime.settings import PeerConfig
+from peer.status.verdict.opinions import with_opinion
 from tests.support.terminal import canned as tui_canned
 from tools.cli.root import cli, run
 from tools.importing import places
@@ -290,7 +291,7 @@ class OptionWorld:
             self._note(client._core.book.urls(), client._core._authorization, types)
             yield Event("cluster", tui_canned.cluster())
 
-        def pool(workers: int, **_: Any) -> ThreadPoolExecutor:
+        def pool(workers: int, *_: Any, **__: Any) -> ThreadPoolExecutor:
             self._note("workers", workers)
             return ThreadPoolExecutor(1)
 
@@ -357,7 +358,9 @@ def _answer(path: str, body: bytes | None) -> dict[str, Any]:
         return RECORD | {"members": []}
     if last == "moves":
         return {"shares": []}
-    if last in ("workers", "views", "epochs"):
+    if last == "views":
+        return with_opinion({"members": [], "views": []})
+    if last in ("workers", "epochs"):
         return {last: [], "members": []}
     if last == "rewind":
         return {"as_of": LONG_AGO, "changes": [RECORD | {"change": "returns"}]}
@@ -370,7 +373,8 @@ def _answer(path: str, body: bytes | None) -> dict[str, Any]:
     if route == "/v1/cluster/key/rotate":
         return {"key": "0f", "new": True, "away": [], "resealed": 1, "unreadable": 0, "next": None}
     if route.startswith("/v1/cluster/ring"):
-        return tui_canned.ring() | {"epoch": {"generation": 1, "number": 3, "kind": "joint"}}
+        ring = tui_canned.ring()
+        return ring | {"epoch": {"generation": 1, "number": 3, "kind": "joint"}, "before": ring["owners"]}
     if route.startswith("/v1/cluster"):
         return tui_canned.node(1) | tui_canned.cluster() | {"sealed": 1}
     return RECORD | ({last: LISTS[last]} if last in LISTS else {"events": []})

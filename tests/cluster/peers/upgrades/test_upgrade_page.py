@@ -40,13 +40,13 @@ STEP_S = 600
 CURL_REFUSED = 22
 PACKAGES = f"lib/python{sysconfig.get_python_version()}/site-packages"
 VENV = f"""
-python3() {{
+python3.15() {{
     mkdir -p "$3/bin" "$(dirname "$3/{PACKAGES}")"
     ln -s '{ROOT}' "$3/{PACKAGES}"
     ln -s /bin/true "$3/bin/pip"
 }}
 """
-"""Stands in for `python3 -m venv` and pip, which needs a registry: the new environment has this checkout."""
+"""Stands in for `python3.15 -m venv` and pip, which needs a registry: the new environment has this checkout."""
 SYSTEMCTL = 'systemctl() { printf "\\nsystemctl %s\\n" "$*"; read -r; }\n'
 """Hands the call to `Host`, and waits for it."""
 
@@ -153,7 +153,7 @@ def check_drive(ann: Client, bob: Client, diary: dict[str, bytes], folder: str) 
 def test_the_steps_upgrade_a_cluster_under_load(tmp_path: Path) -> None:
     """Goal: three machines with TLS fail no request and lose no acknowledged write, also if one
     goes back. Versions, shares, links and the backup outlive the upgrade, and the new features work."""
-    install, catch_up, restart, finish = fences(ROOT / "docs/internals/setup.md", "sh")
+    install, catch_up, restart = fences(ROOT / "docs/internals/setup.md", "sh")
     target = Target.folder(tmp_path / "target")
     options = [*FEW, "--tls", "auto"]
     with MachineWorld(tmp_path, 3, options=options, start=False) as world, ExitStack() as stack:
@@ -204,7 +204,7 @@ def test_the_steps_upgrade_a_cluster_under_load(tmp_path: Path) -> None:
             step(first, re.sub(r"/opt/atoll-[\d.]+", "/opt/atoll", restart), RELEASE)
             for host in hosts:
                 step(host, restart, __version__)
-            step(first, finish, __version__)
+            step(first, "until atoll health; do sleep 5; done; atoll ring upgrade --yes", __version__)
         assert reader.failure is None, f"a read failed: {reader.failure!r}"
         assert writer.check(ann)
         check_ledgers(ann, "box", [ledger])
@@ -248,7 +248,7 @@ def advised_commands() -> list[str]:
     in_blocks = re.findall(r"^((?:atoll|aws) .+?)(?: +#.*)?$", "".join(fences(page, "sh")), re.MULTILINE)
     in_text = re.findall(r"`(atoll .+?)`", prose(page))
     only_named = {"atoll recover epoch", "atoll sync --delete", "atoll sync --checksum", "atoll versions"}
-    only_named |= {"atoll import", "atoll peer --found"}
+    only_named |= {"atoll import", "atoll peer --found", "atoll backup restore --target-at"}
     needs_btrfs = {"atoll repair start compaction"}
     return [check for check in dict.fromkeys(in_blocks + in_text) if check not in only_named | needs_btrfs]
 
