@@ -69,6 +69,10 @@ class Site:
         other.rename(self.disk)
         aside.rename(other)
 
+    def last_copied(self) -> str:
+        """The key whose folder sorts last, which a `half_copy` lacks."""
+        return max(self.objects, key=lambda key: self.target.stored(f"docs/{key}@"))
+
     def half_copy(self) -> Path:
         copy = self.disk.with_name("copy")
         subprocess.run(["cp", "-a", self.disk, copy], check=True)
@@ -189,7 +193,7 @@ def test_an_exchange_and_its_reversal_are_noticed_while_the_peer_runs(site: Site
 def test_a_lost_deleted_file_stays_reported_until_somebody_checks(site: Site) -> None:
     site.run("backup", "check", "offsite")
     with site.world.client() as client:
-        client.delete("docs", max(site.objects))
+        client.delete("docs", site.last_copied())
     site.run("backup", "status", "--wait")
     site.exchange(site.half_copy())
     wait_until(lambda: site.backup()["state"] == "damaged", "the loss is found")
@@ -242,7 +246,7 @@ def test_a_copy_without_its_keep_period_says_how_to_resume_pruning(site: Site) -
 @slow
 def test_a_copy_that_lacks_a_deleted_file_is_damaged_until_the_former_disk_is_back(site: Site) -> None:
     with site.world.client() as client:
-        client.delete("docs", key := max(site.objects))
+        client.delete("docs", key := site.last_copied())
         del site.objects[key]
     site.assert_complete()
     site.run("backup", "check", "offsite")  # the inventory now has it
