@@ -297,7 +297,7 @@ def test_a_move_warns_of_the_backup_is_one_request_and_can_be_undone(
         store(owner, page, "Photos/a", "Photos/b")
         much = {"complete": True, "backup_bytes": 3 << 30, "locked": None}
         page.route("**/moves/preview", lambda route: route.fulfill(json=much))
-        cut_off(page, after=0)
+        page.route("**/move", lambda route: route.abort())  # of single files
         for button in ("Cancel", "Continue"):
             rename(page, "Photos", "Albums")
             until(page, "The backup will send 3.0 GiB again")
