@@ -180,19 +180,16 @@ def test_a_backup_that_is_added_again_with_confirm_warns_too(site: BackedUpPeer)
 
 
 @pytest.mark.slow
-def test_a_snapshot_from_before_the_backup_was_added_is_held_too(site: BackedUpPeer) -> None:
-    """Goal: it has no salt, and an object that the target has never seen."""
+def test_a_snapshot_from_before_the_backup_was_added_leaves_it_alone(site: BackedUpPeer) -> None:
+    """Goal (HIDDEN-2): it has no salt, so it cannot name a folder. The backup still restores."""
     site.take_snapshot()
     site.store(NEW)
     site.run(*site.target.add)
     at = site.complete()
     site.swap()
     files = site.files()
-    site.run(*site.target.add)
-    site.assert_held()
-    assert site.files() == files
-    site.run("backup", "add", "offsite", "--confirm", "--yes")
-    assert (site.restored(site.complete()), site.restored(at)) == (OLD, NEW)
+    assert "Add a backup at an empty place" in site.run(*site.target.add, code=6)
+    assert site.files() == files and site.restored(at) == NEW
 
 
 @pytest.mark.slow
