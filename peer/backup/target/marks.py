@@ -14,7 +14,7 @@ marks are never modified; a change adds a new file.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -149,18 +149,30 @@ class Marks(NamedTuple):
 
     async def read_salt(self, store: Store, cipher: Cipher) -> bytes | None:
         """Return the current salt, or None if it is lost or damaged. With hidden names, any record has it (HIDDEN-2)."""
-        salt = await self._read_salt_in(store, cipher, self.salts[-1]) if self.salts else None
-        if salt or not self.marker.folder_bytes:
-            return salt
-        for area in await store.folders(""):
-            async with aclosing(folders_in(store, area)) as folders:
-                async for folder in folders:
-                    for file in folder.entries:
-                        if isinstance(file, Record) and (
-                            salt := await self._read_salt_in(store, cipher, file.name)
-                        ):
-                            return salt
+        unreadable = None
+        async with aclosing(self._files_with_salt(store)) as names:
+            async for name in names:
+                try:
+                    if salt := await self._read_salt_in(store, cipher, name):
+                        return salt
+                except TargetError as error:
+                    if error.cause != "other":  # a bad sector gives this cause, and spares other files
+                        raise
+                    unreadable = unreadable or error
+        if unreadable:
+            raise unreadable
         return None
+
+    async def _files_with_salt(self, store: Store) -> AsyncGenerator[str]:
+        if self.salts:
+            yield self.salts[-1]
+        if self.marker.folder_bytes:
+            for area in await store.folders(""):
+                async with aclosing(folders_in(store, area)) as folders:
+                    async for folder in folders:
+                        for file in folder.entries:
+                            if isinstance(file, Record):
+                                yield file.name
 
     async def _read_salt_in(self, store: Store, cipher: Cipher, name: str) -> bytes | None:
         try:

@@ -5,17 +5,22 @@ from __future__ import annotations
 import asyncio
 from base64 import urlsafe_b64encode
 from collections.abc import AsyncIterator
+from typing import Any
 
+import pyrage
 import pytest
 from blake3 import blake3
 from hypothesis import given
 from hypothesis import strategies as st
 
+from peer.backup.copier import Copier
 from peer.backup.leader.comparison_merge import KeySummary, merged
+from peer.backup.target.ciphers import for_identities
+from peer.backup.target.creation import create_backup
 from peer.backup.target.hidden_names import LONG_FOLDER_BYTES, SHORT_FOLDER_BYTES, HiddenNames, name_key_of
 from peer.backup.target.names import LAST_US, VISIBLE, Content, Record, SizeAndHash, is_folder, parse_name
-from peer.backup.target.store import MAX_PREFIX_BYTES
-from tests.support.backup.copier_world import ODD_KEYS
+from peer.backup.target.store import MAX_PREFIX_BYTES, TargetError
+from tests.support.backup.copier_world import ODD_KEYS, CopierWorld
 
 GARAGE_BYTES = 479
 SALT = bytes(range(32))
@@ -81,3 +86,29 @@ def test_keys_are_copied_in_their_own_order() -> None:
         return [(summary.key, summary.folder) async for summary, _ in merged(summaries, None, NAMES)]
 
     assert asyncio.run(order()) == [(key, NAMES.folder_of("photos", key)) for key in ordered]
+
+
+def test_a_bad_sector_in_the_salt_does_not_lock_the_backup(monkeypatch: pytest.MonkeyPatch) -> None:
+    """HIDDEN-2."""
+    cipher = for_identities(str(pyrage.x25519.Identity.generate()))
+    world: Any = CopierWorld(cipher)
+    store, read = world.store, world.store.read
+
+    async def failing_read(name: str, max_bytes: int) -> Any:
+        if name.startswith(".atoll/salts/"):
+            raise TargetError("Input/output error")
+        return await read(name, max_bytes)
+
+    async def story() -> None:
+        marks = await create_backup(
+            store, cipher, backup_id="id", salt=SALT, cluster="one", generation=0, keep_s=86_400,
+            folder_bytes=LONG_FOLDER_BYTES,
+        )  # fmt: skip
+        monkeypatch.setattr(store, "read", failing_read)
+        with pytest.raises(TargetError, match="Input/output"):
+            await marks.read_salt(store, cipher)
+        world.put(b"a", b"content")
+        await Copier(world, store, cipher, SALT, names=NAMES).sync(world, b"a", deletions=True)
+        assert await marks.read_salt(store, cipher) == SALT
+
+    asyncio.run(story())
