@@ -1,12 +1,14 @@
-"""A new root key, and what DIR/root.json says while there is none."""
+"""A new root key, and what DIR/root.json and DIR/peer.json have in place of secrets."""
 
 import secrets
 from typing import Final
 
 ROOT_OFF: Final = "(off)"
-"""Both fields of that file. No key can have this id."""
-SEALED = "sealed"
+"""Both fields of DIR/root.json while there is no root key. No key can have this id."""
+SEALED: Final = "sealed"
 """The entry of DIR/root.json and DIR/peer.json that holds their secrets in an encrypted cluster."""
+SECRET_URLS: Final = ("alert", "code_hook", "smtp")
+"""The options that may hold a URL with a secret."""
 
 
 def new_root_key() -> tuple[str, str]:

@@ -73,8 +73,9 @@ class ClusterKeys:
         self._level: int | None = None
         self._is_sealed = bool(sealed.recipients_in(lines))
         self._checked: Sequence[bytes] = ()
-        """The master keys of the last time when they included the one that the cluster uses."""
-        self._stored_for: object = None
+        """The last list of master keys that was seen to include the one that the cluster uses."""
+        self._stored_for: tuple[Sequence[bytes], Sequence[bytes]] | None = None
+        """The master keys and `_checked`, as they were when the files were last brought up to date."""
         self._problem = ""
         self._leaving: tuple[bytes, ...] = ()
         self.former: Sequence[bytes] = ()
@@ -142,8 +143,11 @@ class ClusterKeys:
         self._stored_for = None
         try:
             self._read_files()
-            # A peer that was away may not know yet that its ring has reached the level, and must seal the new key.
-            if not (self.new and self._keyring.masters() and (self._level or 0) < SEALED_LEVEL):
+            # While this peer was away, its ring may have reached the level. Then a new key must never be stored plain.
+            may_seal_soon = (
+                not self._is_sealed and self._keyring.masters() and (self._level or 0) < SEALED_LEVEL
+            )
+            if not (self.new and may_seal_soon):
                 self._store()
             self._stored_for, self._problem = (self._keyring.masters(), self._checked), ""
         except StartupError as error:
@@ -175,7 +179,11 @@ class ClusterKeys:
         if not self.new and self._is_stored(lines, recipients):  # an editor may not have synced a new key
             return
         try:
-            for name in (PEER_FILE, ROOT_FILE):  # SEAL-2
+            # After a crash between these writes, the key file must still open the other two (SEAL-2).
+            if recipients and self._wanted not in sealed.fingerprints(lines):
+                added = sealed.lines_for([self.in_use], recipients)
+                self._directory.write_cluster_keys([*added, *lines[1 - KEYS_MOST :]])
+            for name in (PEER_FILE, ROOT_FILE):
                 self._reseal(name, self.in_use if recipients else None)
             wanted = [*unopened, *sealed.lines_for(self._held, recipients)]
             self._directory.write_cluster_keys(wanted[-KEYS_MOST:])
@@ -195,7 +203,7 @@ class ClusterKeys:
         if masters and masters == self._checked:
             return sealed.recipients_of(masters)
         if not stored and set(self._held) <= set(lines):
-            return set()  # the master key may be a wrong one, and waiting exposes nothing new
+            return set()  # the master key may be a wrong one, and all keys are on the disk in plain already
         return stored | sealed.recipients_of(masters)
 
     def _is_stored(self, lines: Sequence[KeyLine], recipients: set[bytes]) -> bool:

@@ -6,7 +6,7 @@ peer can store a new cluster key while it lacks the master key.
 
 SEAL-1  A disk starts with the cluster's master key, or with a plain copy of its cluster key. So a key file gains a
     recipient at once, and loses one only while the peer has the master key that the cluster uses.
-SEAL-2  A key leaves DIR/cluster.key only after the other files are sealed with its successor.
+SEAL-2  DIR/cluster.key gets a key before the other files are sealed with it, and keeps it until they are sealed anew.
 SEAL-3  Nothing stays sealed below SEALED_LEVEL, where the earlier release must be able to run on the same disk.
 """
 
@@ -26,7 +26,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X
 from cryptography.hazmat.primitives.hpke import AEAD, KDF, KEM, Suite
 
 from peer.accounts.sealing import Sealer, fingerprint_of
-from peer.base.rootkey import ROOT_OFF, SEALED
+from peer.base.rootkey import ROOT_OFF, SEALED, SECRET_URLS
 from peer.errors import AtollError, Corrupt, StartupError
 from peer.storage.datadir import KEY_BYTES, KeyLine, SealedKey, read_cluster_keys
 from ring.epoch import KEY_FINGERPRINT_BYTES, Epoch
@@ -35,7 +35,7 @@ from ring.levels import SEALED_LEVEL
 FORMER_KEYS: Final = b"former cluster keys"
 _ROOT_SECRET: Final = b"root secret"
 _FILE_SECRETS: Final = b"secrets of a file"
-_SECRET_ENTRIES: Final = ("secret_key", "alert", "code_hook", "smtp")
+_SECRET_ENTRIES: Final = ("secret_key", *SECRET_URLS)
 _RECIPIENTS: Final = "atoll encryption at rest 1: sealing of cluster keys"
 _HPKE: Final = Suite(KEM.X25519, KDF.HKDF_SHA256, AEAD.AES_256_GCM)
 
@@ -109,7 +109,7 @@ class Keyring:
         return [[self._known[name] for name in file if name in self._known] for file in names]
 
     def read(self, file: Path, lines: Sequence[KeyLine] = ()) -> list[bytes]:
-        """As `read_cluster_keys`, unless its `lines` are given. Raises Locked if none of them opens."""
+        """The keys of a file that open. It is read unless its `lines` are given. Raises Locked if none of them opens."""
         lines = lines or read_cluster_keys(file)
         (keys,) = self.open(lines)
         if lines and not keys:
@@ -154,6 +154,7 @@ def with_plain_root(epoch: Epoch, keys: Sequence[bytes]) -> Epoch:
 
 
 def named_by(epoch: Epoch, keys: Iterable[bytes]) -> bytes | None:
+    """The key that the epoch puts in use. None if `keys` lack it, or if the ring has never replaced its key."""
     return next((key for key in keys if epoch.key_record.startswith(fingerprint_of(key))), None)
 
 

@@ -27,7 +27,7 @@ from peer.machine.settings import MachineConfig
 from peer.runtime.advertise import OWN, OWN_VPN
 from peer.runtime.cluster_file import Known, known_cluster
 from peer.runtime.identity_files import BOTH_KEYS
-from peer.runtime.local_keys import all_remembered, keys_of
+from peer.runtime.local_keys import keys_of, secret_options
 from peer.runtime.settings import damaged_message, merged, remembered
 from peer.storage import datadir
 from peer.storage.datadir import DataDir, read_cluster_keys, read_json
@@ -228,8 +228,7 @@ def _scan_member(scan: DiskScan, path: Path, machine: MachineConfig) -> DiskScan
 def _unsealed(scan: DiskScan, path: Path, machine: MachineConfig) -> DiskScan:
     given = {"cluster_key_file": None} | merged(machine.given, scan.options)  # as its peer will have them
     try:
-        keys_of(path, given)
-        return replace(scan, options=all_remembered(path, given))
+        return replace(scan, options={**scan.options, **secret_options(path, keys_of(path, given))})
     except Locked as error:
         return replace(scan, locked=str(error))
 

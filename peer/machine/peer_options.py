@@ -65,9 +65,8 @@ class PeerOptions:
         """`replaces` maps a new disk to the dead one that it replaces."""
         self._machine, self._check, self._served, self._replaces = machine, check, served, replaces
         members = (check.scans[path] for path in check.present)
-        first_member = min(
-            members, key=lambda scan: bool(scan.locked), default=DiskScan()
-        )  # with all options
+        # The scan of a locked disk lacks the sealed options, so prefer another.
+        first_member = min(members, key=lambda scan: bool(scan.locked), default=DiskScan())
         self._inherited = {
             name: value for name, value in first_member.options.items() if name not in _NOT_INHERITED
         }

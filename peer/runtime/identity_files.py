@@ -73,7 +73,7 @@ def write_files(
     """Write the member id `me` and the options for a restart to DIR/peer.json. With `--found`, if DIR/root.json is
     missing, also write the root key there, and print it; its secret only to a terminal.
 
-    Here and below, the epoch's root secret has been opened, and `key` is `ClusterKeys.sealing_key`.
+    Here and below, `epoch` comes from `ClusterKeys.open_root`, and `key` is `ClusterKeys.sealing_key`.
     """
     if directory.read_json(ROOT_FILE) is None and config.found and epoch.root_access_key:
         write_root_key(directory, epoch, key)
@@ -89,23 +89,26 @@ def write_files(
 
 def write_root_key(directory: DataDir, epoch: Epoch, key: bytes | None) -> None:
     """Write DIR/root.json, unless the root secret could not be opened."""
-    if isinstance(epoch.root_secret_key, str):
-        directory.write_json(ROOT_FILE, sealed.sealed_document(_root_file(epoch), key))
+    if document := _root_file(epoch):
+        directory.write_json(ROOT_FILE, sealed.sealed_document(document, key))
 
 
 def follow_root_key(directory: DataDir, epoch: Epoch, key: bytes | None) -> None:
     """Keep DIR/root.json, if there is one, at the epoch's key. A failure is only logged."""
     try:
-        stored = directory.read_json(ROOT_FILE)
-        if stored is not None and not sealed.is_form_of(stored, _root_file(epoch), key):
+        stored, document = directory.read_json(ROOT_FILE), _root_file(epoch)
+        if document and stored is not None and not sealed.is_form_of(stored, document, key):
             write_root_key(directory, epoch, key)
     except (OSError, StartupError) as error:
         log.warning("%s may not have the present root key: %s", directory.path / ROOT_FILE, error)
 
 
-def _root_file(epoch: Epoch) -> dict[str, str | bytes]:
+def _root_file(epoch: Epoch) -> dict[str, str] | None:
+    """None if the root secret is still sealed."""
     if not epoch.root_access_key:  # commands that need no key, such as health checks, still read the file
         return {"access_key": ROOT_OFF, "secret_key": ROOT_OFF}
+    if isinstance(epoch.root_secret_key, bytes):
+        return None
     return {"access_key": epoch.root_access_key, "secret_key": epoch.root_secret_key}
 
 

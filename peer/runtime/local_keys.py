@@ -10,12 +10,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from peer.base.rootkey import SEALED
+from peer.base.rootkey import SEALED, SECRET_URLS
 from peer.base.system import is_file
 from peer.clusterkey.sealed import Keyring, plain_document, recipients_in
 from peer.errors import Corrupt, StartupError
 from peer.runtime import masterkeys
-from peer.runtime.settings import SECRET_URLS, PeerConfig, merged, remembered
+from peer.runtime.settings import PeerConfig, merged, remembered
 from peer.storage.datadir import (
     KEY_FILE,
     PEER_FILE,

@@ -24,6 +24,7 @@ from urllib.parse import urlsplit
 from gossip.record import HOST_BYTES, NAME_BYTES
 from peer.base.addresses import Network, address_text, redacted
 from peer.base.etag import DEFAULT_CHUNK_BYTES
+from peer.base.rootkey import SECRET_URLS
 from peer.base.system import is_file
 from peer.errors import Invalid, StartupError, invalid_argument
 from peer.http.limits import HttpLimits
@@ -325,8 +326,6 @@ REMEMBERED = frozenset(_KINDS)
 """The fields that a restart takes from DIR/peer.json, unless new options replace them."""
 SECRETS = {name: declared.secret for name, declared in OPTIONS.items() if declared.secret}
 """The secret fields, and their variables."""
-SECRET_URLS = ("alert", "code_hook", "smtp")
-"""The fields that may hold a URL with a secret."""
 _BOUNDS = {
     name: (declared.flag, declared.amount(bounds[0]), declared.amount(bounds[1]), declared.unit)
     for name, declared in OPTIONS.items()

@@ -208,6 +208,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     "tools.cli.machine.peer_command": (
         "tools",
+        "peer.base.rootkey",
         "peer.base.addresses",
         "peer.base.imports",
         "peer.base.system",

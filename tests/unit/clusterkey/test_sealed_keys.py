@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -15,7 +15,9 @@ import pytest
 from peer.clusterkey import sealed
 from peer.clusterkey.held import ClusterKeys
 from peer.clusterkey.sealed import Keyring, Locked
-from peer.runtime import identity_files, local_keys
+from peer.machine.disk_scan import DiskScan, _unsealed
+from peer.machine.settings import MachineConfig
+from peer.runtime import identity_files, local_keys, masterkeys
 from peer.runtime.settings import PeerConfig
 from peer.storage import datadir
 from peer.storage.datadir import KEY_FILE, PEER_FILE, ROOT_FILE, DataDir, SealedKey, key_file_text
@@ -85,22 +87,27 @@ def rotated(keys: ClusterKeys) -> Epoch:
     return keys.seal_root(replace(RING, key_record=keys.record_for(NEW)))
 
 
-def test_a_crash_at_any_write_leaves_a_disk_that_starts(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@contextmanager
+def crash_after(allowed: int) -> Iterator[Iterator[int]]:
+    """End the block at the first write beyond the allowed ones. Yield the counter of writes."""
+    write_file, writes = datadir.write_file, itertools.count()
+
+    def write(*arguments: Any) -> None:
+        if next(writes) == allowed:
+            raise Crash
+        write_file(*arguments)
+
+    with pytest.MonkeyPatch.context() as patch, suppress(Crash):
+        patch.setattr(datadir, "write_file", write)
+        yield writes
+
+
+def test_a_crash_at_any_write_leaves_a_disk_that_starts(tmp_path: Path) -> None:
     """SEAL-1, SEAL-2: while sealing, and while each key is replaced."""
-    write_file = datadir.write_file
     for allowed in itertools.count():
         with closing(DataDir.open(tmp_path / str(allowed))) as directory:
-            disk, epoch, master, writes = Disk(directory), RING, MASTER, itertools.count()
-
-            def write(*arguments: Any, writes: Iterator[int] = writes, allowed: int = allowed) -> None:
-                if next(writes) == allowed:
-                    raise Crash
-                write_file(*arguments)
-
-            with monkeypatch.context() as patch, suppress(Crash):
-                patch.setattr(datadir, "write_file", write)
+            disk, epoch, master = Disk(directory), RING, MASTER
+            with crash_after(allowed) as writes:
                 keys = disk.seal().start(NEW, OLD)
                 keys.follow(epoch := rotated(keys))
                 disk.masters = NEXT_MASTER, MASTER
@@ -118,6 +125,16 @@ def test_a_crash_at_any_write_leaves_a_disk_that_starts(
                 return
 
 
+@pytest.mark.parametrize("allowed", range(4))
+def test_no_file_is_sealed_with_a_key_that_the_disk_lacks(disk: Disk, allowed: int) -> None:
+    """SEAL-2, for a disk that has missed the level and a rotation."""
+    keys = disk.start(NEW, OLD, epoch=replace(RING, format_level=FLOOR))
+    with crash_after(allowed):
+        keys.follow(rotated(keys))
+    disk.assert_whole(MASTER)
+    assert not disk.shows(NEW.hex())
+
+
 def test_a_plain_disk_waits_for_the_level_and_for_the_clusters_master_key(disk: Disk) -> None:
     disk.start().follow_masters()
     keys = disk.start(epoch=replace(RING, format_level=FLOOR))
@@ -127,9 +144,10 @@ def test_a_plain_disk_waits_for_the_level_and_for_the_clusters_master_key(disk: 
     assert not disk.shows(OLD.hex(), SECRET, ALERT)
 
 
-def test_a_disk_that_has_joined_an_older_ring_is_unsealed(disk: Disk) -> None:
+@pytest.mark.parametrize("given", [(), (NEW, OLD)], ids=["one key", "during a rotation"])
+def test_a_disk_that_has_joined_an_older_ring_is_unsealed(disk: Disk, given: tuple[bytes, ...]) -> None:
     """SEAL-3."""
-    disk.seal().start(epoch=replace(RING, format_level=FLOOR))
+    disk.seal().start(*given, epoch=replace(RING, format_level=FLOOR))
     assert all(map(disk.shows, (OLD.hex(), SECRET, ALERT)))
 
 
@@ -161,6 +179,24 @@ def test_a_disk_that_has_missed_both_rotations_starts_with_another_disks_line(di
     keys.follow(replace(RING, key_record=epoch))
     assert keys.missing() is None and len(disk.directory.cluster_keys()) == 1
     disk.assert_whole(NEXT_MASTER)
+
+
+def test_a_root_secret_that_does_not_open_leaves_the_root_file_alone(disk: Disk) -> None:
+    """Goal: a peer that learns of a key that it lacks must go on to say so (CKEY-4)."""
+    keys = disk.seal().start()
+    epoch = sealed.with_sealed_root(replace(RING, key_record=keys.record_for(NEW)), [NEW])
+    keys.follow(epoch)
+    identity_files.follow_root_key(disk.directory, keys.open_root(epoch), keys.sealing_key)
+    assert keys.missing()
+    disk.assert_whole(MASTER)
+
+
+def test_a_scan_asks_for_the_master_key_once(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: each time may be a slow or a paid request to a secret store."""
+    data = disk.seal().directory.path
+    monkeypatch.setattr(masterkeys, "read", read := Mock(return_value=[MASTER]))
+    assert _unsealed(DiskScan(), data, MachineConfig(paths=(data,))).options["alert"] == ALERT
+    assert read.call_count == 1
 
 
 def test_a_damaged_seal_is_mended_from_the_plain_key(disk: Disk) -> None:

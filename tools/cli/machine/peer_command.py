@@ -14,6 +14,7 @@ from click.core import ParameterSource
 
 from peer.base.addresses import redacted
 from peer.base.imports import import_server
+from peer.base.rootkey import SECRET_URLS
 from peer.base.system import exists, is_file
 from peer.runtime import founding, settings
 from peer.runtime.local_keys import all_remembered
@@ -246,7 +247,7 @@ class Choice:
             return "(hidden)" if value else ""
         if name == "smtp":
             return redacted(value)
-        if name in settings.SECRET_URLS and ":" in value:
+        if name in SECRET_URLS and ":" in value:
             return "(hidden)"
         if name == "join":
             return [f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in value]

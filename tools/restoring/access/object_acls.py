@@ -77,9 +77,7 @@ class RevokedAcls:
             stayed_as_open = later_acl in (restored_acl, MOST_OPEN_ACL)
             if not stayed_as_open:
                 self._plan.overrides[restored] = {"acl": ""}
-                self._names.add(
-                    self._plan.source.names.label(later.folder)
-                )  # the backup has a folder for each key
+                self._names.add(self._plan.source.names.label(later.folder))
 
     def _read_public_acls(self, records: list[Record]) -> list[str]:
         return [_public_acl(description) for description in self._plan.source.read_records(records)]

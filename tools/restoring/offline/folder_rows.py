@@ -128,9 +128,8 @@ def _is_of_ordinary_key(directory: str, names: Names) -> bool:
 
 def _folder_name(directory: str, names: Names) -> str:
     """Return the folder, with its final slash, for which a folder's directory stands."""
-    _, name, _ = names.key_of(
-        f"{directory}@/"
-    )  # names are encoded as in a key's directory, so decode it as one
+    # Names are encoded as in a key's directory, so decode it as one.
+    _, name, _ = names.key_of(f"{directory}@/")
     return name.decode(errors="replace")
 
 
