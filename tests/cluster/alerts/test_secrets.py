@@ -64,6 +64,6 @@ def test_master_keys_may_be_saved_on_windows(tmp_path: Path) -> None:
     for source in ({"encryption_key_file": file}, {"encryption_key_command": f"cat {file}"}):
         config = PeerConfig(data=tmp_path / "data", **source)
         file.write_text(text, "utf-8-sig")
-        assert masterkeys._read(config) == [b"\xab" * 32]
+        assert masterkeys.read(config) == [b"\xab" * 32]
         file.write_text(text, "utf-16")
-        assert "save it as UTF-8" in refusal(masterkeys._read, config)
+        assert "save it as UTF-8" in refusal(masterkeys.read, config)

@@ -162,7 +162,7 @@ def test_the_server_export_and_setup_read_a_master_key_file_alike(
             raise raised.value
 
     config = PeerConfig(data=tmp_path / "data", encryption_key_file=file)
-    for read in (lambda: masterkeys._read(config), export, lambda: host._read_secret(machine, host.MASTER)):
+    for read in (lambda: masterkeys.read(config), export, lambda: host._read_secret(machine, host.MASTER)):
         if encoding == "utf-16":
             with pytest.raises(Invalid, match="save it as UTF-8"):
                 read()
