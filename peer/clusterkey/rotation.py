@@ -23,6 +23,7 @@ from peer.replication import messages
 from peer.replication.env import Reply
 from peer.replication.quorum import ask
 from peer.replication.replica import Replica
+from peer.reports.advice import NEW_KEY_ADVICE
 from ring.changes import with_cluster_key
 
 ANSWER_S: Final = 5.0
@@ -32,10 +33,6 @@ RESEAL_S: Final = 10.0
 """After this long a request seals no further page, and says where the next one goes on."""
 LOOK_S: Final = 1.0
 FORMER_MOST: Final = 1000
-_HOW: Final = (
-    "write the new key above the old one on every machine: in the file of --cluster-key-file, or without that option in"
-    " cluster.key of every disk"
-)
 
 
 Report = messages.KeysOk
@@ -88,7 +85,9 @@ class Rotation:
                 raise _not_ready(f"the key file of {self._names([member])[0]} is unusable: {report.problem}")
         if others := self._names(one for one, report in reports.items() if report.top != mine.top):
             me = self._names([self._replica.me])[0]
-            raise _not_ready(f"{me} has another key at the top of its file than {', '.join(others)}; {_HOW}")
+            raise _not_ready(
+                f"{me} has another key at the top of its file than {', '.join(others)}; {NEW_KEY_ADVICE}"
+            )
         if others := self._names(
             one for one, its in reports.items() if its.in_use not in (mine.in_use, mine.top)
         ):
@@ -97,7 +96,7 @@ class Rotation:
                 " key, and run this again"
             )
         if mine.top == mine.in_use and not epoch.key_record:
-            raise _not_ready(f"no peer has a new key; {_HOW}")
+            raise _not_ready(f"no peer has a new key; {NEW_KEY_ADVICE}")
         return Plan(mine.top, mine.top != mine.in_use, self._away(reports))
 
     async def switch(self) -> Plan:

@@ -113,6 +113,13 @@ _SENTENCES: Final[dict[Action, str]] = {
     "restore": "start a new cluster on new disks, and restore your backup into it: `atoll backup restore`."
     " Keep the old disks as they are",
 }
+
+# A plain key that is written into a sealed DIR/cluster.key stays in the disk's free space.
+NEW_KEY_ADVICE: Final = (
+    "write the new key above the old one on every machine, in the file of --cluster-key-file. If Atoll runs without that"
+    " option, put a copy of a disk's cluster.key outside the data disks, and restart Atoll with it as that file. Without a"
+    " master key, you can edit cluster.key on every disk instead"
+)
 _STOP, _START, _RESTART = (f"`sudo systemctl {verb} atoll`" for verb in ("stop", "start", "restart"))
 _FOR_A_SERVICE: Final[dict[Action, str]] = {
     "restart": f"run {_RESTART} on {{machine}}",

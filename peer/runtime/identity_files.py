@@ -21,7 +21,10 @@ from ring.epoch import Epoch
 
 log = logging.getLogger(__name__)
 
-BOTH_KEYS = "If the key was replaced, write both into that file, the new one above the old one"
+BOTH_KEYS = (
+    "If the key was replaced, write both into that file, the new one above the old one. The old one is the line in the"
+    f" disk's {KEY_FILE}"
+)
 
 
 def cluster_keys(config: PeerConfig, directory: DataDir, keyring: Keyring | None = None) -> list[bytes]:

@@ -24,7 +24,7 @@ from tests.support.cluster.world import PATIENCE_S
 from tests.support.released import sealed_fixture
 from tests.support.released.earlier import earlier_code
 from tests.support.waiting import wait_until
-from tools.clikit.exits import USAGE
+from tools.clikit.exits import PARTLY, USAGE
 from tools.dev.layout import peer_environment
 
 pytestmark = pytest.mark.slow
@@ -130,6 +130,36 @@ def test_no_secret_is_on_the_disks_after_a_start_or_a_rotation(tmp_path: Path) -
         shown = atoll(tmp_path, "key", "root", "--show", machine.disks[3], "-o", "json")
         assert json.loads(shown.stdout) == {"access_key": ACCESS, "secret_key": NEW_SECRET}
         assert not exposed(machine.disks, *secrets)
+
+
+def test_the_printed_advice_replaces_the_cluster_key_without_a_plain_one_on_a_disk(tmp_path: Path) -> None:
+    master, new_key = os.urandom(32), os.urandom(32)
+    with MachineWorld(tmp_path, disks=3, start=False) as world:
+        machine = world.machines[0]
+        machine.start("--encryption-key-file", str(write_keys(tmp_path / "master", master)))
+        world.wait_healthy()
+        for option in ("--plan", "--help"):
+            told = world.atoll("ring", "rotate-key", option)
+            assert "a copy of a disk's cluster.key" in " ".join((told.stdout + told.stderr).split())
+        assert machine.stop() == 0
+
+        away = machine.disks[2].rename(tmp_path / "away")
+        world.key_file.write_text(f"{new_key.hex()}\n{(machine.disks[0] / KEY_FILE).read_text()}")
+        key_option = "--cluster-key-file", str(world.key_file)
+        machine.start(*key_option)
+        wait_until(
+            lambda: world.atoll("ring", "rotate-key", "--yes").returncode == PARTLY, "the key is replaced"
+        )
+        write_keys(world.key_file, new_key)
+        assert machine.stop() == 0
+
+        # The operator has never seen the old key, which the returning disk needs.
+        away.rename(machine.disks[2])
+        machine.start(*key_option)
+        wait_until(lambda: "The old one is the line in the disk's cluster.key" in machine.log, "it advises")
+        world.key_file.write_text(f"{new_key.hex()}\n{(machine.disks[2] / KEY_FILE).read_text()}")
+        world.wait_healthy()
+        assert not exposed(machine.disks, new_key)
 
 
 def test_an_upgraded_cluster_can_go_back_and_is_clean_after_the_advised_replacement(tmp_path: Path) -> None:

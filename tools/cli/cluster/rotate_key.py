@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from peer.errors import AtollError, Conflict
+from peer.reports.advice import NEW_KEY_ADVICE
 from tools.cli.setup.kit import RENEW_ADVICE
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.exits import PARTLY, REFUSED
@@ -17,10 +18,7 @@ _CA_ADVICE = (
     "clients of `--tls auto` need the ca.pem that the peers have now, with both authorities"
     " (on each server, `sudo atoll setup` gives it to root's profile)"
 )
-_NO_NEW_KEY = (
-    "the cluster key was NOT replaced, because no peer has a new one. Write it above the old one on every machine: in the"
-    " file of --cluster-key-file, or without that option in cluster.key of every disk"
-)
+_NO_NEW_KEY = f"the cluster key was NOT replaced, because no peer has a new one; {NEW_KEY_ADVICE}"
 _WITHDRAW_ADVICE = (
     "the peers accept the new key from now on, even if you remove its line. To withdraw it, write another new key at the"
     " top, and replace the key with that"
@@ -37,9 +35,12 @@ _WITHDRAW_ADVICE = (
 def rotate_key(plan: bool) -> int:
     """Replace the cluster key, while clients work.
 
-    First write the new key above the old one on every machine: in the file of --cluster-key-file, or without that
-    option in cluster.key of every disk. If the command is interrupted, leave both lines and run it again. The exit code
-    is 7 if a peer was down, and 6 if there was no new key and nothing to finish.
+    First write the new key above the old one on every machine, in the file of --cluster-key-file. If Atoll runs without
+    that option, put a copy of a disk's cluster.key outside the data disks, and restart Atoll with it as that file.
+    Without a master key, you can edit cluster.key on every disk instead.
+
+    If the command is interrupted, leave both lines and run it again. The exit code is 7 if a peer was down, and 6 if
+    there was no new key and nothing to finish.
     """
     with connect() as client:
         planned = client.rotate_cluster_key(plan=True)
@@ -60,7 +61,10 @@ def rotate_key(plan: bool) -> int:
     done["new"] |= planned["new"] and planned["key"] == done["key"]  # the request may have been repeated
     _show(done, "is in use now" if done["new"] else "was in use already; the peers have no newer one")
     if done["away"]:
-        note("peers that are away accept the old key until you write the new one above it, and restart them")
+        note(
+            "peers that are away accept the old key until you restart them with both keys in the file of"
+            " --cluster-key-file, the new one above the old one"
+        )
     if done["unreadable"]:
         note(
             f"the secrets of {count_text(done['unreadable'], 'record')} open with no key that this cluster has had"
