@@ -142,8 +142,8 @@ class Credentials:
             return ROOT
         if access_key == ROOT_OFF and self._replica.epoch.root_access_key:
             raise Denied(
-                "these credentials are from a time without a root key, and there is one again: it is in DIR/root.json"
-                " of the founding peer", code="InvalidCredentials", status=403,
+                "these credentials are from a time without a root key, and there is one again: `atoll key root --show"
+                " DIR` prints it on the founding peer's machine", code="InvalidCredentials", status=403,
             )  # fmt: skip
         holder = await self.of_key(access_key)
         if holder is None or not hmac.compare_digest(holder.secret.encode(), secret.encode()):
@@ -394,8 +394,8 @@ def _invalid_credentials(access_key: str = "") -> Denied:
     elif access_key:
         why = (
             "this cluster does not accept this access key and secret; they may be revoked, or those of another"
-            " cluster. The root key is in DIR/root.json of the founding peer, unless it is switched off;"
-            " `atoll recover root --data DIR` on a peer's machine makes a new one"
+            " cluster. On the founding peer's machine, `atoll key root --show DIR` prints the root key, unless it is"
+            " switched off; `atoll recover root --data DIR` on a peer's machine makes a new one"
         )
     else:
         why = "these credentials are not valid here; sign in again"

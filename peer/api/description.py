@@ -61,8 +61,8 @@ An erasure code turns a chunk into fragments, of which any k restore it. A parti
 peer in that seat is the fragment's holder. Fields that end in `_s` are in seconds."""
 CREDENTIALS: Final = {
     "rootKey": ("bearer",
-        "Send `Authorization: Bearer ACCESS:SECRET`, with an access key and its secret key. Those of the root key are"
-        " in DIR/root.json of the founding peer."
+        "Send `Authorization: Bearer ACCESS:SECRET`, with an access key and its secret key. On the founding peer's"
+        " machine, `atoll key root --show DIR` prints those of the root key."
     ),
     "rootKeyBasic": ("basic",
         "Or use HTTP Basic, with the access key as the user and the secret key as the password: `curl -u"

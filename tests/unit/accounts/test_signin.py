@@ -434,12 +434,12 @@ def test_the_error_for_a_bad_credential_tells_revoked_and_unknown_ones_apart() -
         await accounts.keys.revoke(issued.key.id)
         for given, said in (
             (header, f"access key {issued.key.id} is not valid: it was revoked"),
-            ("Bearer AK:x", "DIR/root.json"),
+            ("Bearer AK:x", "atoll key root --show DIR"),
             ("Bearer x", "sign in again"),
         ):
             error = await error_of(accounts.credentials.check(given))
             assert said in str(error) and error.code == "InvalidCredentials"
-            assert ("root.json" in str(error)) == ("root.json" in said)
+            assert ("key root" in str(error)) == ("key root" in said)
 
     simulate(scenario)
 
