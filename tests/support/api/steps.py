@@ -92,7 +92,9 @@ def put(cluster: ClusterWorld, bucket: str, key: str, body: bytes, **headers: st
 def context_of(replica: Any, objects: Any, limits: HttpLimits) -> ApiContext:
     """An ApiContext without the parts for views and commands."""
     absent: Any = SimpleNamespace()
-    credentials = SimpleNamespace(is_root=lambda header: True, has_same_rights=AsyncMock(return_value=True))
+    credentials = SimpleNamespace(
+        root_secret="", is_root=lambda header: True, has_same_rights=AsyncMock(return_value=True)
+    )
     return ApiContext(
         objects=objects, replica=replica, targets=absent, endpoints=absent, limits=limits,
         accounts=SimpleNamespace(credentials=credentials),  # type: ignore[arg-type]
