@@ -11,6 +11,7 @@ COPIER-6  The content of a key's newest version has a later time in its name tha
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Final
 
@@ -85,8 +86,8 @@ class SyncPass:
         self._writer = writer
         self._job = job
         self._listing = listing
-        self._late_slots: set[str] = set()
-        """The slots whose last file is a late one."""
+        self._late_slots: Counter[str] = Counter()
+        """By slot, how many of its last files are late ones."""
         self._min_content_us: dict[str, int] = {}
         """By version id, the earliest time for the name of a new content. Only the newest has such a limit (COPIER-6)."""
         self._read_errors: list[AtollError] = []
@@ -136,15 +137,14 @@ class SyncPass:
             return
         files = [file for file in map(parse_name, self._job.distrusted) if isinstance(file, Record | Removal)]
         window = await self._listing.window((file.slot for file in files), latest=True)
-        last_by_slot: dict[str, Record | Removal] = {}
-        for file in sorted(files, key=lambda file: file.time_us):
-            is_of_this_key = file.folder == window.name
-            is_listed = file in window.entries
-            if is_of_this_key and not is_listed and _would_be_last(file, window):
-                last_by_slot[file.slot] = file
-        for file in last_by_slot.values():
+        late = [
+            file
+            for file in sorted(files, key=lambda file: file.time_us)
+            if file.folder == window.name and file not in window.entries and _would_be_last(file, window)
+        ]
+        for file in late:
             await self._listing.add_expected(file)
-        self._late_slots = set(last_by_slot)
+        self._late_slots = Counter(file.slot for file in late)
 
     async def _write_page(self, key: bytes, page: Page) -> int:
         """Copy a page's missing versions, newest first. Return the sum of the digests of all its versions."""
@@ -205,9 +205,9 @@ class SyncPass:
     def _last_record(self, window: Folder, slot: str) -> Record | None:
         """Return the record that is, or may become, the last file of a slot; None if there is no such record."""
         files = window.slots.get(slot, [])
-        # If a late file never arrives, the listed file before it stays the last. So either may end the slot. If both are
-        # records, take the listed one, which is known to exist.
-        candidates = files[-2:] if slot in self._late_slots else files[-1:]
+        # Any of the late files may arrive or not, so each may end the slot, and so may the listed file before them. Prefer
+        # that one, which is known to exist.
+        candidates = files[-1 - self._late_slots[slot] :]
         return next((file for file in candidates if isinstance(file, Record)), None)
 
     def _is_reliable(self, record: Record, window: Folder) -> bool:

@@ -506,6 +506,24 @@ async def test_strangers_in_the_middle_of_a_folder_do_not_split_it() -> None:
 
 
 @run
+async def test_a_late_record_brings_nothing_back_if_the_first_removal_never_arrives() -> None:
+    """Goal: COPIER-4, with two late files in a slot."""
+    world = CopierWorld()
+    world.put(KEY, b"data")
+    await world.sync(KEY)
+    (record,) = (name for name in world.memory.files if "_record_" in name)
+    late = world.memory.files.pop(record)
+    world.remove(KEY)
+    world.memory.faults.full = True
+    with pytest.raises(PutOutcomeUnknown) as doubt:
+        await world.sync(KEY, distrusted=[record])
+    world.memory.faults.full = False
+    await world.sync(KEY, distrusted=[record, doubt.value.name])
+    await world.store.put(record, late.data)
+    assert await world.restored() == {}
+
+
+@run
 async def test_a_removal_that_arrives_late_does_not_hide_a_version_that_is_back() -> None:
     """Goal: COPIER-4."""
     world = CopierWorld()
