@@ -316,14 +316,14 @@ def scene(cluster: ClusterWorld) -> Iterator[TenantData]:
     scene.owner = _user(scene, ann, email=email, password=PASSWORD, phone="+43 1 7654321")
     bucket = f"/v1/buckets/box-{mark}"
     scene.made("PUT", bucket, {"shards": 2})
-    scene.made("PUT", f"{bucket}/objects/known", "old hidden words")
+    scene.made("PUT", f"{bucket}/objects/known", "old zircon words")
     scene.made("PUT", f"{bucket}/versioning", {"versioning": "enabled"})
-    scene.made("PUT", f"{bucket}/objects/known", "hidden words")
-    scene.made("PUT", f"{bucket}/objects/hidden-key", "x")
+    scene.made("PUT", f"{bucket}/objects/known", "zircon words")
+    scene.made("PUT", f"{bucket}/objects/zircon-key", "x")
     scene.made("PUT", f"{bucket}/objects/open/door", "x")
-    scene.made("PUT", f"{bucket}/tags/known", {"tags": {"a": "hidden-tag"}})
-    scene.made("PUT", f"{bucket}/lifecycle", {"rules": [{"id": "hidden-rule", "expire": {"days": 9}}]})
-    scene.made("PUT", f"{bucket}/tagging", {"tags": {"a": "hidden-tag"}})
+    scene.made("PUT", f"{bucket}/tags/known", {"tags": {"a": "zircon-tag"}})
+    scene.made("PUT", f"{bucket}/lifecycle", {"rules": [{"id": "zircon-rule", "expire": {"days": 9}}]})
+    scene.made("PUT", f"{bucket}/tagging", {"tags": {"a": "zircon-tag"}})
     upload = scene.made("POST", f"{bucket}/uploads/partly")["upload"]
     share = scene.made("POST", "/v1/shares", {"bucket": f"box-{mark}", "key": "known"})
     session = scene.made("POST", "/v1/auth/login", {"user": ann, "password": PASSWORD})["token"]
@@ -331,7 +331,7 @@ def scene(cluster: ClusterWorld) -> Iterator[TenantData]:
     access = scene.owner.key.partition(":")[0]
     target = {"name": f"hooks-{mark}", "url": "http://127.0.0.1:9/", "local": True, "tenant": ann}
     scene.made("POST", "/v1/targets", target, Sender(":".join(cluster.credentials)))
-    rule = {"Sid": "hidden", "Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}
+    rule = {"Sid": "zircon", "Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}
     policy = {"policy": json.dumps({"Statement": [rule]})}
     scene.made("PUT", f"/v1/policies/p?tenant={ann}", policy, Sender(":".join(cluster.credentials)))
     scene.real = {
@@ -344,7 +344,7 @@ def scene(cluster: ClusterWorld) -> Iterator[TenantData]:
     scene.free |= {"session": _other(sessions[0]["id"]), "share": "B" * 32}
     etag = scene.ask("HEAD", f"{bucket}/objects/known", sender=scene.owner).headers["etag"].strip('"')
     scene.hidden = [
-        *("hidden", "7654321", etag, share["url"][-32:], session, scene.owner.key.partition(":")[2]),
+        *("zircon", "7654321", etag, share["url"][-32:], session, scene.owner.key.partition(":")[2]),
         *(scene.real[name] for name in ("email", "upload", "access", "link", "session")),
     ]
     bob = _user(scene, f"bob-{free}")
@@ -712,11 +712,11 @@ def shared(scene: TenantData) -> TenantData:
         "inner": scene.made("POST", f"/v1/buckets/{bucket}/uploads/open/partly")["upload"]
     }
     shared.hidden = [*scene.hidden, shared.real["inner"]]
-    for versioning, words in (("suspended", "old hidden words"), ("enabled", "shown")):
+    for versioning, words in (("suspended", "old zircon words"), ("enabled", "shown")):
         scene.made("PUT", f"/v1/buckets/{bucket}/versioning", {"versioning": versioning})
         scene.made("PUT", _filled(KNOWN, scene.real), words)
-    scene.made("PUT", f"/v1/buckets/{bucket}/objects/open-hidden", "x")
-    scene.made("PATCH", f"/v1/buckets/{bucket}", {"title": "hidden title"})
+    scene.made("PUT", f"/v1/buckets/{bucket}/objects/open-zircon", "x")
+    scene.made("PATCH", f"/v1/buckets/{bucket}", {"title": "zircon title"})
     for who in ("viewer", "editor"):
         sender = shared.others[who] = _user(scene, f"{who}-{mark}")
         sender.own = f"{who}-{mark}"
@@ -891,7 +891,7 @@ DAV_BODIES = {
     "PROPPATCH": """<propertyupdate xmlns="DAV:"><set><prop><Win32LastModifiedTime xmlns="urn:schemas-microsoft-com:"
         >Fri, 14 Jul 2017 02:40:00 GMT</Win32LastModifiedTime></prop></set></propertyupdate>""",
     "LOCK": """<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><locktype><write/></locktype>
-        <owner>hidden owner</owner></lockinfo>""",
+        <owner>zircon owner</owner></lockinfo>""",
 }
 NO_TOKEN = "<urn:uuid:00000000-0000-4000-8000-000000000000>"
 
@@ -926,8 +926,8 @@ def dav_answers(
 def vault(shared: TenantData) -> Iterator[str]:
     """The address of A's drive, which has a locked file in a folder that is not shared."""
     drive = f"/dav/{shared.real['bucket']}"
-    for key in ("vault/locked", "vault/hidden", "vaults-%C3%A9"):
-        shared.made("PUT", f"/v1/buckets/{shared.real['bucket']}/objects/{key}", "hidden words")
+    for key in ("vault/locked", "vault/zircon", "vaults-%C3%A9"):
+        shared.made("PUT", f"/v1/buckets/{shared.real['bucket']}/objects/{key}", "zircon words")
     token = dav_ask(shared, shared.owner, "LOCK", f"{drive}/vault/locked").headers["lock-token"]
     yield drive
     assert dav_ask(shared, shared.owner, "UNLOCK", f"{drive}/vault/locked", lock_token=token).status == 204
