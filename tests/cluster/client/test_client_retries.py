@@ -17,9 +17,12 @@ from typing import Any
 
 import pytest
 
+from peer.accounts.sealing import fingerprint_of
 from peer.base.etag import etag_of
 from peer.client import AsyncClient, Client, NotFound, UnknownOutcome
 from peer.client.content import parts
+from peer.clusterkey.sealed import fingerprints
+from peer.storage.datadir import read_cluster_keys
 from tests.support.api.losing_relay import Relay, losing_relay
 from tests.support.api.webhook_world import Hook
 from tests.support.client.adapter import BlockingAsyncClient
@@ -535,7 +538,7 @@ def test_a_replacement_of_the_cluster_key_is_sent_again(
     for file in (own[0].place(peer).directory / "cluster.key" for peer in range(2)):
         file.write_text(f"{new}\n{file.read_text()}")
     assert c.lose("rotate_cluster_key")["next"] is None
-    assert file.read_text().split() == [new]
+    assert fingerprints(read_cluster_keys(file)) == [fingerprint_of(bytes.fromhex(new))]
 
 
 @writes("set_root_key", "switch_root_key_off")
