@@ -116,7 +116,8 @@ def test_a_takeover_with_at_first_names_the_later_files_and_its_advice_gets_them
 def test_a_repeated_setup_still_reports_that_the_backup_was_damaged(site):
     server, kit, folder = found(site)
     server.power_off()
-    next((folder / "photos/first@").glob("*_content_*")).write_bytes(b"rot")
+    (content,) = (folder / "photos").rglob("*_content_*")
+    content.write_bytes(b"rot")
     heir = site.machine("heir")
     assert heir.attempt("setup", heir.disk, *END, stdin=kit).code == PARTLY
     for words in (END, ("--from", "-", "--yes")):

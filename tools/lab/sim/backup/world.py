@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import copy
+import math
 import random
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
@@ -437,6 +438,7 @@ class BackupWorld(ObjectWorld):
 
     async def _operator(self) -> None:
         await asyncio.sleep(10 * self.chance.random() ** 2)
+        await self.nemesis.until(lambda: self.cluster.newest() is not None, math.inf)  # after a power loss
         await self._add()
         self._added.set()
         if self.chance.random() < 0.5:
