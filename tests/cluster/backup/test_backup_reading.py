@@ -242,7 +242,8 @@ def test_a_listing_reads_one_key_of_each_subfolder(
     made: Made, run: Run, copy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     listed, real = [], FolderStore.list
-    names = ("changed", "gone", "kept/a", "left/a", "new/large")
+    first_kept = min("kept/a", "kept/b", key=lambda name: made.target.stored(f"simple/{name}@"))
+    names = ("changed", "gone", first_kept, "left/a", "new/large")
     keys = {made.target.stored(f"simple/{name}@") + "/" for name in names}
 
     def noting(store: FolderStore, prefix: str, retry: object = None) -> Any:
