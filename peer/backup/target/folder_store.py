@@ -443,7 +443,7 @@ class FolderStore:
         steps = (
             prefetch_folders(self._root, names)
             if are_folders
-            else prefetch_files(self._open, names, keeps=keeps)
+            else prefetch_files(self._root, self._open, names, keeps=keeps)
         )
         kept: dict[str, bytes] = {}
         with suppress(TargetError):

@@ -7,6 +7,8 @@ does that. The functions are blocking generators, which yield after each file so
 from __future__ import annotations
 
 import os
+import stat
+import sys
 from collections.abc import Callable, Generator, Sequence
 from contextlib import ExitStack, suppress
 from typing import BinaryIO, Final
@@ -30,7 +32,11 @@ def prefetch_folders(root: bytes, names: Sequence[str]) -> Generator[None]:
 
 
 def prefetch_files(
-    open_file: Callable[[ExitStack, str], tuple[BinaryIO, int]], names: Sequence[str], *, keeps: bool
+    root: bytes,
+    open_file: Callable[[ExitStack, str], tuple[BinaryIO, int]],
+    names: Sequence[str],
+    *,
+    keeps: bool,
 ) -> Generator[tuple[str, bytes] | None]:
     """With `keeps`, yield the name and bytes of each small file.
 
@@ -38,9 +44,8 @@ def prefetch_files(
     transfer each file twice."""
     places = {}
     for name in names:
-        with suppress(OSError, TargetError), ExitStack() as cleanup:
-            file, _ = open_file(cleanup, name)
-            if (place := place_of(file.fileno())) is None:
+        with suppress(OSError):
+            if (place := _place_of_file(path_of(root, name))) is None:
                 return
             places[name] = place
         yield None
@@ -50,3 +55,16 @@ def prefetch_files(
             for offset in range(0, size, _BLOCK_BYTES):
                 block = file.read(min(_BLOCK_BYTES, size - offset))
                 yield (name, block) if keeps and len(block) == size <= MAX_KEPT_FILE_BYTES else None
+
+
+def _place_of_file(path: bytes) -> int | None:
+    """Opens the file by its path, as a listing does with folders. That is quicker than `open_file`, and nothing is read."""
+    if sys.platform != "linux":
+        return None
+    if not stat.S_ISREG(os.lstat(path).st_mode):
+        return 0
+    fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+    try:
+        return place_of(fd)
+    finally:
+        os.close(fd)

@@ -121,6 +121,17 @@ def test_a_restore_keeps_small_files_in_memory_and_reads_contents_ahead_only_if_
         assert restore() == ([1], 1)
 
 
+def test_get_reads_each_small_file_from_the_disk_once(
+    small: Target, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    opened, open_file = list[str](), FolderStore._open
+    monkeypatch.setattr(prefetching, "place_of", lambda fd: 0)
+    monkeypatch.setattr(FolderStore, "_open", lambda *call: opened.append(call[-1]) or open_file(*call))
+    run(Atoll(tmp_path, monkeypatch), small, "get -r", lambda prefix: None)
+    files = [name for name in opened if name.startswith(AGED)]
+    assert len(files) == len(set(files)) == 2 * 12
+
+
 def seeks_of_listing(disk: Spindle, bucket: str) -> float:
     async def list_all() -> None:
         async for _ in FolderStore(str(disk.path), disk.path.parent).list(f"{bucket}/"):

@@ -147,5 +147,5 @@ def test_files_are_prefetched_in_the_order_of_their_places(
     open_file = store._open
     monkeypatch.setattr(store, "_open", lambda cleanup, name: opened.append(name) or open_file(cleanup, name))
     monkeypatch.setattr(prefetching, "place_of", lambda fd: -os.fstat(fd).st_size if has_places else None)
-    asyncio.run(store.prefetch(names := ["a", "lost", "ccc", "bb"]))
-    assert opened == ([*names, "ccc", "bb", "a"] if has_places else ["a"])
+    asyncio.run(store.prefetch(["a", "lost", "ccc", "bb"]))
+    assert opened == (["ccc", "bb", "a"] if has_places else [])

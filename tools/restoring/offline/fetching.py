@@ -8,18 +8,20 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import closing
+from itertools import chain
 from pathlib import Path
 from typing import BinaryIO
 
 from peer.backup.target.names import Record
+from peer.backup.target.prefetching import MAX_KEPT_FILE_BYTES
 from peer.backup.target.records import VersionDescription
 from peer.base.filetimes import modified_ns, permissions_of
 from peer.client.content.files import write_all
-from peer.errors import Invalid, NotFound
+from peer.errors import AtollError, Invalid, NotFound
 from tools.clikit.exits import PARTLY
 from tools.clikit.localtree import LocalTree, Unmappable, parts_of
 from tools.clikit.output import Records
-from tools.clikit.parallel import Tally, run_parallel
+from tools.clikit.parallel import JobResult, Tally, check_stopped, run_parallel
 from tools.clikit.progress import Item, Transfers
 from tools.restoring.lagging_backup import missing_rename_notes
 from tools.restoring.offline.offline_command import JOBS, OfflineCommand
@@ -27,6 +29,8 @@ from tools.restoring.parts import Scope, belongs_to, stored_size
 from tools.restoring.reading.history import History
 from tools.restoring.reading.source import Damaged
 
+GROUP_FILES = 32
+"""So many small files are read together, as a switch to the thread that reads costs more than such a file."""
 NEEDS_KEY = (
     "it is encrypted with a key of its client (SSE-C); use `atoll backup restore`, and then that client"
 )
@@ -36,6 +40,7 @@ class GetCommand(OfflineCommand):
     """Call `resolve`, and then `get_file` or `get_folder`, which return the exit code."""
 
     _version: str | None = None
+    _is_backup_below_root = False
 
     def resolve(self, bucket: str, name: str, version: str | None) -> Scope:
         """Find out whether the name means a file or a folder, and print its size. Raise NotFound if it is neither."""
@@ -60,7 +65,11 @@ class GetCommand(OfflineCommand):
             if self._version is not None
             else next(self._current_records([history]), None)
         )
-        if record is None or record.is_marker or not (description := self._read_record(scope, record)):
+        if (
+            record is None
+            or record.is_marker
+            or not self._is_wanted(scope, description := self._source.read_record(record))
+        ):
             raise NotFound(f"the backup has no such file; `atoll backup ls` lists the versions of {scope}")
         with Transfers("fetched", counted=True) as progress:
             progress.expect(1, description.size or 0)
@@ -80,20 +89,22 @@ class GetCommand(OfflineCommand):
 
     def get_folder(self, scope: Scope, root: Path) -> int:
         self._refuse_path_in_backup(root)
+        self._is_backup_below_root = bool(folder := self._source.address.folder) and _lies_in(folder, root)
         amount, is_damaged = self._plan.parts[0].amount, False
         with LocalTree(root) as tree, Transfers("fetched", counted=True) as progress:
             tree.make()
             progress.expect(amount.objects, amount.current_size)
             tally = Tally(JOBS, progress.say)
             records = self._current_records(self._plan.histories(scope))
-            outcomes = run_parallel(
-                self._source.prefetched(records, lambda record: [record], contents=True),
-                lambda record: self._fetch(record, scope, root, tree, progress),
+            prefetched = self._source.prefetched(records, lambda record: [record], contents=True, keeps=True)
+            groups = run_parallel(
+                _in_groups(prefetched),
+                lambda group: self._fetch_group(group, scope, root, tree, progress),
                 workers=JOBS,
                 stop=self._source.stop,
             )
-            with closing(outcomes), Records(progress.write) as output:
-                for outcome in outcomes:
+            with closing(groups), Records(progress.write) as output:
+                for outcome in chain.from_iterable(map(_outcomes_of, groups)):
                     record = outcome.job
                     if key := outcome.result:
                         _report_written(output, scope.bucket, key, root / key.removeprefix(scope.name))
@@ -109,10 +120,33 @@ class GetCommand(OfflineCommand):
         code = self._finish(is_damaged=is_damaged)
         return PARTLY if tally.failed else code
 
-    def _fetch(self, record: Record, scope: Scope, root: Path, tree: LocalTree, progress: Transfers) -> str:
+    def _fetch_group(
+        self, group: list[Record], scope: Scope, root: Path, tree: LocalTree, progress: Transfers
+    ) -> list[JobResult[Record, str]]:
+        descriptions = list(zip(group, self._source.read_records(group), strict=True))
+        small = {
+            record: description
+            for record, description in descriptions
+            if isinstance(description, VersionDescription) and _is_small(record)
+        }
+        contents = dict(zip(small, self._source.read_contents(list(small.items())), strict=True))
+        outcomes: list[JobResult[Record, str]] = []
+        for record, description in descriptions:
+            check_stopped()
+            try:
+                key = ""
+                if self._is_wanted(scope, description := _or_raise(description)):
+                    key = self._fetch(record, description, contents.get(record), scope, root, tree, progress)
+                outcomes.append(JobResult(record, key, None))
+            except (AtollError, OSError) as error:
+                outcomes.append(JobResult(record, None, error))
+        return outcomes
+
+    def _fetch(
+        self, record: Record, description: VersionDescription, content: bytes | AtollError | None, scope: Scope,
+        root: Path, tree: LocalTree, progress: Transfers,
+    ) -> str:  # fmt: skip
         """Write one object of a folder and return its key, or "" if there is nothing to write."""
-        if (description := self._read_record(scope, record)) is None:
-            return ""
         key = description.key.decode()
         # S3 tools mark a folder with an empty object. The mark of the requested folder itself is `root`.
         if key == scope.name and not description.size:
@@ -120,12 +154,13 @@ class GetCommand(OfflineCommand):
         is_folder = not description.size and key.endswith("/")
         relative = key.removeprefix(scope.name)
         parts = parts_of(relative.removesuffix("/") if is_folder else relative)
-        self._refuse_path_in_backup(root.joinpath(*parts))
+        if self._is_backup_below_root:  # else no path leads there, as `tree` follows no links
+            self._refuse_path_in_backup(root.joinpath(*parts))
         if is_folder:
             tree.make_folder(parts)
             progress.end(None, worked=True)
         else:
-            self._save(record, description, tree, parts, progress)
+            self._save(record, description, tree, parts, progress, _or_raise(content))
         # `expect` adds to the totals, which so far counted this file with its size in the backup.
         progress.expect(0, (description.size or 0) - stored_size(record))
         return key
@@ -136,20 +171,19 @@ class GetCommand(OfflineCommand):
             if current := history.current(self._plan.at_us):
                 yield current
 
-    def _read_record(self, scope: Scope, record: Record) -> VersionDescription | None:
-        """Return None if the key turns out to be outside the scope, or to belong to an earlier bucket of the same name."""
-        description = self._source.read_record(record)
+    def _is_wanted(self, scope: Scope, description: VersionDescription) -> bool:
+        """False if the key turns out to be outside the scope, or to belong to an earlier bucket of the same name."""
         if not description.key.startswith(scope.name.encode()):
-            return None
+            return False
         if self._version is None and not belongs_to(description, self._plan.parts[0].settings):
-            return None
+            return False
         if description.state.get("envelope"):  # only objects under SSE-C have one
             raise Invalid(NEEDS_KEY)
-        return description
+        return True
 
     def _refuse_path_in_backup(self, path: Path) -> None:
         folder = self._source.address.folder
-        if folder and Path(os.path.realpath(path)).is_relative_to(os.path.realpath(folder)):
+        if folder and _lies_in(path, folder):
             raise Unmappable(f"{path} lies in the backup itself; write to another folder")
 
     def _save(
@@ -159,12 +193,18 @@ class GetCommand(OfflineCommand):
         tree: LocalTree,
         parts: list[str],
         progress: Transfers,
+        content: bytes | None = None,
     ) -> None:
+        """Without `content`, the bytes are streamed from the backup."""
         metadata = description.state.get("metadata", {})
         temporary = tree.create(parts, permissions_of(metadata))
         try:
             with progress.begin(description.key.decode(), description.size) as item:
-                self._copy_content(record, description, temporary.file, item)
+                if content is None:
+                    self._copy_content(record, description, temporary.file, item)
+                else:
+                    write_all(temporary.file, memoryview(content))
+                    item.moved(len(content))
                 stored_s = description.state.get("modified_us", record.time_us) // 10**6
                 temporary.commit(modified_ns(metadata, stored_s * 10**9))
         finally:
@@ -177,6 +217,41 @@ class GetCommand(OfflineCommand):
             for block in blocks:
                 write_all(file, memoryview(block))
                 item.moved(len(block))
+
+
+def _lies_in(path: Path | str, folder: Path | str) -> bool:
+    return Path(os.path.realpath(path)).is_relative_to(os.path.realpath(folder))
+
+
+def _is_small(record: Record) -> bool:
+    return stored_size(record) <= MAX_KEPT_FILE_BYTES
+
+
+def _in_groups(records: Iterable[Record]) -> Iterator[list[Record]]:
+    """Yield small versions in groups, and each large one alone."""
+    group: list[Record] = []
+    for record in records:
+        if not _is_small(record):
+            yield [record]
+            continue
+        group.append(record)
+        if len(group) == GROUP_FILES:
+            yield group
+            group = []
+    if group:
+        yield group
+
+
+def _outcomes_of(
+    group: JobResult[list[Record], list[JobResult[Record, str]]],
+) -> list[JobResult[Record, str]]:
+    return group.result or [JobResult(record, None, group.error) for record in group.job]
+
+
+def _or_raise[T](result: T | AtollError) -> T:
+    if isinstance(result, AtollError):
+        raise result
+    return result
 
 
 def _report_written(output: Records, bucket: str, key: str, path: Path) -> None:

@@ -41,7 +41,8 @@ from tools.restoring.reading.kept_files import KeptFiles
 from tools.restoring.reading.key_versions import ListedVersion
 from tools.restoring.reading.saved_listings import SavedListings
 
-MAX_PARALLEL_RECORDS = 16
+MAX_PARALLEL_READS = 32
+"""Of records and small contents, by all threads together."""
 DAY_US = 86_400_000_000
 MAX_CLOCK_SKEW_US = 300_000_000
 """A date counts as in the future only if it is more than this ahead of this machine's clock."""
@@ -49,7 +50,7 @@ FOLDERS_PER_PAGE, FILES_PER_PAGE = 100, 1000
 PREFETCH_FILES, PREFETCH_BYTES = 8192, 128 << 20
 """The limits of one sweep over the disk. Its files must stay in the kernel's cache until they are read."""
 KEPT_BYTES = 64 << 20
-"""The limit of a sweep whose files are kept in memory."""
+"""The limit of a restore's sweep, whose files stay in memory until they are sent."""
 MAX_PREFETCHED_FILE_BYTES = 8 << 20
 """The bytes of a larger file take much longer than a seek."""
 TARGET_AT_ADVICE = (
@@ -86,6 +87,7 @@ class Source:
         self._saved = SavedListings(self._store, spool) if address.folder else None
         self._listing_store = self._store
         self._kept = KeptFiles(self._store)
+        self._parallel_reads = asyncio.Semaphore(MAX_PARALLEL_READS)
         self._cipher = PLAIN
         self.spare_keys: Sequence[Cipher] = ()
         """Private keys to try for `names`, if `open` is not called."""
@@ -306,29 +308,41 @@ class Source:
         return check, (result for page in self._iterate(pages) for result in page)
 
     def prefetched[T](
-        self, items: Iterable[T], records_of: Callable[[T], Iterable[Record]], *, contents: bool
+        self,
+        items: Iterable[T],
+        records_of: Callable[[T], Iterable[Record]],
+        *,
+        contents: bool,
+        keeps: bool = False,
     ) -> Iterator[T]:
-        """Yield the items. From a disk, first prefetch the records of many, and with `contents` those, too."""
+        """Yield the items. From a disk, first prefetch the records of many, and with `contents` those, too.
+
+        With `keeps`, small files wait in memory until they are read."""
         return self._in_windows(
-            items, lambda item: _files_of(records_of(item), contents=contents), keeps=False
+            items, lambda item: _files_of(records_of(item), contents=contents), PREFETCH_BYTES, keeps=keeps
         )
 
     def kept(
         self, versions: Iterable[ListedVersion], wants_contents: Callable[[], bool]
     ) -> Iterator[ListedVersion]:
-        """Like `prefetched`, but only for small files, which wait in memory until they are read."""
+        """Like `prefetched` with `keeps`, but only for small files."""
 
         def small_files(version: ListedVersion) -> Iterable[tuple[str, int]]:
             files = _files_of([version.record], contents=wants_contents())
             return [(name, size) for name, size in files if size <= MAX_KEPT_FILE_BYTES]
 
-        return self._in_windows(versions, small_files, keeps=True)
+        return self._in_windows(versions, small_files, KEPT_BYTES, keeps=True)
 
     def keeps_content(self, record: Record) -> bool:
         return record.content is not None and record.content.name in self._kept
 
     def _in_windows[T](
-        self, items: Iterable[T], files_of: Callable[[T], Iterable[tuple[str, int]]], *, keeps: bool
+        self,
+        items: Iterable[T],
+        files_of: Callable[[T], Iterable[tuple[str, int]]],
+        max_bytes: int,
+        *,
+        keeps: bool,
     ) -> Iterator[T]:
         if self._disk is None:
             yield from items
@@ -336,7 +350,6 @@ class Source:
         window: list[T] = []
         names: list[str] = []
         held_files = window_bytes = 0
-        max_bytes = KEPT_BYTES if keeps else PREFETCH_BYTES
         for item in items:
             window.append(item)
             held_files += item.files if isinstance(item, History) else 1
@@ -359,16 +372,29 @@ class Source:
 
     def read_records(self, wanted: Sequence[Record]) -> list[VersionDescription | AtollError]:
         """Read records in parallel. For each, return its content, or the reason why it cannot be read."""
-        semaphore, names = asyncio.Semaphore(MAX_PARALLEL_RECORDS), self.names
+        store, names = cast(Store, self._kept), self.names
+        return self._read_each(wanted, lambda record: records.read_record(store, self._cipher, record, names))
 
-        async def read_one(record: Record) -> VersionDescription | AtollError:
+    def read_contents(self, wanted: Sequence[tuple[Record, VersionDescription]]) -> list[bytes | AtollError]:
+        """Like `read_records`, for the verified bytes of small versions. A `content` for each costs six thread switches."""
+
+        async def read(version: tuple[Record, VersionDescription]) -> bytes:
+            blocks = records.read_content(cast(Store, self._kept), self._cipher, *version)
+            return b"".join([block async for block in blocks])
+
+        return self._read_each(wanted, read)
+
+    def _read_each[T, R](
+        self, wanted: Sequence[T], read: Callable[[T], Awaitable[R]]
+    ) -> list[R | AtollError]:
+        async def read_one(item: T) -> R | AtollError:
             try:
-                async with semaphore:
-                    return await records.read_record(cast(Store, self._kept), self._cipher, record, names)
+                async with self._parallel_reads:
+                    return await read(item)
             except TargetError as error:
                 return _file_error(error)
 
-        async def read_all() -> list[VersionDescription | AtollError]:
+        async def read_all() -> list[R | AtollError]:
             return await asyncio.gather(*map(read_one, wanted))
 
         return self._wait(read_all())
