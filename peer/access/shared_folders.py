@@ -22,7 +22,7 @@ from peer.objects.conditions import Conditions
 from peer.objects.heads import Attributes, Head
 from peer.objects.listing import list_objects
 from peer.objects.store import ObjectPut, Objects
-from peer.objects.upload import EmptyBody
+from peer.objects.upload import BytesBody
 from peer.replication.replica import Replica
 
 SAMPLE_SIZE: Final = 1000
@@ -48,7 +48,7 @@ class SharedFolders:
 
     async def imply(self, bucket: str, folder: bytes) -> None:
         with suppress(Conflict):  # a client has just stored a marker
-            await self._objects.write(bucket, folder, EmptyBody(), _IMPLIED_MARKER)
+            await self._objects.write(bucket, folder, BytesBody(), _IMPLIED_MARKER)
 
     async def files(self, bucket: str, folder: bytes, limit: int, after: bytes = b"") -> dict[bytes, Head]:
         """Some objects of a folder, preferably from `after` on, and without implied markers. Empty only if it has none.

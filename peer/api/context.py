@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Final
@@ -22,6 +23,7 @@ from peer.http.outflow import Outflow
 from peer.http.sharing import SharedPort
 from peer.moves.service import Mover
 from peer.notifications.targets import Targets
+from peer.objects.fanout import Fanout
 from peer.replication.replica import Replica
 from peer.status.cluster import ClusterView
 from peer.status.endpoints import Endpoint, Endpoints
@@ -43,6 +45,8 @@ OPERATIONS: dict[str, str] = {
     "put_part": "PUT",
     "complete_upload": "PUT",
     "delete_objects": "DELETE",
+    "put_objects": "",  # each object of a batch also counts as a put_object or get_object
+    "get_objects": "",
     "list_objects": "list",
     "upload_form": "upload",
     "list_buckets": "views",
@@ -138,6 +142,7 @@ class ApiContext(context.Context):
     lab: Lab = field(default_factory=lambda: Lab(""))
     archived: ArchiveNames = field(default_factory=ArchiveNames)
     previews: Previews = field(default_factory=Previews)
+    batches: Fanout = field(default_factory=lambda: Fanout(time.monotonic))
 
 
 Call = context.Call[ApiContext]

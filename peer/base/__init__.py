@@ -3,6 +3,7 @@
 buffers              page-aligned buffers for chunks, lent as leases by pools with a bound
 memory, turns        the machine's budget for buffers and caches; a queue in which users take turns
 client_budget        the memory that a peer holds for its clients
+batches              the limits of a request for many small objects
 short_reads          limits how much a connection reads at once
 erasure, isal        the Reed-Solomon code of fragments; the library that computes it fast
 failures, logs       unexpected errors; the format of the log

@@ -1,4 +1,4 @@
-"""The access log: a line of JSON for each request that any `Server` answers, and one for each key of a bulk deletion.
+"""The access log: a line of JSON for each request that any `Server` answers, and one for each key of a request for many.
 
 ACCESSLOG-1  A line has no raw path, query, header or body, and only the ids of keys that exist. An error's text may repeat
     what the client sent, so only that of Denied is logged whole (`_cause`).
@@ -73,11 +73,11 @@ class AccessLog:
         self._add(fields)
 
     def item(
-        self, call: Call[Context], subject: Subject, status: int, error: BaseException | None = None
-    ) -> None:
-        """Log one key of a request that changes many keys."""
+        self, call: Call[Context], subject: Subject, status: int, error: BaseException | None = None, **more: object
+    ) -> None:  # fmt: skip
+        """Log one key of a request for many keys. `more` has fields to add or to replace."""
         if self.writer is not None:
-            self._add(_fields(call, subject, status, error) | {"item": True})
+            self._add(_fields(call, subject, status, error) | more | {"item": True})
 
     def moved(
         self, request_id: str, sender: Principal, source: Subject, target: Subject, error: AtollError | None

@@ -76,6 +76,13 @@ class Requests:
         took.counts[bisect_left(REQUEST_S, took_s)] += 1
         took.total_s += took_s
 
+    def count(self, operation: str, code: int, took_s: float, error: Exception | None) -> None:
+        """Count one object of a batch as a request that has begun and ended."""
+        self.begun += 1
+        self.end(operation, code, took_s)
+        if isinstance(error, Lost):
+            self.lost[operation] += 1
+
     def summary(self) -> dict[str, int]:
         """Return the counts that are not 0: ended requests by kind, errors by status ("status 404"), `clients_gone` and
         `idle_bodies`. An operation without a kind adds only its errors. GONE and the answers to health probes do not

@@ -22,6 +22,7 @@
     damage       decides whether the bytes of a version are lost; the list of such versions
     damage_search   the worker that finds them, and reviews the list
     deletions    deletes many objects in one call
+    fanout       how many keys of one call are handled at once
     rights       stores a bucket's policy and ACL
     notifications  a bucket's notification rules
     settings     the registers that hold settings of buckets (`peer.bucketsettings`)

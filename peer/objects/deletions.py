@@ -1,28 +1,14 @@
-"""Deletes many objects in one call.
-
-Each key is deleted on its own. Deletions that run at the same time share frames on the links and commits on the disks, so a
-call runs as many as the owners get done without keeping other clients waiting. That number is its **width**: large if the
-time goes into the network or into syncs, and small if it goes into seeks or the processor.
-"""
+"""Deletes many objects in one call."""
 
 from __future__ import annotations
 
-import asyncio
-from collections import defaultdict, deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Sequence
 from typing import NamedTuple
 
-from peer.errors import AtollError, Unavailable, UnknownOutcome
+from peer.errors import AtollError
 from peer.objects.conditions import Conditions
+from peer.objects.fanout import Fanout
 from peer.objects.store import Deleted, Objects
-
-CALL_SLOTS, TOTAL_SLOTS = 32, 128
-"""The concurrency that is always allowed, however slow the owners are: for one call, and for all calls together."""
-MAX_EXTRA = 768
-"""How many more may run, of all calls together, while the owners keep up."""
-LATENCY_S, LATENCY_ROUND_TRIPS, MAX_LATENCY_S = 0.05, 40, 1.5
-"""A call widens until one deletion takes LATENCY_S plus this many round trips. The limit is below a round's deadline."""
-ROUND_TRIPS_KEPT = 100
 
 
 class Deletion(NamedTuple):
@@ -37,112 +23,19 @@ class Deletions:
     """Deletes many objects at a time for the requests of one port."""
 
     def __init__(self, objects: Objects) -> None:
-        self.objects = objects
-        self.turns = asyncio.Semaphore(TOTAL_SLOTS)
-        self.extra = 0
-        """How many of the MAX_EXTRA slots are in use."""
-        self._round_trips_s: deque[float] = deque(maxlen=ROUND_TRIPS_KEPT)
-
-    def now(self) -> float:
-        return self.objects.uploads.env.now()
+        self._objects = objects
+        self.fanout = Fanout(objects.uploads.env.now)
 
     async def run(
         self, bucket: str, items: Sequence[Deletion], operation: bytes = b""
     ) -> list[Deleted | AtollError]:
-        """Delete these objects, and return their results in order. After CALL_SLOTS consecutive Unavailable errors
-        the rest fail untried, so the call ends within seconds if no key has a quorum."""
-        began_s = self.now()
-        await self.objects.buckets.find(bucket)
-        self._round_trips_s.append(self.now() - began_s)
-        # Use the minimum, because the other samples include queueing that wide calls have caused.
-        latency_s = min(MAX_LATENCY_S, LATENCY_S + LATENCY_ROUND_TRIPS * min(self._round_trips_s))
-        return await _Call(self, bucket, items, operation, latency_s).run()
+        """Delete these objects, and return their results in order (`Fanout.run`)."""
 
+        def delete(at: int) -> Awaitable[Deleted]:
+            key, version, conditions, bypass, batch = items[at]
+            return self._objects.delete(
+                bucket, key, conditions, operation, version, bypass=bypass, batch=batch
+            )
 
-class _Call:
-    """One call: CALL_SLOTS workers that take turns with those of other calls, and extra ones as its width allows."""
-
-    def __init__(
-        self, shared: Deletions, bucket: str, items: Sequence[Deletion], operation: bytes, latency_s: float
-    ) -> None:
-        self._shared = shared
-        self._bucket = bucket
-        self._operation = operation
-        self._latency_s = latency_s
-        self._deletions = items
-        self._pending: deque[int]
-        self._results: dict[int, Deleted | AtollError] = {}
-        self._group: asyncio.TaskGroup
-        # Deletions of one key wait for each other in queues with a limit (`Turn`).
-        self._key_slots: dict[bytes, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(CALL_SLOTS))
-        self._width = CALL_SLOTS
-        self._extra, self._was_wide = 0, False  # extra workers, and whether there ever were any
-        self._ended, self._since_s = 0, shared.now()  # since the width was set
-        self._unavailable = 0  # deletions in a row that found no majority
-
-    async def run(self) -> list[Deleted | AtollError]:
-        """High concurrency can itself cause timeouts, as when the keys are no longer cached. So after a wide call,
-        deletions that certainly failed are retried without extra workers."""
-        await self._run_workers(range(len(self._deletions)))
-        if self._was_wide:
-            failed = [at for at, result in self._results.items() if isinstance(result, Unavailable)]
-            failed.sort(reverse=True)  # those that were not tried come first
-            await self._run_workers(at for at in failed if not isinstance(self._results[at], UnknownOutcome))
-        return [self._results[at] for at in range(len(self._deletions))]
-
-    async def _run_workers(self, indexes: Iterable[int]) -> None:
-        self._pending, self._unavailable = deque(indexes), 0
-        try:
-            async with asyncio.TaskGroup() as self._group:
-                for _ in range(min(CALL_SLOTS, len(self._pending))):
-                    self._group.create_task(self._work())
-        finally:
-            self._shared.extra -= self._extra  # of workers that were cancelled
-
-    async def _work(self) -> None:
-        while self._pending:
-            at = self._pending.popleft()
-            async with self._key_slots[self._deletions[at].key], self._shared.turns:
-                self._results[at] = await self._delete(self._deletions[at])
-
-    async def _work_extra(self) -> None:
-        self._was_wide = True
-        while self._pending and CALL_SLOTS + self._extra <= self._width:
-            at = self._pending.popleft()
-            async with self._key_slots[self._deletions[at].key]:
-                self._results[at] = await self._delete(self._deletions[at])
-        self._extra -= 1
-        self._shared.extra -= 1
-
-    async def _delete(self, item: Deletion) -> Deleted | AtollError:
-        if self._unavailable >= CALL_SLOTS:
-            return Unavailable("not tried, as no majority answered for the objects before it; try again")
-        result: Deleted | AtollError
-        try:
-            result = await self._shared.objects.delete(
-                self._bucket, item.key, item.conditions, self._operation, item.version, bypass=item.bypass, batch=item.batch
-            )  # fmt: skip
-        except AtollError as error:
-            result = error
-        if isinstance(result, Unavailable):
-            self._unavailable += 1
-            self._latency_s, self._width = 0.0, CALL_SLOTS  # for the rest of the call
-        else:
-            self._unavailable = 0
-            self._adjust()
-        return result
-
-    def _adjust(self) -> None:
-        """After every `_width` deletions, set the width to their rate times the target latency."""
-        self._ended += 1
-        if self._ended < self._width:
-            return
-        now_s = self._shared.now()
-        rate = self._ended / max(now_s - self._since_s, 1e-6)
-        self._width = max(CALL_SLOTS, min(int(rate * self._latency_s), CALL_SLOTS + MAX_EXTRA))
-        self._ended, self._since_s = 0, now_s
-        lacking = self._width - CALL_SLOTS - self._extra
-        for _ in range(min(lacking, len(self._pending), MAX_EXTRA - self._shared.extra)):
-            self._extra += 1
-            self._shared.extra += 1
-            self._group.create_task(self._work_extra())
+        keys = [item.key for item in items]
+        return await self.fanout.run(keys, delete, lambda: self._objects.buckets.find(bucket))

@@ -65,9 +65,15 @@ class Body(Protocol):
         """Report whether the upload holds a buffer. If so, a stalled client can be cut off when others wait for one."""
 
 
-class EmptyBody:
+class BytesBody:
+    """A body that is in memory already."""
+
+    def __init__(self, data: bytes = b"") -> None:
+        self._data = data
+
     async def read(self, *, few: bool = False) -> bytes:
-        return b""
+        data, self._data = self._data, b""
+        return data
 
     def holds_buffer(self, held: bool) -> None:
         pass

@@ -18,6 +18,7 @@ import atoll
 from atoll import testing
 from peer.api.description import _field_texts
 from peer.api.routes import document
+from peer.base.batches import MSGPACK
 from peer.client.content import bodies
 from tests.support.documents import anchor
 from tests.support.reference_examples import EXAMPLES, FAILURE, SETUP, Example
@@ -59,7 +60,7 @@ LISTED_WITH = {"close": "ClientBase", "list_page": "Client", "uploads": "Client"
 OMITTED = {"from_json", "from_headers", "to_json", "with_details", "send", "open"}
 """Members that are meant for the client itself, or that the introduction covers."""
 MORE_PAGES = {
-    "objects": r"/v1/(moves|buckets/{bucket}/(details|rewind))",
+    "objects": r"/v1/(moves|buckets/{bucket}/(details|rewind|put|get))",
     "backups": r"/v1/(backups|restore)",
     "webhooks": r"/v1/targets",
 }
@@ -507,8 +508,10 @@ class _HttpPages:
     def _content(self, part: dict[str, Any]) -> str:
         kinds = []
         for media, content in part.get("content", {}).items():
-            is_json = media == "application/json"
-            kinds.append(self._type(content["schema"]) if is_json else f"`{media}`")
+            if media == MSGPACK:
+                kinds.append(f"{self._type(content['schema'])} as `{media}`")
+            else:
+                kinds.append(self._type(content["schema"]) if media == "application/json" else f"`{media}`")
             kinds += [f"`{name}`: {self._type(event)}" for name, event in content.get("x-events", {}).items()]
         return ", ".join(kinds) or "none"
 

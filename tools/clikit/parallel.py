@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import signal
 import threading
+from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
-from itertools import batched, islice
-from typing import Any
+from functools import partial
+from itertools import batched, chain
+from typing import Any, Protocol
 
+from peer.base.batches import in_batches
 from peer.base.system import HANG_UP
 from peer.errors import AtollError, Unavailable
 from tools.clikit.exits import OTHER, PARTLY, code_of, remedy, sentence
@@ -45,24 +48,78 @@ def run_parallel[J, R](
     any error from iterating `jobs`, ends the run: `stop` is called to abort the jobs in progress, and the error is
     raised when all threads have ended. Closing the generator before its end calls `stop`, too.
     """
-    pending: dict[Future[R], J] = {}
+    tasks = (partial(_run_one, job, partial(work, job)) for job in jobs)
+    return _run_tasks(tasks, workers, stop)
+
+
+class Batched(Protocol):
+    """What a batch has done for one job."""
+
+    @property
+    def is_done(self) -> bool:
+        """Whether the job needs no request of its own."""
+
+
+def run_batched[J, B: Batched, R](
+    jobs: Iterable[J], work: Callable[[J, B | None], R], size_of: Callable[[J], int | None],
+    send: Callable[[Sequence[J]], Sequence[B | None]], *, workers: int, stop: Callable[[], None],
+) -> Generator[JobResult[J, R]]:  # fmt: skip
+    """Like `run_parallel`, but small jobs first pass through `send` in batches, and `work` gets its result for the job.
+
+    `size_of` returns None for a job that no batch can carry. The jobs that a batch has done are finished in its thread.
+    The others are spread over all threads again, so they are as fast, and fail as soon, as without batches.
+    """
+
+    def task_for(job: J, sent: B | None = None) -> _Task[J, R]:
+        return partial(_run_one, job, partial(work, job, sent))
+
+    def run_batch(batch: Sequence[J]) -> list[JobResult[J, R] | _Task[J, R]]:
+        results: list[JobResult[J, R] | _Task[J, R]] = []
+        for job, sent in zip(batch, send(batch), strict=True):
+            check_stopped()
+            task = task_for(job, sent)
+            results += task() if sent is not None and sent.is_done else [task]
+        return results
+
+    groups = in_batches(jobs, size_of)
+    tasks = (partial(run_batch, group) if len(group) > 1 else task_for(group[0]) for group in groups)
+    return _run_tasks(tasks, workers, stop)
+
+
+type _Task[J, R] = Callable[[], Sequence[JobResult[J, R] | _Task[J, R]]]
+"""Runs in a thread, and returns outcomes and further tasks."""
+
+
+def _run_one[J, R](job: J, work: Callable[[], R]) -> list[JobResult[J, R]]:
+    try:
+        return [JobResult(job, work(), None)]
+    except (AtollError, OSError) as problem:
+        return [JobResult(job, None, problem)]
+
+
+def _run_tasks[J, R](
+    tasks: Iterator[_Task[J, R]], workers: int, stop: Callable[[], None]
+) -> Generator[JobResult[J, R]]:
+    pending: set[Future[Sequence[JobResult[J, R] | _Task[J, R]]]] = set()
+    further: deque[_Task[J, R]] = deque()  # these come first, which bounds the bytes that they hold
     stopped = threading.Event()
     pool = ThreadPoolExecutor(workers, "transfer", initializer=_stopped.set, initargs=(stopped,))
     try:
-        source = iter(jobs)
         while True:
-            for job in islice(source, 2 * workers - len(pending)):
-                pending[pool.submit(work, job)] = job
+            while len(pending) < 2 * workers and (
+                task := further.popleft() if further else next(tasks, None)
+            ):
+                pending.add(pool.submit(task))
             if not pending:
                 return
-            done, _ = wait(pending, 1.0, FIRST_COMPLETED)  # on Windows, Ctrl-C does not interrupt a wait
-            for future in done:
-                job = pending.pop(future)
-                try:
-                    outcome: JobResult[J, R] = JobResult(job, future.result(), None)
-                except (AtollError, OSError) as problem:
-                    outcome = JobResult(job, None, problem)
-                yield outcome
+            done, pending = wait(
+                pending, 1.0, FIRST_COMPLETED
+            )  # on Windows, Ctrl-C does not interrupt a wait
+            for result in chain.from_iterable(future.result() for future in done):
+                if isinstance(result, JobResult):
+                    yield result
+                else:
+                    further.append(result)
     except BaseException:
         for future in pending:
             future.cancel()

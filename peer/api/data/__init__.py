@@ -12,6 +12,7 @@ forms     /v1/buckets/{bucket}/upload, for HTML forms
 copies    /v1/buckets/{bucket}/copy and /move
 moves     /v1/moves: moves of folders, which the cluster finishes
 bulk      /v1/buckets/{bucket}/delete: many objects in one request
+batches   /v1/buckets/{bucket}/put and /get: many small objects in one request
 rewind    /v1/buckets/{bucket}/rewind
 archives  /v1/archives: many objects as one zip file
 zips      writes a zip file while it is sent, with file names that every disk accepts

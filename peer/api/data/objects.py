@@ -52,7 +52,7 @@ from peer.http.headers import UNTRUSTED, content_type_of, metadata_of, object_he
 from peer.http.sending import answer_object
 from peer.objects import fields, listing
 from peer.objects.classes import STANDARD, class_of
-from peer.objects.heads import Attributes
+from peer.objects.heads import Attributes, Head
 from peer.objects.metadata import split
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.store import ObjectPut
@@ -162,10 +162,21 @@ async def put_object(call: Call, bucket: str, key: bytes) -> Reply[Stored]:
 
     The earlier object is lost, unless the bucket keeps versions.
     """
-    request = call.request
-    headers = request.headers
+    headers = call.request.headers
     if "Content-Range" in headers:
         raise invalid_argument("Content-Range: an object is replaced whole; send all of it")
+    permit, put = await permitted_put(call, bucket, key, headers, call.request.content_length)
+    with Body(call.request, call.context.transfers) as body:
+        body.expect(md5_in(headers), sha256_in(headers))
+        head = await permit.objects.write(bucket, key, body, put)
+    sent = {"ETag": f'"{head.etag}"', "Content-Type": JSON} | version_header(head) | tags_header(head.tags)
+    return Reply(Stored(key.decode(), head.size, head.etag), headers=sent)
+
+
+async def permitted_put(
+    call: Call, bucket: str, key: bytes, headers: Any, size: int | None
+) -> tuple[Permit, ObjectPut]:
+    """Read the headers of a put, and ask the gate for it."""
     content_type = content_type_of(headers, DEFAULT_TYPE)
     metadata = metadata_of(headers, METADATA_PREFIX)
     conditions = write_conditions(headers)
@@ -173,15 +184,7 @@ async def put_object(call: Call, bucket: str, key: bytes) -> Reply[Stored]:
     tags = tags_of(headers) if TAGS.name in headers else None
     permit = await call.need(Action.PutObject, bucket, key, None, Params(tags=tags) if tags else NO_PARAMS)
     conditions = conditions and await permit.guarded(conditions)
-    body = Body(request, call.context.transfers)
-    try:
-        body.expect(md5_in(headers), sha256_in(headers))
-        put = ObjectPut(Attributes(content_type, metadata, tags), body.size, conditions, operation)
-        head = await permit.objects.write(bucket, key, body, put)
-    finally:
-        body.done()
-    sent = {"ETag": f'"{head.etag}"', "Content-Type": JSON} | version_header(head) | tags_header(head.tags)
-    return Reply(Stored(key.decode(), head.size, head.etag), headers=sent)
+    return permit, ObjectPut(Attributes(content_type, metadata, tags), size, conditions, operation)
 
 
 @route(
@@ -210,9 +213,20 @@ async def get_object(
     found = await permit.objects.find(bucket, key, inline=inline, version=version)
     if preview is not None:
         return await answer_preview(call, permit, found, preview, facts=True)
-    head = found.head
-    headers = object_headers(head, METADATA_PREFIX)
+    headers = await headers_for(permit, found.head)
     headers |= UNTRUSTED
+    if (
+        "%" in request.raw_path
+        and "%" in request.raw_path.rpartition("/")[2]
+        and (disposition := disposition_of(key))
+    ):
+        headers.setdefault("Content-Disposition", disposition)
+    return await answer_object(call, found, headers)
+
+
+async def headers_for(permit: Permit, head: Head) -> dict[str, str]:
+    """The headers that describe an object to the holder of a permit to get it."""
+    headers = object_headers(head, METADATA_PREFIX)
     if not head.is_null:
         headers |= version_header(head)
     if head.tags and await permit.allows(Action.GetObjectTagging):
@@ -223,13 +237,7 @@ async def get_object(
         headers[STORAGE_CLASS.name] = storage_class
     if head.needs_key:
         headers[NEEDS_KEY.name] = "true"
-    if (
-        "%" in request.raw_path
-        and "%" in request.raw_path.rpartition("/")[2]
-        and (disposition := disposition_of(key))
-    ):
-        headers.setdefault("Content-Disposition", disposition)
-    return await answer_object(call, found, headers)
+    return headers
 
 
 @route(

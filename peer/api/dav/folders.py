@@ -32,7 +32,7 @@ from peer.objects.heads import Attributes, Head
 from peer.objects.listing import Listing, list_objects
 from peer.objects.names import check_key
 from peer.objects.store import ObjectPut
-from peer.objects.upload import EmptyBody
+from peer.objects.upload import BytesBody
 
 DEADLINE_S: Final = 240.0
 """Below the five minutes after which rclone and proxies give up."""
@@ -44,7 +44,7 @@ VACANT: Final = Conditions(if_none_match=frozenset("*"))
 
 async def store_empty(permit: Permit, attributes: Attributes, conditions: Conditions | None = VACANT) -> None:
     put = ObjectPut(attributes, 0, permit.guard(conditions))
-    await permit.objects.write(permit.ask.bucket, permit.ask.key, EmptyBody(), put)
+    await permit.objects.write(permit.ask.bucket, permit.ask.key, BytesBody(), put)
 
 
 async def create(call: Call, folder: Place, conditions: Conditions | None = VACANT) -> None:

@@ -36,7 +36,7 @@ from peer.objects.conditions import Conditions
 from peer.objects.heads import ENABLED, Attributes, Bucket
 from peer.objects.names import check_key
 from peer.objects.store import ObjectPut
-from peer.objects.upload import EmptyBody
+from peer.objects.upload import BytesBody
 
 DEFAULT_LIFE_S: Final = 7 * 86_400
 
@@ -116,7 +116,7 @@ async def _tied_to_files(call: Call, link: Link) -> Link:
         with suppress(Conflict, Denied, Full), separate_permits():
             permit = await call.need(Action.PutObject, link.bucket, key)
             put = ObjectPut(Attributes(DEFAULT_TYPE), 0, Conditions(if_none_match=frozenset("*")))
-            await permit.objects.write(link.bucket, key, EmptyBody(), put)
+            await permit.objects.write(link.bucket, key, BytesBody(), put)
     link = await following.settled(link_context(call), link)
     if link.lost_files:
         await call.context.accounts.links.revoke(link.user, id_text(link))

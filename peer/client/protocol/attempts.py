@@ -110,7 +110,7 @@ class Attempts:
         self._restarts = 0
         self._fates: dict[str, Fate] = {}  # how the last attempt at each peer ended
         self._lost = 0  # number of lost answers
-        self._doubt = False  # an earlier attempt may have been applied
+        self._doubt = request.in_doubt  # an earlier attempt may have been applied
         self._last: tuple[str, AttemptError] | None = None  # the failure to report, and its peer
         self.last_problem = ""
         self.last_kind: tuple[object, ...] = ()

@@ -90,6 +90,8 @@ class Request:
     """The attempt fails if the peer does not begin its answer, or take more of the body, for this many seconds."""
     peer: str | None = None
     """The address of the peer to try first."""
+    in_doubt: bool = False
+    """Whether an earlier request, such as a batch, may have applied this write."""
 
 
 def repeat_of_deletion(versions: Iterable[str | None]) -> Repeat:

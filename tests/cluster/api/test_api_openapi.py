@@ -8,6 +8,7 @@ import re
 
 import pytest
 from jsonschema import Draft202012Validator
+from msgpack import packb
 
 from peer.api.routes import ROUTES
 from peer.bucketsettings.table import SETTINGS
@@ -199,6 +200,9 @@ def calls(bucket: str) -> list[tuple[str, str, str, bytes | None, dict[str, str]
         ("DELETE", parts, "k?upload=x", None, {}, 404),
         ("POST", "/v1/buckets/{bucket}/move", "", b'{"key": "g", "to_key": "f"}', {}, 200),
         ("POST", "/v1/buckets/{bucket}/move", "", b'{"key": "g", "to_key": "f"}', {}, 404),
+        ("POST", f"{one}/put", "", packb({"objects": [{"key": "f", "data": b"x"}]}), {}, 200),
+        ("POST", f"{one}/put", "", b"{}", {}, 400),
+        ("POST", f"{one}/get", "", packb({"objects": [{"key": "f"}, {"key": "none"}]}), {}, 200),
         ("POST", bulk, "", b'{"objects": [{"key": "f"}, {"key": "none", "if_match": "*"}]}', {}, 200),
         ("POST", bulk, "", b"{}", {}, 400),
         ("GET", expiry, "", None, {}, 404),

@@ -628,7 +628,7 @@ def test_blocked_entries_are_not_tried_again_after_sync_gave_up(
     assert atoll("sync", "src", "box/p").code == 0
     tried: list[str] = []
 
-    def transfer(direction: Down, entry: Entry, old: None, transfers: object) -> None:
+    def transfer(direction: Down, entry: Entry, *_: object) -> None:
         tried.append(entry.name)
         raise Unmappable("in the way") if entry.name == "a" else Unavailable("no peer answers")
 

@@ -228,6 +228,7 @@ def test_after_exit_code_0_the_target_equals_the_source(
 ) -> None:
     case, (source, target) = data.draw(cases(direction)), PLACES[direction]
     cluster.buckets["box"].clear()
+    cluster.has_batches = data.draw(st.booleans())
     with pytest.MonkeyPatch.context() as patch:
         atoll = Atoll(tmp_path_factory.mktemp("law"), patch)
         atoll.use(cluster)

@@ -24,6 +24,7 @@ import uvloop
 from botocore.auth import S3SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
+from msgpack import packb
 
 from tests.support.cluster.memory import BUSY_MIB, forget_peaks, memory_mib
 from tests.support.cluster.throughput import store_through
@@ -54,6 +55,16 @@ class Load(NamedTuple):
     """Between two pieces of the body."""
     padding_bytes: int = 0
     """Of further headers, which never end."""
+    body: Callable[[int], bytes] | None = None
+    """Makes the body for a client's number, if any bytes will not do."""
+
+
+def batch_of_puts(number: int) -> bytes:
+    return packb({"objects": [{"key": f"new/{number}/{at}", "data": bytes(20 * KIB)} for at in range(50)]})
+
+
+def batch_of_gets(number: int) -> bytes:
+    return packb({"objects": [{"key": "small"}] * 40})
 
 
 LOADS = {
@@ -66,6 +77,8 @@ LOADS = {
     "listings, S3": Load("s3", 2000, "GET /crowd?list-type=2&prefix=listed%2F", status=200),
     "listings, WebDAV": Load("api", 2000, "PROPFIND /dav/crowd/listed/", status=207),
     "downloads, S3": Load("s3", 2000, "GET /crowd/large", status=200),
+    "batches of puts": Load("api", 400, "POST /v1/buckets/crowd/put", status=200, body=batch_of_puts),
+    "batches of gets": Load("api", 1000, "POST /v1/buckets/crowd/get", status=200, body=batch_of_gets),
     "unfinished heads, web UI": Load("api", 2000, "GET /", padding_bytes=120_000),
     "unfinished heads, S3": Load("s3", 2000, "GET /crowd", padding_bytes=120_000),
     "idle connections": Load("api", 2000),
@@ -82,6 +95,7 @@ def world(tmp_path: Path) -> Iterator[ClusterWorld]:
         assert root.send("PUT", "crowd").status == 200
         store_through([root], "crowd", (f"listed/{number}" for number in range(200)), 100)
         assert root.send("PUT", "crowd/large", body=content(3, 1024 * KIB)).status == 200
+        assert root.send("PUT", "crowd/small", body=content(4, 20 * KIB)).status == 200
         yield world
     resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
@@ -97,8 +111,9 @@ class Crowd:
     def __init__(self, world: ClusterWorld, load: Load) -> None:
         self._world, self._load = world, load
         self._port = urlsplit(world.place(0).s3_url if load.port == "s3" else world.api_url()).port
-        self._body = content(1, load.body_bytes)
         self.size = few(load.clients // 20, load.clients)
+        any_bytes = content(1, load.body_bytes)
+        self._bodies = [load.body(number) if load.body else any_bytes for number in range(self.size)]
 
     async def run(self) -> Counter[int]:
         """Return how often each status was answered; 0 stands for none."""
@@ -110,7 +125,7 @@ class Crowd:
 
         heads = [self._head(number) for number in range(self.size)]
         streams = await asyncio.gather(*(connect() for _ in heads))
-        asking = (self._ask(head, *stream) for head, stream in zip(heads, streams, strict=True))
+        asking = (self._ask(heads[at], self._bodies[at], *stream) for at, stream in enumerate(streams))
         statuses = Counter(await asyncio.gather(*asking))
         for _, writer in streams:
             writer.transport.abort()
@@ -121,7 +136,7 @@ class Crowd:
         if not load.request:
             return b""
         method, target = load.request.format(number).split()
-        headers = f"Host: {host}\r\nContent-Length: {load.body_bytes}\r\nDepth: 1\r\n"
+        headers = f"Host: {host}\r\nContent-Length: {len(self._bodies[number])}\r\nDepth: 1\r\n"
         if load.port == "s3":
             request = AWSRequest(method, f"https://{host}{target}")
             S3SigV4QueryAuth(Credentials(*self._world.credentials), "s3", "us-east-1").add_auth(request)
@@ -131,9 +146,11 @@ class Crowd:
         padding = f"x-padding: {'x' * 7987}\r\n" * (load.padding_bytes // 8000)
         return (f"{method} {target} HTTP/1.1\r\n{headers}" + (padding or "\r\n")).encode()
 
-    async def _ask(self, head: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> int:
+    async def _ask(
+        self, head: bytes, whole: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> int:
         load = self._load
-        body = memoryview(self._body)[: None if load.status else -1]
+        body = memoryview(whole)[: None if load.status else -1]
         with suppress(OSError, EOFError):  # also TimeoutError
             async with asyncio.timeout(PATIENCE_S if load.status else HOLD_S):
                 writer.write(head)

@@ -17,11 +17,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from urllib.parse import unquote_to_bytes
 
+import msgpack
 from aiohttp import web
 
+from peer.base.batches import MSGPACK
 from peer.base.etag import etag_of, etag_of_parts
 from peer.status.verdict.opinions import with_opinion
 from tests.support.ports import Block
@@ -41,6 +44,15 @@ class Stored:
     modified: datetime
     content_type: str
     meta: dict[str, str]
+
+    @property
+    def headers(self) -> dict[str, str]:
+        return {
+            "ETag": f'"{self.etag}"',
+            "Last-Modified": email.utils.format_datetime(self.modified, usegmt=True),
+            "Content-Type": self.content_type,
+            "Accept-Ranges": "bytes",
+        }
 
 
 @dataclass
@@ -223,6 +235,8 @@ class FakePeer:
             raise ApiError(404, "NoSuchBucket", f"there is no bucket {parts[2]}")
         if parts[3] == "delete":
             return await store.delete_many(parts[2], request)
+        if parts[3] in ("put", "get"):
+            return await store.batch(parts[2], request, fault, puts=parts[3] == "put")
         if parts[3] == "uploads":
             return await store.upload(parts[2], parts[4] if len(parts) > 4 else "", request)
         if parts[3] in ("copy", "move"):
@@ -330,6 +344,7 @@ class FakeCluster:
     def __init__(self, peers: int = 3, replicas: int = 3) -> None:
         self.buckets: dict[str, dict[str, Stored]] = {}
         self.has_usage = True
+        self.has_batches = False  # so that most tests see a request for each object
         self.shards: dict[str, int] = {}
         self.replicas = replicas
         self.verdict = "healthy"
@@ -509,12 +524,35 @@ class FakeCluster:
         if key in self.refused:
             raise ApiError(403, "AccessDenied", f"nobody may store {key}")
         self.check(bucket, key, request)
-        meta = {n: v for n, v in kept_headers(request).items() if n != "content-type"}
-        kind = request.headers.get("Content-Type", "application/octet-stream")
-        held = Stored(data, etag_of(data, CHUNK_BYTES), datetime.now(UTC), kind, meta)
-        self.buckets[bucket][key] = held
+        held = self._store(bucket, key, data, request)
         answer = {"key": key, "size": len(data), "etag": held.etag}
         return web.json_response(answer, headers={"ETag": f'"{held.etag}"'})
+
+    def _store(self, bucket: str, key: str, data: bytes, request: Any) -> Stored:
+        meta = {n: v for n, v in kept_headers(request).items() if n != "content-type"}
+        kind = request.headers.get("Content-Type", "application/octet-stream")
+        held = self.buckets[bucket][key] = Stored(
+            data, etag_of(data, CHUNK_BYTES), datetime.now(UTC), kind, meta
+        )
+        return held
+
+    async def batch(self, bucket: str, request: web.Request, fault: str, *, puts: bool) -> web.Response:
+        if not self.has_batches:
+            raise ApiError(404, "NoSuchPath", "a bucket has no such path")
+        results: list[dict[str, Any]] = []
+        for entry in msgpack.unpackb(await request.read())["objects"]:
+            held = self.buckets[bucket].get(key := entry["key"])
+            if key in self.refused or not (puts or held):
+                results.append({"error": {"code": "AccessDenied", "message": "refused", "retry": False}})
+            elif puts:
+                self.operations.append(entry["headers"]["X-Atoll-Operation"])
+                held = self._store(bucket, key, entry["data"], SimpleNamespace(headers=entry["headers"]))
+                unknown = {"error": {"code": "OutcomeUnknown", "message": "perhaps", "retry": True}}
+                results.append(unknown if fault == "unknown-entries" else {"etag": held.etag})
+            else:
+                data = b"?" * len(held.data) if fault == "flip" else held.data
+                results.append({"headers": held.headers | held.meta, "data": data})
+        return web.Response(body=msgpack.packb({"results": results}), content_type=MSGPACK)
 
     def check(self, bucket: str, key: str, request: web.Request) -> None:
         """Check the conditions If-Match and If-None-Match. Raises ApiError if they do not hold."""
@@ -623,12 +661,7 @@ class FakeCluster:
         self.check(bucket, key, request)
         span = request.http_range
         data, status = held.data, 200
-        headers = {
-            "ETag": f'"{held.etag}"',
-            "Last-Modified": email.utils.format_datetime(held.modified, usegmt=True),
-            "Content-Type": held.content_type,
-            "Accept-Ranges": "bytes",
-        }
+        headers = held.headers
         if "Range" in request.headers:
             start, stop, _ = span.indices(len(data))
             if start >= stop:

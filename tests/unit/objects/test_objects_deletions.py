@@ -10,7 +10,8 @@ from typing import Any, cast
 import pytest
 
 from peer.errors import AtollError, Conflict, Unavailable, UnknownOutcome
-from peer.objects.deletions import CALL_SLOTS, MAX_EXTRA, TOTAL_SLOTS, Deletion, Deletions
+from peer.objects.deletions import Deletion, Deletions
+from peer.objects.fanout import CALL_SLOTS, MAX_EXTRA, TOTAL_SLOTS
 from peer.objects.store import Deleted
 from peer.replication.registers.coordinator import ROUND_S
 from tools.lab.sim.machine.loop import VirtualLoop
@@ -86,7 +87,7 @@ def test_concurrent_deletions_are_bounded_per_call_and_in_total(seek_s: float, c
     objects = Objects(seek_s=seek_s)
     objects.run(keys(1000), calls)
     assert objects.most == most and len(objects.tried) == 1000 * calls
-    assert objects.deletions.extra == 0
+    assert objects.deletions.fanout.extra == 0
 
 
 def test_deletions_of_one_key_are_bounded() -> None:
@@ -116,12 +117,12 @@ def test_a_cancelled_call_gives_back_its_extra_workers(turns: int) -> None:
         await asyncio.sleep(0.003)
         for _ in range(turns + 2):
             await asyncio.sleep(0)
-        assert objects.deletions.extra > 0
+        assert objects.deletions.fanout.extra > 0
         call.cancel()
         await asyncio.gather(call, return_exceptions=True)
 
     objects.loop.run(run())
-    assert objects.deletions.extra == objects.now == 0
+    assert objects.deletions.fanout.extra == objects.now == 0
 
 
 @pytest.mark.parametrize(

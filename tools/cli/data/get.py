@@ -4,21 +4,23 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from pathlib import Path
+from typing import BinaryIO
 
 import click
 
 from peer.base.filetimes import modified_ns, permissions_of
 from peer.base.system import is_dir
 from peer.client.content.filenames import is_reserved
-from peer.client.content.files import open_stream, through_links
+from peer.client.content.files import open_stream, through_links, write_all
 from peer.client.model import ObjectInfo, Prefix
 from peer.client.sync import Client
+from peer.client.transfers.batches import Batches, SmallObject
 from peer.client.transfers.download import Download
 from peer.errors import AtollError, NotFound
 from tools.cli.data.describing import of_version
@@ -31,7 +33,7 @@ from tools.clikit.exits import PARTLY
 from tools.clikit.folders import Spellings
 from tools.clikit.localtree import LocalTree, Shadows, Unmappable, clash, parts_of
 from tools.clikit.output import Records
-from tools.clikit.parallel import Tally, run_parallel, terminable
+from tools.clikit.parallel import Tally, run_batched, terminable
 from tools.clikit.progress import Transfers, has_terminal
 from tools.clikit.rules import excludes
 from tools.clikit.session import connect, explain_folder, need_key
@@ -55,7 +57,9 @@ class Fetch:
 @click.argument("source", metavar="BUCKET/KEY", shell_complete=objects)
 @click.argument("target", metavar="[PATH]", required=False)
 @click.option("-r", "--recursive", is_flag=True, help="Download everything below KEY/ into the folder PATH.")
-@click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Files in parallel.")
+@click.option(
+    "--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Transfers in parallel."
+)
 @of_version("This version of a single object")
 @at_time
 @lists
@@ -167,7 +171,7 @@ def _get_tree(source: str, target: str | None, jobs: int, at: datetime | None) -
         if extent.whole:
             transfers.expect(extent.objects, extent.size)
         tree.make()
-        tally = Tally(jobs, transfers.say)
+        tally, batches = Tally(jobs, transfers.say), Batches(client)
 
         def refuse(key: str, why: Unmappable) -> None:
             nonlocal unmappable
@@ -177,10 +181,16 @@ def _get_tree(source: str, target: str | None, jobs: int, at: datetime | None) -
         entries = listing(prefix)
         fetches = _plan(entries, prefix, None if extent.whole else transfers, refuse)
 
-        def work(job: Fetch) -> None:
-            fetch(client, bucket, job, tree, transfers)
+        def work(job: Fetch, batched: SmallObject | None) -> None:
+            fetch(client, bucket, job, tree, transfers, batched)
 
-        outcomes = run_parallel(fetches, work, workers=jobs, stop=client.close)
+        def send(batch: Sequence[Fetch]) -> Sequence[SmallObject | None]:
+            return batches.get(bucket, [(job.key, job.version) for job in batch])
+
+        def size_of(job: Fetch) -> int | None:
+            return None if job.folder or job.now else job.size
+
+        outcomes = run_batched(fetches, work, size_of, send, workers=jobs, stop=client.close)
         with closing(outcomes), Records(transfers.write) as records:
             for outcome in outcomes:
                 if outcome.error is None:
@@ -220,29 +230,45 @@ def _plan(
         yield Fetch(entry.key, parts, entry.size, is_folder, entry.version, entry.now)
 
 
-def fetch(client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: Transfers) -> None:
+def fetch(
+    client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: Transfers, batched: SmallObject | None = None
+) -> None:  # fmt: skip
     """Fetch one object into a temporary file, verify it if its ETag allows that, and rename it into place.
 
     Raises Unmappable if something in the tree is in the way. If `job.size` is known, the totals of `transfers` must
-    already include it.
+    already include it. `batched` is the object, if a batch has fetched it.
     """
     if job.folder:
         tree.make_folder(job.parts)
         transfers.begin(job.key, 0).end(worked=True)
         return
+    if batched is not None:
+        info, data = batched.result()
+        with transfers.begin(job.key, len(data)) as item, _new_file(tree, job, info) as file:
+            write_all(file, memoryview(data))
+            item.moved(len(data))
+        return
     single = job.size is None
     prefer_owner = True if single else None
     location = job.now or (bucket, job.key)
     response = client.get(*location, size_hint=job.size, prefer_owner=prefer_owner, version=job.version)
-    with response as download:
-        temporary = tree.create(job.parts, permissions_of(download.info.metadata))
-        try:
-            with _progress(download, job.key, transfers, expected=not single):
-                download.write_to(temporary.file)
-                info = download.info
-                temporary.commit(modified_ns(info.metadata, int(info.modified.timestamp()) * 10**9))
-        finally:
-            temporary.discard()
+    with (
+        response as download,
+        _progress(download, job.key, transfers, expected=not single),
+        _new_file(tree, job, download.info) as file,
+    ):
+        download.write_to(file)
+
+
+@contextmanager
+def _new_file(tree: LocalTree, job: Fetch, info: ObjectInfo) -> Iterator[BinaryIO]:
+    """A temporary file that gets its name and the object's time unless the block raises."""
+    temporary = tree.create(job.parts, permissions_of(info.metadata))
+    try:
+        yield temporary.file
+        temporary.commit(modified_ns(info.metadata, int(info.modified.timestamp()) * 10**9))
+    finally:
+        temporary.discard()
 
 
 @contextmanager

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import sys
 from base64 import b64encode
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -13,6 +14,7 @@ from typing import Any, BinaryIO
 
 import click
 
+from peer.base.batches import MAX_OBJECT_BYTES
 from peer.base.filetimes import MODE, MTIME, mode_text, mtime_text, with_entry
 from peer.base.system import is_dir, is_file
 from peer.client.content.bodies import SHRANK
@@ -20,6 +22,7 @@ from peer.client.content.mediatypes import type_of
 from peer.client.content.parts import worth_parts
 from peer.client.model import Stored
 from peer.client.sync import Client
+from peer.client.transfers.batches import Batches, SmallPut
 from peer.errors import AtollError, Invalid, NotFound
 from tools.cli.data.describing import headers_in, pairs_in
 from tools.clikit.audience import Audience
@@ -27,7 +30,7 @@ from tools.clikit.candidates import files_then_objects
 from tools.clikit.common_options import connects, lists
 from tools.clikit.localtree import LINKS, LocalFile, Skipped, Unmappable, permissions_in, walk
 from tools.clikit.output import Records
-from tools.clikit.parallel import Tally, check_stopped, run_parallel, terminable
+from tools.clikit.parallel import Tally, check_stopped, run_batched, terminable
 from tools.clikit.progress import Transfers
 from tools.clikit.rules import needs
 from tools.clikit.session import connect, note, split_target
@@ -89,7 +92,9 @@ class PutOptions:
     show_default=True,
     help="Continue an interrupted upload of a large file.",
 )
-@click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Files in parallel.")
+@click.option(
+    "--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Transfers in parallel."
+)
 @click.option("--content-type", metavar="TYPE", help="[default: guessed from the key]")
 @click.option("--meta", metavar="NAME=VALUE", multiple=True, help="User metadata.")
 @click.option(
@@ -145,8 +150,17 @@ def put(
         if files <= 1:
             options = replace(options, parts=PARTS_SINGLE_FILE)
 
-        def work(upload: Upload) -> Stored:
-            return store(client, bucket, upload, options, transfers)
+        batches = Batches(client)
+
+        def work(upload: Upload, batched: SmallPut | None) -> Stored:
+            return store(client, bucket, upload, options, transfers, batched)
+
+        def send(batch: Sequence[Upload]) -> Sequence[SmallPut | None]:
+            return store_batch(batches, bucket, [(upload, options) for upload in batch])
+
+        def size_of(upload: Upload) -> int | None:
+            # A conditional put cannot be repeated, so a lost answer would leave a whole batch in doubt.
+            return upload.size if if_match is None and if_none_match is None else None
 
         def uploads() -> Iterator[Upload]:
             audience = Audience(client, transfers.say)
@@ -154,7 +168,8 @@ def put(
                 audience.stores(bucket, upload.key)
                 yield upload
 
-        with closing(run_parallel(uploads(), work, workers=jobs, stop=client.close)) as outcomes:
+        outcomes = run_batched(uploads(), work, size_of, send, workers=jobs, stop=client.close)
+        with closing(outcomes):
             for outcome in outcomes:
                 name = str(outcome.job.path or "-")
                 if outcome.result is not None:
@@ -246,9 +261,40 @@ class _Plan:
             yield LocalFile(path, path.name, status.st_size, status.st_mtime_ns)
 
 
-def store(client: Client, bucket: str, upload: Upload, options: PutOptions, transfers: Transfers) -> Stored:
+def store_batch(
+    batches: Batches, bucket: str, uploads: Sequence[tuple[Upload, PutOptions]]
+) -> Sequence[SmallPut | None]:
+    """Send small files in one request. Pass each result to `store`, which finishes the job or reports its error."""
+    puts = [_small_put(bucket, upload, options) for upload, options in uploads]
+    batches.put([put for put in puts if put is not None])
+    return puts
+
+
+def _small_put(bucket: str, upload: Upload, options: PutOptions) -> SmallPut | None:
+    """Read a small file. Returns None if that fails, if the file changes meanwhile, or if it cannot be sent."""
+    assert upload.path is not None
+    check_stopped()
+    with suppress(OSError, Invalid), open(upload.path, "rb", buffering=0) as file:
+        data = file.read(MAX_OBJECT_BYTES + 1)
+        status = os.fstat(file.fileno())
+        if len(data) == upload.size == status.st_size and status.st_mtime_ns == upload.modified_ns:
+            md5 = b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
+            metadata = _with_file(options.metadata, status.st_mtime_ns, permissions_in(status), md5)
+            content_type = options.content_type or type_of(upload.key) or type_of(upload.path.name)
+            return SmallPut(bucket, upload.key, data, content_type, metadata, options.tags, options.headers)
+    return None
+
+
+def store(
+    client: Client, bucket: str, upload: Upload, options: PutOptions, transfers: Transfers,
+    batched: SmallPut | None = None,
+) -> Stored:  # fmt: skip
     """Store one file or stream. A file that shrinks meanwhile is retried; after any other change the object may be
     torn, which raises AtollError."""
+    if batched is not None:
+        with transfers.begin(upload.key, upload.size) as item:
+            item.moved(len(batched.data))
+            return batched.result(client)
     for tries_left in reversed(range(TRIES)):
         before = _size_and_mtime(upload)
         try:
@@ -294,10 +340,14 @@ def _store(client: Client, bucket: str, upload: Upload, options: PutOptions, tra
 def _metadata(upload: Upload, given: dict[str, str]) -> dict[str, str]:
     if upload.path is None or upload.modified_ns is None:
         return given
-    metadata = with_entry(given, MTIME, mtime_text(upload.modified_ns))
-    if (permissions := permissions_in(upload.path.stat())) is not None:
+    return _with_file(given, upload.modified_ns, permissions_in(upload.path.stat()), md5_of(upload.path))
+
+
+def _with_file(given: dict[str, str], modified_ns: int, permissions: int | None, md5: str) -> dict[str, str]:
+    metadata = with_entry(given, MTIME, mtime_text(modified_ns))
+    if permissions is not None:
         metadata = with_entry(metadata, MODE, mode_text(permissions))
-    return with_entry(metadata, MD5, md5_of(upload.path))
+    return with_entry(metadata, MD5, md5)
 
 
 def md5_of(path: Path) -> str:

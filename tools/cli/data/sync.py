@@ -27,7 +27,7 @@ from tools.clikit.differences import Entry, Protected, pairs, readable
 from tools.clikit.exits import PARTLY
 from tools.clikit.localtree import LINKS, Skipped, Unmappable
 from tools.clikit.output import Records, clean, count_text, size_text
-from tools.clikit.parallel import Tally, pages, run_parallel, terminable
+from tools.clikit.parallel import Batched, Tally, pages, run_batched, run_parallel, terminable
 from tools.clikit.progress import Transfers
 from tools.clikit.session import confirm, connect
 
@@ -89,7 +89,9 @@ def _refuse_joined_patterns(
     show_default=True,
     help="Follow symbolic links, leave their names alone on both sides, or report them as errors.",
 )
-@click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Files in parallel.")
+@click.option(
+    "--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Transfers in parallel."
+)
 @lists
 @confirms
 @connects
@@ -329,9 +331,10 @@ class _Sync:
         """Transfer what is new or changed. Returns the steps that something at the target has blocked, with the reason."""
         blocked: list[tuple[_Step, str]] = []
         pending = (step for step in steps if step.new is not None)
-        with closing(
-            run_parallel(pending, self._transfer_one, workers=self._jobs, stop=self._stop)
-        ) as outcomes:
+        outcomes = run_batched(
+            pending, self._transfer_one, self._size_in_batch, self._send_batch, workers=self._jobs, stop=self._stop
+        )  # fmt: skip
+        with closing(outcomes):
             for outcome in outcomes:
                 step = outcome.job
                 if isinstance(outcome.error, Unmappable):
@@ -344,7 +347,16 @@ class _Sync:
                     self._record(outcome.result, step)
         return blocked
 
-    def _transfer_one(self, step: _Step) -> str | None:
+    def _size_in_batch(self, step: _Step) -> int | None:
+        """None also if the entries have the same size, as `_action` must then compare them first."""
+        assert step.new is not None
+        is_certain = step.old is None or step.old.size != step.new.size
+        return step.size if is_certain and self._direction.fits_batch(step.new) else None
+
+    def _send_batch(self, steps: Sequence[_Step]) -> Sequence[Batched | None]:
+        return self._direction.send_batch([(step.new, step.old) for step in steps if step.new is not None])
+
+    def _transfer_one(self, step: _Step, batched: Batched | None) -> str | None:
         """Returns the action that was taken; None if the entries turn out to be the same."""
         assert step.new is not None
         action = self._action(step.new, step.old)
@@ -358,7 +370,7 @@ class _Sync:
                 self._direction.copy_attributes(step.new, step.old)
                 self._transfers.expect(-1, -step.size)
                 return UPDATE
-        self._direction.transfer(step.new, step.old, self._transfers)
+        self._direction.transfer(step.new, step.old, self._transfers, batched)
         self._warn_of_replaced(step)
         return self._direction.action
 

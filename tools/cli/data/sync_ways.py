@@ -10,21 +10,23 @@ from dataclasses import replace
 from functools import cached_property, lru_cache
 from itertools import accumulate, chain, islice
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Any, Self, TypeVar
 
 from peer.base.filetimes import MODE, MTIME, mode_text, modified_ns, mtime_text, permissions_of, precision_ns
 from peer.base.system import is_dir
 from peer.client.model import ObjectInfo
 from peer.client.protocol.wire import quote_key
 from peer.client.sync import Client
+from peer.client.transfers.batches import Batches, SmallObject, SmallPut
 from peer.errors import Invalid
 from tools.cli.data.get import Fetch, fetch
 from tools.cli.data.places import Below
-from tools.cli.data.put import MD5, PutOptions, Upload, md5_of, store
+from tools.cli.data.put import MD5, PutOptions, Upload, md5_of, store, store_batch
 from tools.clikit.differences import Entry, look_alikes
 from tools.clikit.filetimes import COARSEST_NS, Disk, probe, same_time
 from tools.clikit.folders import Folder, Spellings, file_system, folded, refusal
 from tools.clikit.localtree import LocalFile, LocalTree, Shadows, Skipped, Unmappable, clash, parts_of, walk
+from tools.clikit.parallel import Batched
 from tools.clikit.progress import Transfers
 
 From = TypeVar("From", Path, Below)
@@ -49,6 +51,7 @@ class Direction[From: (Path, Below), To: (Path, Below)](ABC):
         self.origin: From = origin
         self.destination: To = destination
         self._client = client
+        self._batches = Batches(client)
         self._links = links
         self._spellings = Spellings()
         self._disks: dict[int, Disk] = {}
@@ -136,8 +139,16 @@ class Direction[From: (Path, Below), To: (Path, Below)](ABC):
     def copy_attributes(self, new: Entry, old: Entry) -> None:
         """Give `old` the time and permissions of `new`, which has the same content. Raises AtollError or OSError."""
 
+    def fits_batch(self, entry: Entry) -> bool:
+        """Whether `send_batch` can take the entry, if it is small."""
+        return False
+
+    def send_batch(self, pairs: Sequence[tuple[Entry, Entry | None]]) -> Sequence[Batched | None]:
+        """Begin the transfers of small entries, each with its `old` one, in one request. Pass each result to `transfer`."""
+        raise NotImplementedError
+
     @abstractmethod
-    def transfer(self, entry: Entry, old: Entry | None, transfers: Transfers) -> None:
+    def transfer(self, entry: Entry, old: Entry | None, transfers: Transfers, batched: Any = None) -> None:
         """Copy the entry to the target. Raises Unmappable if something in a target folder is in the way."""
 
     @abstractmethod
@@ -262,7 +273,18 @@ class Up(_IntoBucket[Path]):
         objects = self._client.list(place.bucket, place.prefix)
         return {name for info in objects for name in shadows.above(info.key[len(place.prefix) :])}
 
-    def transfer(self, entry: Entry, old: Entry | None, transfers: Transfers) -> None:
+    def fits_batch(self, entry: Entry) -> bool:
+        return True
+
+    def send_batch(self, pairs: Sequence[tuple[Entry, Entry | None]]) -> Sequence[SmallPut | None]:
+        return store_batch(self._batches, self.destination.bucket, [self._upload(*pair) for pair in pairs])
+
+    def transfer(
+        self, entry: Entry, old: Entry | None, transfers: Transfers, batched: SmallPut | None = None
+    ) -> None:
+        store(self._client, self.destination.bucket, *self._upload(entry, old), transfers, batched)
+
+    def _upload(self, entry: Entry, old: Entry | None) -> tuple[Upload, PutOptions]:
         assert isinstance(entry.origin, LocalFile)
         upload = Upload(
             entry.origin.path, self.destination.prefix + entry.name, entry.size, entry.modified_ns
@@ -271,7 +293,7 @@ class Up(_IntoBucket[Path]):
         if old and old.permissions is not None and self.same_mode(entry, old):
             # A disk without modes shows every file as readable by all, which must not replace the stored mode.
             options = replace(options, metadata={MODE: mode_text(old.permissions)})
-        store(self._client, self.destination.bucket, upload, options, transfers)
+        return upload, options
 
 
 class Down(Direction[Below, Path]):
@@ -352,11 +374,20 @@ class Down(Direction[Below, Path]):
                 if not is_excluded("/".join(parts) + "/") and not self._must_keep_folder(parts):
                     self._tree.remove_empty(parts)
 
-    def transfer(self, entry: Entry, old: Entry | None, transfers: Transfers) -> None:
+    def fits_batch(self, entry: Entry) -> bool:
+        return not _is_folder_marker(entry)
+
+    def send_batch(self, pairs: Sequence[tuple[Entry, Entry | None]]) -> Sequence[SmallObject | None]:
+        keys = [(self.origin.prefix + entry.name, None) for entry, _ in pairs]
+        return self._batches.get(self.origin.bucket, keys)
+
+    def transfer(
+        self, entry: Entry, old: Entry | None, transfers: Transfers, batched: SmallObject | None = None
+    ) -> None:
         folder = _is_folder_marker(entry)
         parts = entry.name.removesuffix("/").split("/")
         job = Fetch(self.origin.prefix + entry.name, parts, entry.size, folder)
-        fetch(self._client, self.origin.bucket, job, self._tree, transfers)
+        fetch(self._client, self.origin.bucket, job, self._tree, transfers, batched)
         if entry.precision_ns is None and not folder:  # or an overwrite within that second would go unnoticed
             self._tree.set_time(parts, entry.modified_ns)
         if old:  # a download keeps the mode of the file that it replaces
@@ -415,7 +446,7 @@ class Across(_IntoBucket[Below]):
             return new.origin.etag == old.origin.etag
         return super().same_time(new, old)
 
-    def transfer(self, entry: Entry, old: Entry | None, transfers: Transfers) -> None:
+    def transfer(self, entry: Entry, old: Entry | None, transfers: Transfers, batched: None = None) -> None:
         source, target = self.origin, self.destination
         with transfers.begin(entry.name, entry.size) as item:
             self._client.copy(
