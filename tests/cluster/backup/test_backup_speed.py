@@ -1,11 +1,8 @@
-"""What a backup and a restore cost, each beside something else in the same run (docs/benchmarks.md)."""
+"""What a backup costs, beside something else in the same run (docs/benchmarks.md)."""
 
 from __future__ import annotations
 
 import re
-import resource
-import subprocess
-import sys
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
@@ -199,26 +196,3 @@ def test_a_first_copy_and_a_comparison_at_two_sizes(tmp_path: Path, record_prope
                 f"{time.process_time() - before_s:.2f} CPU-s, {requests() - asked} requests",
             )
             client.remove_backup("offsite")
-
-
-def test_a_restore_beside_puts(target: Target, tmp_path: Path, record_property: Record) -> None:
-    with ClusterWorld(tmp_path / "a") as world, world.client() as client:
-        servers, keys = Servers.of(world), [f"small/{number}" for number in range(ROUNDS * SMALL)]
-        client.create_bucket("small")
-        record_property(
-            "4 KiB put", round(len(keys) / cpu_of(servers, lambda: store_small(world, "small", keys)))
-        )
-        record_property("MB put", round(median(servers.put() for _ in range(2))))
-        succeed(world, *target.add)
-        catch_up(world)
-        client.remove_backup("offsite")
-        access, secret = world.credentials
-        told = {"ATOLL_ENDPOINT": world.api_url(), "ATOLL_ACCESS_KEY": access, "ATOLL_SECRET_KEY": secret}
-        for name, bucket, amount in (("4 KiB", "small", len(keys)), ("MB", BUCKET, 2 * LARGE_MB)):
-            line = [sys.executable, "-m", "atoll", *target.restore, bucket, "--into", f"{bucket}-again"]
-            before_s, own_s = servers.cpu_s(), sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-            subprocess.run(line, env=told | {"ATOLL_CONFIG_HOME": str(tmp_path)}, check=True, timeout=1200)
-            own_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - own_s
-            peers_s = servers.cpu_s() - before_s
-            record_property(f"{name} restored", f"peers {amount / peers_s:.0f}, command {amount / own_s:.0f}")
-            assert len(list(client.list(f"{bucket}-again"))) == len(list(client.list(bucket)))

@@ -11,6 +11,7 @@ import random
 import secrets
 import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -29,11 +30,12 @@ from blake3 import blake3
 from boto3.s3.transfer import TransferConfig
 
 from peer.client import Client
+from tests import ROOT
 from tests.support.backup.drills import Target
 from tests.support.cluster.machine_world import ACCESS, SECRET, MachineWorld
 from tests.support.cluster.throughput import BUCKET, LINGER_S, exact_cpu_s, flush, store_through, wait_for
 from tests.support.effort import few
-from tests.support.importing.other_stores import secure_minio
+from tests.support.importing.other_stores import minio_process, secure_minio
 from tests.support.s3.comparison import Account
 from tests.support.s3.programs import found
 from tools.lab.bench.workloads import BATCH, KIB, MIB, TINY, tree
@@ -58,6 +60,21 @@ def at_once(act: Callable[[str], object], keys: Iterable[str]) -> None:
         list(threads.map(act, keys))
 
 
+def installed(name: str) -> str:
+    return found(name) or pytest.skip(f"{name} is missing; make test-deps installs it")
+
+
+def run(home: Path, program: str, *arguments: str | Path, **more: str) -> str:
+    """Execute a program that must succeed, and return its output."""
+    environment = {"HOME": str(home), "LC_ALL": "C.UTF-8", "AWS_EC2_METADATA_DISABLED": "true", **more}
+    done = subprocess.run(
+        [installed(program), *arguments], env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True,
+        timeout=1800,
+    )  # fmt: skip
+    assert done.returncode == 0, f"{arguments}: {done.stdout}\n{done.stderr}"
+    return done.stdout
+
+
 @dataclass
 class Store:
     """A running store. With `ca_file` it uses TLS, and must encrypt."""
@@ -67,6 +84,8 @@ class Store:
     pids: list[int]
     disks: list[Path]
     ca_file: Path | None
+    api_url: str = ""
+    """Only Atoll has one."""
     operator: Client | None = None
     """Of a store with a backup."""
     idle_cores: float = 0.0
@@ -78,21 +97,35 @@ class Store:
         session = boto3.Session(self.account.access, self.account.secret, region_name=self.account.region)
         return session.client("s3", endpoint_url=self.account.url, verify=self.ca_file and str(self.ca_file))
 
-    def rclone(self, *arguments: str | Path) -> None:
-        program = found("rclone") or pytest.skip("rclone is missing; make test-deps installs it")
+    def client(self) -> Client:
+        return Client(self.api_url, access_key=ACCESS, secret_key=SECRET, tls=self.account.tls)
+
+    def atoll(self, *arguments: str | Path) -> str:
         environment = {
-            "HOME": str(self.home),
-            "AWS_EC2_METADATA_DISABLED": "true",
+            "PYTHONPATH": str(ROOT),
+            "ATOLL_ENDPOINT": self.api_url,
+            "ATOLL_ACCESS_KEY": ACCESS,
+            "ATOLL_SECRET_KEY": SECRET,
+        }
+        if self.ca_file:
+            environment["ATOLL_CA_FILE"] = str(self.ca_file)
+        return run(self.home, sys.executable, "-m", "atoll", *arguments, **environment)
+
+    def rclone(self, *arguments: str | Path) -> str:
+        environment = {
             "RCLONE_S3_PROVIDER": "Other",
             "RCLONE_S3_ENDPOINT": self.account.url,
             "RCLONE_S3_ACCESS_KEY_ID": self.account.access,
             "RCLONE_S3_SECRET_ACCESS_KEY": self.account.secret,
         }
         trust = ("--ca-cert", self.ca_file) if self.ca_file else ()
-        done = subprocess.run(
-            [program, *trust, *arguments], env=environment, capture_output=True, timeout=600
-        )
-        assert done.returncode == 0, done.stderr
+        return run(self.home, "rclone", *trust, *arguments, **environment)
+
+    def create_bucket(self, name: str) -> None:
+        wait_for(lambda: self.account.send("PUT", name).status == 200, "the store makes a bucket")
+        if self.ca_file and not self.api_url:  # Atoll encrypts new buckets by default
+            rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+            self.s3.put_bucket_encryption(Bucket=name, ServerSideEncryptionConfiguration=rules)
 
     def put(self, key: str, size: int) -> None:
         self.s3.put_object(Bucket=BUCKET, Key=key, Body=content(key, size))
@@ -145,10 +178,10 @@ class Store:
 
 @contextmanager
 def atoll(
-    home: Path, *, secure: bool = True, backup: bool = False, code: Path | None = None
+    home: Path, *, secure: bool = True, disks: int = DISKS, backup: bool = False, code: Path | None = None
 ) -> Iterator[Store]:
     """`secure`: with TLS and encryption. `backup`: an encrypted one, to a folder. `code`: another checkout."""
-    world = MachineWorld(home, disks=DISKS, options=("--code", "2+2"), start=False)
+    world = MachineWorld(home, disks=disks, options=("--code", "2+2") if disks == DISKS else (), start=False)
     with world, ExitStack() as stack:
         (machine,) = world.machines
         machine.within = ["nice", "-n0"]  # so that it is executed, and not copied
@@ -161,27 +194,23 @@ def atoll(
         machine.start()
         ca_file = machine.use_tls() if secure else None
         world.wait_healthy()
-        pids = [*map(machine.peer_pid, range(DISKS)), machine.process.pid]
-        store = Store(
-            home, Account(machine.s3_url, ACCESS, SECRET, tls=machine.tls), pids, machine.disks, ca_file
-        )
-        store.s3.create_bucket(Bucket=BUCKET)
+        pids = [*map(machine.peer_pid, range(disks)), machine.process.pid]
+        account = Account(machine.s3_url, ACCESS, SECRET, tls=machine.tls)
+        store = Store(home, account, pids, machine.disks, ca_file, machine.url)
+        store.create_bucket(BUCKET)
         if backup:
             target = Target.folder(home / "usb")
-            client = Client([machine.url], access_key=ACCESS, secret_key=SECRET, tls=machine.tls)
-            store.operator = stack.enter_context(client)
-            client.set_backup("usb", target.address, encrypt_to=target.recipient)
+            store.operator = stack.enter_context(store.client())
+            store.operator.set_backup("usb", target.address, encrypt_to=target.recipient)
         yield store
 
 
 @contextmanager
-def minio(home: Path, **environment: str) -> Iterator[Store]:
-    drives = [home / f"drive{number}" for number in range(DISKS)]
-    with secure_minio(home, *drives, **environment) as (root, pid):
-        wait_for(lambda: root.send("PUT", BUCKET).status == 200, "MinIO makes a bucket")
-        store = Store(home, root, [pid], drives, home / "ca.pem")
-        rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
-        store.s3.put_bucket_encryption(Bucket=BUCKET, ServerSideEncryptionConfiguration=rules)
+def minio(home: Path, *, secure: bool = True, disks: int = DISKS, **environment: str) -> Iterator[Store]:
+    drives = [home / f"drive{number}" for number in range(disks)]
+    with (secure_minio if secure else minio_process)(home, *drives, **environment) as (root, pid):
+        store = Store(home, root, [pid], drives, home / "ca.pem" if secure else None)
+        store.create_bucket(BUCKET)
         yield store
 
 
