@@ -42,8 +42,8 @@ def with_time(metadata: Mapping[str, str], modified: int) -> dict[str, str]:
 def with_entry(metadata: Mapping[str, str], name: str, value: str) -> dict[str, str]:
     """A copy of an object's metadata with one more entry. The entry is left out if there is one of that name, or if the
     total would exceed METADATA_BYTES."""
-    used = sum(len(text.encode(errors="replace")) for entry in metadata.items() for text in entry)
-    taken = name in (given.lower() for given in metadata)  # objects have them in lower case
+    used = len("".join([*metadata, *metadata.values()]).encode(errors="replace"))
+    taken = name in map(str.lower, metadata)  # objects have them in lower case
     if taken or used + len(name) + len(value) > METADATA_BYTES:
         return dict(metadata)
     return {**metadata, name: value}

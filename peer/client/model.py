@@ -10,7 +10,7 @@ import email.utils
 from collections.abc import Callable, Mapping
 from dataclasses import MISSING, dataclass, field, fields
 from datetime import UTC, datetime, timedelta
-from functools import cache
+from functools import cache, lru_cache
 from types import NoneType
 from typing import Any, ClassVar, NamedTuple, Self, get_args, get_origin, get_type_hints
 from urllib.parse import parse_qsl, quote
@@ -640,6 +640,7 @@ def parse_time(text: object) -> datetime:
     return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
 
 
+@lru_cache(1024)  # objects that are read together were often stored within the same few seconds
 def parse_http_date(text: str) -> datetime:
     """Parse a Last-Modified header. A malformed one becomes 1970."""
     try:

@@ -26,6 +26,8 @@ FEW_FILES = 20
 """Fewer files take no time beyond that of their bytes."""
 SAY_EVERY_S = 10.0
 """Seconds between two lines about the progress if there are no bars."""
+ESTIMATE_EVERY_S = 0.1
+"""An estimate of the time left for each small file would take a tenth of a command's time."""
 
 
 def has_terminal() -> bool:
@@ -138,6 +140,7 @@ class Transfers(_Screen):
         self._forecast = Forecast() if counted else None
         self._files = 0
         self._bytes = 0
+        self._estimate, self._estimate_due_s = "", 0.0
         self.moved = 0
         self.done = 0
         self.same = 0
@@ -169,7 +172,7 @@ class Transfers(_Screen):
         `task`: the file's own bar, None if it has none."""
         with self._lock:
             self.moved += moved
-        left = self._left(self._bytes - self.moved, self._files - self.done)
+        left = self._time_left()
         if self._bars is not None:
             # `advance` would count a negative number in the speed; `update` does not.
             if task is not None:
@@ -195,6 +198,12 @@ class Transfers(_Screen):
         files = count_text(self.done, self._thing) if self.done else "nothing"
         self.say(f"{self.verb} {files}, {size_text(self.moved)} in {self.took_s:.1f} s ({rate}){tail}")
 
+    def _time_left(self) -> str:
+        if (now_s := time.monotonic()) >= self._estimate_due_s:
+            self._estimate_due_s = now_s + ESTIMATE_EVERY_S
+            self._estimate = self._left(self._bytes - self.moved, self._files - self.done)
+        return self._estimate
+
     def _left(self, size: int, files: int) -> str:
         if self._forecast is not None:
             with self._lock:
@@ -205,7 +214,7 @@ class Transfers(_Screen):
 
     def _count(self) -> None:
         """Show how many files are done: in the bar of the total, or without bars in a line if one is due."""
-        left = self._left(self._bytes - self.moved, self._files - self.done)
+        left = self._time_left()
         if self._bars is not None:
             same = f", {self.same:,} unchanged" if self.same else ""
             text = f"total {self.done:,}/{self._files:,}{same}"

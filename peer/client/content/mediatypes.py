@@ -17,8 +17,8 @@ WEB_TYPES = {
 
 def type_of(name: str) -> str | None:
     """The media type for a file's name. A compressed file gets the type of the compression, not of the content."""
-    kind, encoding = mimetypes.guess_type(name)
-    kind = WEB_TYPES.get(Path(name).suffix.lower(), kind)
+    kind, encoding = mimetypes.guess_file_type(name)
+    kind = WEB_TYPES.get(os.path.splitext(name)[1].lower(), kind)
     return kind if encoding is None else COMPRESSED.get(encoding)
 
 
