@@ -150,7 +150,9 @@ def test_the_lowest_machine_that_has_lost_all_disks_waits_and_takes_its_places_a
         for machine in others:
             (machine.disks[0] / "failed").touch()
             machine.start()
-        says(one, "it does not admit this machine's disks yet")
+        # The voters are chosen by random ids, so a majority of them may be left.
+        found = "it does not admit this machine's disks yet", f"joined cluster {before['cluster_id']}"
+        wait_until(lambda: any(text in one.log for text in found), "the machine finds the others")
         for machine in others:
             (machine.disks[0] / "use-this-disk").touch()
         settle(world, 9)

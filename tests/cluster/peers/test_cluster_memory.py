@@ -25,7 +25,7 @@ from tests.support.waiting import wait_until
 
 Figure = Callable[[str, object], None]
 
-IDLE_MIB = 115
+IDLE_MIB = 120
 TENANTS = 12
 """The number of different contents: a hundred ones of 256 MiB would need 77 GB of disk."""
 

@@ -23,7 +23,7 @@ _RECORDS = [
     _HEAD.encode(),
     _HEAD._replace(tags={"a": "b"}, more={"x": [1]}).encode(),
     *(
-        backup._encode(backup.VersionDescription("b", key, "v", False, {"a": [1]}, "0", 1), ["n"])
+        backup._encode(backup.VersionDescription("b", key, "v", False, {"a": [1]}, "0", 1), ["n"], b"salt")
         for key in (b"k", b"\xff")
     ),
 ]
