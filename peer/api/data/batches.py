@@ -1,6 +1,6 @@
 """POST /v1/buckets/{bucket}/put and /get: many small objects in one request.
 
-BATCH-1  A batch only saves requests. Each object has its own permit, operation id, line in the access log and count in
+MANY-1  A batch only saves requests. Each object has its own permit, operation id, line in the access log and count in
     the metrics, and passes through the code of a single put or get.
 """
 
@@ -159,7 +159,7 @@ async def _answer(
     call: Call, action: Action, operation: str, subjects: Sequence[Subject],
     work: Callable[[int, bytes], Awaitable[BatchResult]],
 ) -> web.StreamResponse:  # fmt: skip
-    """Run `work` with the index and the key of each subject (BATCH-1). `operation` is that of the single request."""
+    """Run `work` with the index and the key of each subject (MANY-1). `operation` is that of the single request."""
     context, bucket = call.context, subjects[0][0]
     keys = [check_key(key) for _, key, _ in subjects]
     for key in keys:

@@ -1,6 +1,6 @@
 """Puts and gets many small objects with one request. For the commands; not part of the public interface.
 
-BATCH-2  An object that a batch has not done is sent alone, so refusals are reported by the code for single requests. A
+MANY-2  An object that a batch has not done is sent alone, so refusals are reported by the code for single requests. A
     put keeps its bytes and its operation id for that, so that it makes no second version. Only if the whole batch finds
     the cluster unavailable, after the usual retries, is that the error of each object.
 """

@@ -1,4 +1,4 @@
-"""Batches of puts and gets on three real peers: each object is treated as in a single request (BATCH-1, BATCH-2)."""
+"""Batches of puts and gets on three real peers: each object is treated as in a single request (MANY-1, MANY-2)."""
 
 from __future__ import annotations
 
