@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+from collections.abc import Mapping
 from functools import lru_cache
 
 V4 = "AWS4-HMAC-SHA256"
@@ -29,3 +30,14 @@ def signature_of(key: hmac.HMAC, text: str) -> str:
     digest = key.copy()
     digest.update(text.encode("utf-8", "surrogateescape"))
     return digest.hexdigest()
+
+
+def authorization(access_key: str, secret: str, region: str, target: str, headers: Mapping[str, str]) -> str:
+    """The Authorization header of a request to S3. `target` has three lines: the method, and the canonical path and query.
+    `headers` are those to sign, in lower case, with x-amz-date and x-amz-content-sha256."""
+    date, names = headers["x-amz-date"], sorted(headers)
+    lines = "".join(f"{name}:{' '.join(headers[name].split())}\n" for name in names)
+    scope, signed = f"{date[:8]}/{region}/s3/aws4_request", ";".join(names)
+    text = text_to_sign(date, scope, f"{target}\n{lines}\n{signed}\n{headers['x-amz-content-sha256']}")
+    signature = signature_of(signing_key(secret, date[:8], region), text)
+    return f"{V4} Credential={access_key}/{scope}, SignedHeaders={signed}, Signature={signature}"

@@ -312,6 +312,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.base.lifecycle_names",
         "peer.base.pace",
         "peer.base.s3_paging",
+        "peer.base.sigv4",
         "peer.runtime.option",
         "peer.runtime.settings",
         "peer.base.system",

@@ -23,6 +23,7 @@ IMPORT-11  A later pass does not undo what was deleted or restricted at the targ
 
 plan           which buckets there are, and how much they hold
 places         a connection to a store: addresses, keys, retries, errors as AtollError
+shortcut       gets and puts that bypass boto3 while they succeed
 report         what differs
 passes         one bucket, pass after pass: start reading here
 marks          whether the import may set a bucket's settings

@@ -6,6 +6,8 @@ import random
 import re
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from datetime import datetime
 from typing import Any
 from xml.etree import ElementTree
 
@@ -18,10 +20,13 @@ from botocore.exceptions import (
     HTTPClientError,
     ParamValidationError,
 )
+from botocore.session import get_session
+from botocore.utils import parse_timestamp
 
 from peer.base.backoff import Backoff
 from peer.base.s3_paging import BrokenListing, Pager
 from peer.errors import AtollError, Denied, Invalid, KeyNeeded, NotFound, Unavailable
+from tools.importing.shortcut import Shortcut
 
 Json = dict[str, Any]
 CONNECT_S, READ_S = 5, 60
@@ -66,7 +71,10 @@ class Place:
         """Called when a request is denied. If it returns True, the request is sent once more."""
         self.lists_by_folder = False
         """Whether the store lists `a/b` before `a-b`, unlike S3. The caller sets it."""
-        self._session = boto3.Session(access_key, secret_key)
+        core = get_session()
+        core.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=_parse_time)
+        self._session = boto3.Session(access_key, secret_key, botocore_session=core)
+        self._shortcut = Shortcut(self._session)
         self._ca_file = ca_file
         self._name = name
         self._stopped = threading.Event()
@@ -171,9 +179,11 @@ class Place:
                 raise Denied(
                     f"this boto3 does not have {operation}; upgrade it with `pip install --upgrade boto3`"
                 )
-            if "Body" in arguments:
-                arguments["Body"].seek(0)
             try:
+                if quick := self._shortcut.ask(client, operation, arguments):
+                    return quick
+                if "Body" in arguments:
+                    arguments["Body"].seek(0)
                 response: Json = getattr(client, operation)(**arguments)
                 return response
             except ClientError as error:
@@ -199,10 +209,21 @@ def _explained(error: AtollError, operation: str, arguments: Json) -> AtollError
     return KeyNeeded(f"{why}; copy it with an S3 client that has the key. {error}", code=error.code)
 
 
+def _parse_time(text: str) -> datetime:
+    """boto3's own parser takes most of the time of a listing."""
+    with suppress(ValueError):
+        if text.endswith("Z"):
+            return datetime.fromisoformat(text)
+    parsed: datetime = parse_timestamp(text)
+    return parsed
+
+
 def _take_headers(params: Json, context: Json, **_: Any) -> None:
-    """Move the arguments `Headers` and `AcceptGzip`, which boto3 would refuse, to the request's context."""
+    """Move the arguments `Headers`, `AcceptGzip` and `Invocation`, which boto3 would refuse, to the request's context."""
     context["atoll_headers"] = params.pop("Headers", {})
     context["atoll_gzip"] = params.pop("AcceptGzip", False)
+    if "Invocation" in params:
+        context["retries"] = {"invocation-id": params.pop("Invocation")}
 
 
 def _add_headers(params: Json, context: Json, **_: Any) -> None:

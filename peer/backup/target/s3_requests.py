@@ -32,7 +32,7 @@ from yarl import URL
 from peer.backup.target.s3_faults import NOT_S3, Fault, Refusal, fault_of
 from peer.backup.target.store import Address, Credentials, TargetError
 from peer.base.authorities import as_named, expires_soon
-from peer.base.sigv4 import UNSIGNED, V4, signature_of, signing_key, text_to_sign
+from peer.base.sigv4 import UNSIGNED, authorization
 from peer.base.system import TCP_USER_TIMEOUT
 from peer.errors import invalid_argument
 
@@ -314,14 +314,8 @@ class BucketClient:
         date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self._now_s()))
         signed = {"host": self._host, "x-amz-content-sha256": UNSIGNED, "x-amz-date": date}
         signed |= {name: value for name, value in request.headers.items() if name.startswith(_SIGNED_HEADERS)}
-        signed = dict(sorted(signed.items()))
-        names, lines = ";".join(signed), "".join(f"{name}:{value}\n" for name, value in signed.items())
-        scope = f"{date[:8]}/{region}/s3/aws4_request"
-        text = text_to_sign(date, scope, f"{request.method}\n{path}\n{query}\n{lines}\n{names}\n{UNSIGNED}")
-        signature = signature_of(signing_key(self._credentials.secret_key, date[:8], region), text)
-        signed["authorization"] = (
-            f"{V4} Credential={self._credentials.access_key}/{scope}, SignedHeaders={names}, Signature={signature}"
-        )
+        keys, target = self._credentials, f"{request.method}\n{path}\n{query}"
+        signed["authorization"] = authorization(keys.access_key, keys.secret_key, region, target, signed)
         url = URL(f"{self._address.endpoint}{path}{query and '?'}{query}", encoded=True)
         return url, request.headers | signed
 

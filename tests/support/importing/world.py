@@ -39,11 +39,10 @@ class Store:
         """Requests that stored an object or a part."""
         self._lock = threading.RLock()
         for client in self.place._clients:
-            client.meta.events.register("before-send", self._send)
+            client._endpoint.http_session.send = self._send
+        self.place._shortcut._paused_until_s = 0.0
 
     def close(self) -> None:
-        for client in self.place._clients:
-            client.meta.events.unregister("before-send", self._send)
         self.port.close()
 
     def create(self, *buckets: str) -> None:
