@@ -12,6 +12,7 @@ NEIGHBOUR-3  A program's own package `tools` wins even if it follows an installe
 
 from __future__ import annotations
 
+import gc
 import sys
 from collections.abc import Sequence
 from importlib import import_module
@@ -47,12 +48,12 @@ def main(*, for_testing: bool = False) -> NoReturn:
     try:
         for name in PACKAGES:  # NEIGHBOUR-2
             import_module(name).__path__ = [str(Path(HOME, name))]
+        from peer.base.imports import collector_paused, import_server
+
         if for_testing:
-            from peer.base.imports import import_server
-
             sys.exit(import_server("tools.dev.supervisor").main())
-        from tools.cli import main as run
-
+        with collector_paused():
+            from tools.cli import main as run
         run()
     except ImportError as error:
         package = (error.name or "").partition(".")[0]
@@ -68,6 +69,8 @@ def main(*, for_testing: bool = False) -> NoReturn:
             file=sys.stderr,
         )
         sys.exit(1)
+    finally:
+        gc.freeze()  # the collections at the exit would take a tenth of a short command's time
 
 
 if __name__ == "__main__":

@@ -35,5 +35,5 @@ words                names, counts, sizes and durations in sentences
 uncoded              the words of other programs and released peers that stand for a code
 remedies             what an operator can do about each health code
 rootkey              a new root key, and what root.json and peer.json have in place of secrets
-imports              imports the server without garbage collections
+imports              imports the server and commands without garbage collections
 """

@@ -295,6 +295,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         ("tools.importing.users", "tools.importing.minio_accounts", "tools.importing.minio_policies"),
         ("tools.importing", "peer.client", "peer.errors", "peer.access", "peer.accounts"),
     ),
+    "tools.cli.root": ("tools", "peer.errors", "peer.base.imports"),
     "tools.cli.machine.init_command": ("tools", "peer.runtime.bootstrap"),
     "tools": (
         "tools",

@@ -20,6 +20,7 @@ from typing import Any, NoReturn
 import click
 from click.core import ParameterSource
 
+from peer.base.imports import collector_paused
 from peer.errors import AtollError
 from tools.clikit import common_options as shared
 from tools.clikit.config_file import defaults_for, read_config, refuse_mistakes
@@ -222,7 +223,8 @@ def load(name: str, target: str) -> click.Command:
     "module:attribute". Raises ClickException if this installation lacks the module."""
     module, _, attribute = target.partition(":")
     try:
-        command = getattr(import_module(module), attribute)
+        with collector_paused():
+            command = getattr(import_module(module), attribute)
     except ModuleNotFoundError as problem:
         if problem.name is None or not module.startswith(problem.name):
             raise

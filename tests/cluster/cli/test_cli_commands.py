@@ -55,6 +55,32 @@ def test_version_and_help_import_no_heavy_modules() -> None:
         assert ran.stderr.strip() == "[]", ran.stderr
 
 
+def test_the_collector_rests_during_imports_and_at_the_exit_but_not_while_a_command_runs() -> None:
+    script = """
+import atexit, gc, sys
+from atoll.__main__ import main
+
+def note(event, arguments):
+    if event == "import" and arguments[0] in ("click", "peer.client.sync"):
+        print("importing", gc.isenabled(), file=sys.stderr)
+
+class Output:
+    def write(self, text):
+        states.add((gc.isenabled(), gc.get_threshold() == thresholds, gc.get_freeze_count() == frozen))
+    def flush(self):
+        pass
+
+states, thresholds, frozen, sys.stdout = set(), gc.get_threshold(), gc.get_freeze_count(), Output()
+sys.addaudithook(note)
+atexit.register(lambda: print("running", *states, "exit", gc.get_freeze_count() > frozen, file=sys.stderr))
+main()
+"""
+    ran = subprocess.run(
+        [sys.executable, "-c", script, "ls", "--help"], capture_output=True, text=True, timeout=60
+    )
+    assert ran.stderr.splitlines() == ["importing False"] * 2 + ["running (True, True, True) exit True"]
+
+
 def test_the_version_number_is_defined_in_one_place() -> None:
     """Goal: package, metadata and `atoll version` take the version from one place."""
     told = tomllib.loads((ROOT / "pyproject.toml").read_text())
