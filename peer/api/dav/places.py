@@ -156,7 +156,10 @@ def missing_folder(folder: Place) -> Conflict:
 async def need_parent(call: Call, place: Place) -> None:
     """Raise Conflict if the sender can tell that the place's folder is missing."""
     parent = place.parent
-    exists = parent.is_top or await find(call, parent)
+    # Reading the folder's marker is cheaper than a listing.
+    exists = (
+        parent.is_top or await visible.file_at(call, parent.bucket, parent.prefix) or await find(call, parent)
+    )
     if not exists and await visible.may_list(call, place.bucket, parent.prefix):
         raise missing_folder(parent)
 

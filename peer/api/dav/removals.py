@@ -54,10 +54,11 @@ class Kept(NamedTuple):
 
     @classmethod
     async def at(cls, call: Call, place: Place, old: Head | None) -> Kept:
-        """For a file that is about to be stored in place of `old`."""
+        """For a file that is about to be stored in place of `old`. Looking for that has renewed the bucket's record."""
         if old:
             return cls.of(old)
-        noted = await Spellings(call).recall("removed", await bucket_id(call, place.bucket), place.key)
+        bucket = await bucket_id(call, place.bucket, cached=True)
+        noted = await Spellings(call).recall("removed", bucket, place.key)
         return cls(*noted["kept"][: len(cls._fields)]) if noted else NOTHING
 
     def with_time(self, mtime: str | None) -> dict[str, str] | None:

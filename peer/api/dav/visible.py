@@ -84,10 +84,12 @@ async def has_folder(call: Call, bucket: str, prefix: bytes) -> bool:
     if len(prefix) > MAX_KEY_BYTES:
         return False
     with suppress(Denied, NotFound):
+        is_record_confirmed = False
         with suppress(Denied):
             if prefix and await anext(listed(call, bucket, prefix, limit=1), None) is not None:
                 return True
-        await drive(call, bucket)
+            is_record_confirmed = bool(prefix)  # owners refuse a listing by an outdated bucket record
+        await drive(call, bucket, cached=is_record_confirmed)
         return not prefix or await has_entrance(call, bucket, prefix)
     return False
 

@@ -278,3 +278,13 @@ def test_a_lock_taken_during_an_upload_stops_it_and_its_empty_file_leaves_no_ver
 def test_mkcol_takes_a_chunked_body_only_if_it_is_empty(dav):
     assert dav.ask("MKCOL", "box/d", chunks(b"x", b""), **CHUNKED).status == 415
     assert dav.ask("MKCOL", "box/d", chunks(b""), **CHUNKED).status == 201
+
+
+def test_a_new_file_in_a_folder_costs_one_listing_and_five_reads(dav):
+    """Goal: it reads the locks twice, the file, the folder's marker and the note of a save, but no bucket record."""
+    assert dav.ask("MKCOL", "box/folder").status == 201
+    put(dav, path="box/folder/first")
+    replica = dav.contexts[0].replica
+    pages, reads = replica.scans.counts["pages"], replica.registers.counts["reads"]
+    put(dav, path="box/folder/second")
+    assert (replica.scans.counts["pages"] - pages, replica.registers.counts["reads"] - reads) == (1, 5)
