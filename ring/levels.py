@@ -61,6 +61,8 @@ HIDDEN_NAMES_LEVEL: Final = 17
 """Backups of format 2, which hide the names of objects. Earlier software cannot write them."""
 SEALED_LEVEL: Final = 17
 """A sealed root secret in the epoch, and sealed files in the data directory (`peer.clusterkey.sealed`)."""
+DIGESTS_LEVEL: Final = 17
+"""Digests in place of tombstones in answers to listings (SEEK-6). Earlier software refuses the request."""
 
 FLOOR: Final = 16
 """The level of the release before this one, which is the oldest that may run beside it."""

@@ -290,13 +290,16 @@ class SeekOk(Record, code=OK):
     entries: dict[bytes, bytes]
     rows: dict[bytes, bytes]
     bound: bytes | None  # the last key covered; None for the whole range
-    tombstones: dict[bytes, bytes] | None = None  # by shard: its further entries, as a packed map
+    tombstones: dict[bytes, bytes] | None = (
+        None  # by shard: its further entries, as a packed map or its digest
+    )
 
 
 class Seek(Request[SeekOk], code=SEEK):
     """From format level 7 on. `prefixes` are of one table and bucket; rows are sent for the first `with_rows`. The answer
     ends after `limit` objects and folders, or after `objects` objects. The three fields after `gate` are a `seek.View`.
-    `packed`, from format level 15 on: tombstones are sent apart from the other entries."""
+    `packed`, from format level 15 on: tombstones are sent apart from the other entries. `digests`, from level 17 on: many
+    tombstones may be replaced by digests."""
 
     prefixes: Annotated[Sequence[bytes], f.many(f.data(f.PREFIX_BYTES, f.PREFIX_BYTES), least=1)]
     with_rows: f.Count
@@ -309,6 +312,7 @@ class Seek(Request[SeekOk], code=SEEK):
     delimiter: f.Key
     markers: f.Flag
     packed: f.Flag = False
+    digests: f.Flag = False
 
 
 # --- epochs and identity

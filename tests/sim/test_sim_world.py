@@ -60,7 +60,7 @@ def test_promises_hold_in_clusters_of_other_sizes(peers: int) -> None:
 
 @pytest.mark.parametrize("count", only([2], [SEEDS]))
 def test_promises_hold_if_owners_cache_every_listing(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Goal (INDEX-6): otherwise the few keys of a run leave too few tombstones for that."""
+    """Goal (INDEX-6, SEEK-6): otherwise the few keys of a run leave too few tombstones for that."""
     monkeypatch.setattr(seek, "MIN_CACHED_BYTES", 0)
     totals = Totals()
     for seed in range(count):

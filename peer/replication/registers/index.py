@@ -48,7 +48,7 @@ NO_BALLOT = b"\xff" * BALLOT_BYTES
 """Stands for the unknown ballot of an UNCLEAR entry. It sorts above all real ballots."""
 INTACT = 0x2144DF1C
 """The crc32 of any bytes that are followed by their own crc32 in little-endian order."""
-MAX_ANSWERS, MAX_ANSWERS_BYTES = 16, 1 << 20  # limits of the answer cache
+MAX_ANSWERS, MAX_ANSWERS_BYTES = 64, 1 << 20  # limits of the answer cache
 _STATE = b"index"
 
 

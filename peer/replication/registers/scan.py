@@ -31,6 +31,7 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import accumulate, count
@@ -49,7 +50,7 @@ from peer.replication.record import Array
 from peer.replication.registers.coordinator import BUDGET_S, Current, Registers
 from peer.replication.registers.gates import Gates
 from peer.replication.registers.refusals import Ring, error_of, wait_to_retry
-from peer.replication.registers.seek import READING_S, WALK_S, Seek, View, is_proven
+from peer.replication.registers.seek import READING_S, WALK_S, DigestsDiffer, Seek, View, is_proven
 from peer.replication.value import (
     BALLOT_SLICE,
     KIND_SLICE,
@@ -356,9 +357,20 @@ class Scans:
         raise AssertionError("unreachable")
 
     async def _seek(self, space: Space, query: _Range, view: View) -> Page | None:
-        """Make one attempt with the owners' indexes, or return None if the rows must be scanned. A majority of each
-        shard's owners is asked first, and the others if one fails, is late or differs."""
-        seek = Seek(self._env, self._send, self._ring, space, view, query[:5])
+        """Make a page from the owners' indexes, or return None if the rows must be scanned."""
+        try:
+            return await self._seek_once(space, query, view, digests=True)
+        except DigestsDiffer as differing:
+            bound = differing.common_bound
+        if bound is not None:  # owners of different shards stop at different keys, and may agree up to there
+            with suppress(DigestsDiffer):
+                page = await self._seek_once(space, query._replace(end=bound + b"\0"), view, digests=True)
+                return page and Page(page.entries, bound if page.bound is None else page.bound)
+        return await self._seek_once(space, query, view, digests=False)
+
+    async def _seek_once(self, space: Space, query: _Range, view: View, *, digests: bool) -> Page | None:
+        """Ask a majority of each shard's owners, and the others if one fails, is late or differs."""
+        seek = Seek(self._env, self._send, self._ring, space, view, query[:5], digests=digests)
         began_s = self._env.now()
         if not await self._wait_briefly(seek.rounds, seek.has_majorities):
             for member in _awaited(seek.rounds):

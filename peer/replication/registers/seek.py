@@ -16,6 +16,8 @@ SEEK-3  A folder is listed if a majority holds one of its witnesses under the ne
 SEEK-4  An object is listed from a row that is intact and has the ballot of its entry. Otherwise it is read as a register.
 SEEK-5  From format level 15 on, an owner packs each shard's tombstones into one string. If all answers for a shard have the
     same string, its keys are deleted. Otherwise they are unpacked, and compared like the other entries.
+SEEK-6  From format level 17 on, an owner that finds many tombstones and no full page sends a digest of each string, if
+    the request allows it. Equal digests count as equal strings. Otherwise the coordinator asks again (`DigestsDiffer`).
 """
 
 from __future__ import annotations
@@ -30,6 +32,7 @@ from functools import lru_cache
 from itertools import chain
 from typing import NamedTuple
 
+import blake3
 import msgpack
 
 from peer.base.lanes import Cold, Lane
@@ -57,6 +60,7 @@ from peer.replication.registers.index import (
 )
 from peer.replication.registers.refusals import Ring
 from peer.replication.value import BALLOT_SLICE, payload_in
+from ring.levels import DIGESTS_LEVEL
 
 FOLDER = b""
 """The payload of a witness in a page. Its folder exists, and the page may omit the folder's other keys."""
@@ -78,6 +82,17 @@ MAX_UNSURE = 1_000
 """How many keys of one page may be read as registers."""
 MIN_CACHED_BYTES = 8 << 10
 """An answer with this many bytes of tombstones is cached: until their purge, every listing of a parent folder reads them."""
+DIGEST_MARK = b"\xc1"
+"""The first byte of a digest of packed tombstones. msgpack never uses it."""
+
+
+class DigestsDiffer(Exception):
+    """The answers cannot be merged without the tombstones that their digests stand for (SEEK-6)."""
+
+    def __init__(self, answers: Sequence[Answer]) -> None:
+        bounds = {answer.bound for answer in answers}
+        self.common_bound = min(filter(None, bounds))[SPACE_BYTES:] if len(bounds) > 1 else None
+        """The last column that all answers cover; None if they end at the same key."""
 
 
 class View(NamedTuple):
@@ -151,10 +166,18 @@ def answer_seek(
 
 
 def _cache(index: Index, request: messages.Seek, answer: Answer) -> None:
-    size = sum(map(len, (answer.tombstones or {}).values()))
-    if size >= MIN_CACHED_BYTES:
-        size += sum(map(sys.getsizeof, chain(*answer.entries.items(), answer.rows.values())))
+    packs = (answer.tombstones or {}).values()
+    if sum(map(len, packs)) >= MIN_CACHED_BYTES or any(map(_is_digest, packs)):
+        size = sum(map(sys.getsizeof, chain(packs, *answer.entries.items(), answer.rows.values())))
         index.cache(CachedAnswer(request, answer, *_range_of(request), size))
+
+
+def _is_digest(pack: bytes) -> bool:
+    return pack.startswith(DIGEST_MARK)
+
+
+def _digest(pack: bytes) -> bytes:
+    return pack if _is_digest(pack) else DIGEST_MARK + blake3.blake3(pack).digest(16)
 
 
 def _range_of(request: messages.Seek) -> tuple[bytes, bytes]:
@@ -174,8 +197,11 @@ def walk(rows: RowStore, request: messages.Seek, is_late: Callable[[], bool]) ->
     remaining, examined, size, skip_to, bound = request.limit, 0, 0, b"", None
     step = MIN_STEP if request.delimiter else min(request.limit, MAX_STEP)
 
-    def answer(bound: bytes | None) -> Answer:
+    def answer(bound: bytes | None, *, is_full: bool = False) -> Answer:
         tombstones = {shard: msgpack.packb(of_shard) for shard, of_shard in deleted.items()}
+        # Owners of different shards fill a page at different keys, so their digests would differ.
+        if request.digests and not is_full and sum(map(len, tombstones.values())) >= MIN_CACHED_BYTES:
+            tombstones = {shard: _digest(pack) for shard, pack in tombstones.items()}
         return _with_rows(
             rows, request, Answer(entries, {}, bound, tombstones or None), objects, size, is_late
         )
@@ -202,7 +228,7 @@ def walk(rows: RowStore, request: messages.Seek, is_late: Callable[[], bool]) ->
                     objects.append(key)
                 remaining -= 1
                 if not remaining or len(objects) >= request.objects:
-                    return answer(bound)
+                    return answer(bound, is_full=True)
         if len(batch) < step:
             break
         examined += used
@@ -268,10 +294,12 @@ class Seek:
     """One attempt at a page: the requests to the owners, and their answers."""
 
     def __init__(
-        self, env: Env, send: Send, ring: Ring, space: Space, view: View, asked: tuple[int, bytes, bytes, int, int]
+        self, env: Env, send: Send, ring: Ring, space: Space, view: View, asked: tuple[int, bytes, bytes, int, int],
+        *, digests: bool,
     ) -> None:  # fmt: skip
         """Ask a majority of each shard's owners, and only the first of them for rows. In a joint epoch, ask all for rows.
-        `asked` is (tag, start, end, limit, gate)."""
+        `asked` is (tag, start, end, limit, gate). `digests` allows SEEK-6."""
+        self._digests = digests and ring.epoch.format_level >= DIGESTS_LEVEL
         self._env, self._send, self._space, self._view, self._asked = env, send, space, view, asked
         self.rounds: list[Round[Answer]] = []
         self._pending: list[tuple[str, list[Group], Round[Answer]]] = []
@@ -315,7 +343,9 @@ class Seek:
         prefixes = [prefix for group in with_rows + without_rows for prefix in group.prefixes]
         objects = min(limit, limit * 3 * len(prefixes) // (2 * self._space.shards) + 8)
         rows = sum(len(group.prefixes) for group in with_rows)
-        message = messages.Seek(tag, prefixes, rows, start, end, limit, objects, gate, *self._view, True)
+        message = messages.Seek(
+            tag, prefixes, rows, start, end, limit, objects, gate, *self._view, True, self._digests
+        )
         round_ = Round(self._env, self._send, message, 1, READING_S)
         self.rounds.append(round_)
         self._pending.append((member, with_rows + without_rows, round_))
@@ -432,14 +462,19 @@ def _intact_payload(row_key: bytes, row: bytes | None) -> bytes | None:
 
 
 def _unpack(answers: Sequence[Answer], groups: Mapping[bytes, tuple[bytes, Group]]) -> None:
-    """Where the packed tombstones of a shard differ between owners, unpack them into the answers' entries (SEEK-5)."""
+    """Where the packed tombstones of a shard differ between owners, unpack them into the answers' entries (SEEK-5).
+    Raises DigestsDiffer."""
     for shard in {shard: None for answer in answers for shard in answer.tombstones or ()}:
         shard_answers = groups[shard][1].answers.values()
         packs = [(answer.tombstones or {}).get(shard) for answer in shard_answers]
-        if packs.count(packs[0]) < len(packs):
+        if packs.count(packs[0]) == len(packs):
+            continue
+        if not any(pack and _is_digest(pack) for pack in packs):
             for answer, pack in zip(shard_answers, packs, strict=True):
                 if pack:
                     answer.entries.update(msgpack.unpackb(pack))
+        elif len({pack and _digest(pack) for pack in packs}) > 1:
+            raise DigestsDiffer(answers)
 
 
 def _compare(

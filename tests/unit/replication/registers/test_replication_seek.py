@@ -1,4 +1,4 @@
-"""Listings by the index of keys (INDEX-1 to INDEX-6, SEEK-1 to SEEK-5)."""
+"""Listings by the index of keys (INDEX-1 to INDEX-6, SEEK-1 to SEEK-6)."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from peer.replication.registers.index import INDEX_TABLE, MAX_ANSWERS, index_key
 from peer.replication.registers.seek import FOLDER, View
 from peer.replication.value import encode_row, is_marker, wrap
 from ring.changes import upgraded
-from ring.levels import SEEKS_LEVEL
+from ring.levels import DIGESTS_LEVEL, SEEKS_LEVEL
 from tests.support.effort import examples
 from tests.support.objects.world import objects_of, put
 from tests.support.replication.chunks import Store, simulate_stores
@@ -102,11 +102,11 @@ KEYS = st.lists(st.sampled_from([b"a", b"b", b"/", b"/", b"\0", "é".encode()]),
         min_size=1, max_size=3,
     ),
     limit=st.sampled_from([1, 2, 5, 1000]), peers=st.sampled_from([1, 3, 3, 5]), versions=st.booleans(),
-    passed=st.sampled_from([3, 8000]),
+    passed=st.sampled_from([3, 8000]), many_bytes=st.sampled_from([0, 60, seek.MIN_CACHED_BYTES]),
 )  # fmt: skip
 @settings(deadline=None, max_examples=examples(60))
 def test_objects_versions_and_uploads_are_listed_whatever_an_owner_missed(
-    steps, views, limit, peers, versions, passed
+    steps, views, limit, peers, versions, passed, many_bytes
 ):
     async def scenario(world: SimPeers, *stores: Store) -> None:
         objects = await bucket(stores, [], 5)
@@ -148,7 +148,7 @@ def test_objects_versions_and_uploads_are_listed_whatever_an_owner_missed(
         assert all(is_indexed(store.peer.disk) for store in stores)
         assert any(store.peer.replica.scans.counts["by_index"] for store in stores)
 
-    with patch.object(seek, "MAX_EXAMINED", passed):
+    with patch.multiple(seek, MAX_EXAMINED=passed, MIN_CACHED_BYTES=many_bytes):
         simulate_stores(scenario, peers)
 
 
@@ -205,8 +205,43 @@ def test_a_deleted_tree_is_read_once_while_other_keys_change_and_the_cache_is_bo
     simulate_stores(scenario)
 
 
-def test_a_tombstone_that_one_owner_has_is_settled_before_a_listing_omits_the_key() -> None:
-    """Goal (SEEK-5): the second owner lacks the key, and the third, which has its value, is silent at first."""
+@pytest.mark.parametrize("peers", [1, 3, 4])
+def test_more_tombstones_than_the_cache_could_hold_are_read_once_and_never_sent(peers: int) -> None:
+    """Goal (SEEK-6). Four peers own different shards, so their answers end at different keys."""
+
+    async def scenario(world: SimPeers, *stores: Store) -> None:
+        objects = await bucket(stores, [b"a", b"z/1"])
+        for number in range(80):
+            await objects.delete("bucket", b"gone/%0900d" % number)
+        await stores[0].peer.env.sleep(1.0)
+        with patch.object(seek, "msgpack", wraps=msgpack) as packing:
+            assert await listed(objects) == [b"a", b"z/"]
+        assert not packing.unpackb.called
+        with reads() as counted:
+            assert await listed(objects) == [b"a", b"z/"]
+        assert not counted
+
+    with (
+        patch.multiple(seek, MAX_EXAMINED=20, MAX_STEP=4, MIN_CACHED_BYTES=100),
+        patch("peer.replication.registers.index.MAX_ANSWERS_BYTES", 16 << 10),
+    ):
+        simulate_stores(scenario, peers)
+
+
+def test_peers_of_the_earlier_release_are_not_asked_for_digests() -> None:
+    async def scenario(world: SimPeers, *stores: Store) -> None:
+        await world.found(level=DIGESTS_LEVEL - 1)
+        objects = await bucket(stores, [b"a"])
+        with patch.object(seek, "Round", wraps=seek.Round) as rounds:
+            assert await listed(objects) == [b"a"]
+        assert {len(call.args[2]) for call in rounds.call_args_list} == {13}  # they refuse a further field
+
+    simulate_stores(scenario, founded=False)
+
+
+@pytest.mark.parametrize("many_bytes", [0, seek.MIN_CACHED_BYTES], ids=["digests", "packed"])
+def test_a_tombstone_that_one_owner_has_is_settled_before_a_listing_omits_the_key(many_bytes: int) -> None:
+    """Goal (SEEK-5, SEEK-6): the second owner lacks the key, and the third, which has its value, is silent at first."""
 
     async def scenario(world: SimPeers, *stores: Store) -> None:
         objects, (first, second, third) = await bucket(stores, []), (store.peer for store in stores)
@@ -219,7 +254,8 @@ def test_a_tombstone_that_one_owner_has_is_settled_before_a_listing_omits_the_ke
         with world.lost(to=first):
             assert await listed(objects_of(stores[2])) == []
 
-    simulate_stores(scenario)
+    with patch.object(seek, "MIN_CACHED_BYTES", many_bytes):
+        simulate_stores(scenario)
 
 
 @pytest.mark.parametrize("peers", [3, 6])
