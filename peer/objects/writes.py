@@ -35,6 +35,8 @@ log = logging.getLogger(__name__)
 GATE_TRIES = 4
 MAX_TIDYING = 2048
 """The limit on background tidy tasks; upkeep handles the overflow. It exceeds the concurrency of `deletions`."""
+TIDY_EVERY_S = 0.1
+"""Delete markers move into history at multiples of this time, so that those of several requests share their commits."""
 
 
 class Writes:
@@ -222,16 +224,19 @@ class Writes:
         if not (head.is_marker or head.is_null) or self.tidying >= MAX_TIDYING:
             return
         self.tidying += 1
+        env = self.replica.env
 
         async def tidy() -> None:
             try:
+                if head.is_marker:
+                    await env.sleep(TIDY_EVERY_S - env.now() % TIDY_EVERY_S)
                 await self.history(known, key).tidy(head)
             except AtollError as error:
                 log.debug("the versions of an object are tidied later: %s", error)
             finally:
                 self.tidying -= 1
 
-        self.replica.env.spawn(tidy(), "versions")
+        env.spawn(tidy(), "versions")
 
     # --- its chunks
 

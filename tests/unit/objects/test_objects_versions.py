@@ -21,10 +21,28 @@ from peer.replication.messages import ACCEPT, PREPARE
 from peer.replication.registers.acceptor import FULL_FOR_S
 from peer.replication.registers.coordinator import Assign, Current
 from tests.support.objects.versioned import KEY, Versioned, simulate
+from tests.support.objects.world import objects_of
 from tests.support.replication.chunks import LARGE, Store, simulate_stores
 from tests.support.replication.collected import Collected
 from tests.support.replication.world import SimPeers, error_of
 from tests.support.waiting import until
+
+
+def test_delete_markers_of_several_requests_move_into_history_together() -> None:
+    async def scenario(world: SimPeers, store: Store) -> None:
+        objects, disk = objects_of(store), store.peer.disk
+        await objects.buckets.create("bucket", 2)
+        await objects.buckets.set_versioning("bucket", ENABLED)
+        before = disk.sequence
+        for number in range(20):
+            await objects.delete("bucket", b"%d" % number)
+            await asyncio.sleep(0.01)
+        await until(lambda: not objects._writes.tidying)
+        assert disk.sequence - before < 2 * 20  # alone, each marker takes three commits
+        known = await objects.buckets.find("bucket")
+        assert not any([await objects.current(known, b"%d" % number) for number in range(20)])
+
+    simulate_stores(scenario, 1)
 
 
 def test_each_put_makes_a_version_that_is_readable_by_its_id() -> None:
