@@ -169,7 +169,10 @@ def _cache(index: Index, request: messages.Seek, answer: Answer) -> None:
     packs = (answer.tombstones or {}).values()
     if sum(map(len, packs)) >= MIN_CACHED_BYTES or any(map(_is_digest, packs)):
         size = sum(map(sys.getsizeof, chain(packs, *answer.entries.items(), answer.rows.values())))
-        index.cache(CachedAnswer(request, answer, *_range_of(request), size))
+        start, stop = _range_of(request)
+        if answer.bound is not None:
+            stop = answer.bound + b"\0"
+        index.cache(CachedAnswer(request, answer, start, stop, size))
 
 
 def _is_digest(pack: bytes) -> bool:
@@ -464,6 +467,8 @@ def _intact_payload(row_key: bytes, row: bytes | None) -> bytes | None:
 def _unpack(answers: Sequence[Answer], groups: Mapping[bytes, tuple[bytes, Group]]) -> None:
     """Where the packed tombstones of a shard differ between owners, unpack them into the answers' entries (SEEK-5).
     Raises DigestsDiffer."""
+    if all(answer.tombstones == answers[0].tombstones for answer in answers[1:]):
+        return
     for shard in {shard: None for answer in answers for shard in answer.tombstones or ()}:
         shard_answers = groups[shard][1].answers.values()
         packs = [(answer.tombstones or {}).get(shard) for answer in shard_answers]

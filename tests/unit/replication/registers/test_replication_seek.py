@@ -158,9 +158,10 @@ def test_objects_versions_and_uploads_are_listed_whatever_an_owner_missed(
         max_size=12,
     ),
     peers=st.sampled_from([1, 3, 4]),
+    examined=st.sampled_from([1, seek.MAX_EXAMINED]),
 )
 @settings(deadline=None, max_examples=examples(60))
-def test_a_listing_that_was_repeated_during_a_write_shows_it_afterwards(steps, peers):
+def test_a_listing_that_was_repeated_during_a_write_shows_it_afterwards(steps, peers, examined):
     """Goal (INDEX-6)."""
 
     async def scenario(world: SimPeers, *stores: Store) -> None:
@@ -179,7 +180,7 @@ def test_a_listing_that_was_repeated_during_a_write_shows_it_afterwards(steps, p
             for view in views:
                 assert await listed(through, *view) == folded(list(current), *view)
 
-    with patch.object(seek, "MIN_CACHED_BYTES", 0):
+    with patch.multiple(seek, MIN_CACHED_BYTES=0, MAX_EXAMINED=examined, MIN_STEP=min(examined, 4)):
         simulate_stores(scenario, peers)
 
 
@@ -220,6 +221,10 @@ def test_more_tombstones_than_the_cache_could_hold_are_read_once_and_never_sent(
         with reads() as counted:
             assert await listed(objects) == [b"a", b"z/"]
         assert not counted
+        await put(objects, b"new", b"x")
+        with patch.object(seek, "walk", wraps=seek.walk) as walk:
+            assert await listed(objects) == [b"a", b"new", b"z/"]
+        assert len({call.args[1].start for call in walk.call_args_list}) == 1, "only the last part"
 
     with (
         patch.multiple(seek, MAX_EXAMINED=20, MAX_STEP=4, MIN_CACHED_BYTES=100),
