@@ -304,7 +304,7 @@ class Acceptor:
             writes += ("rows", key, None), *self.index.writes(key)
 
         def discarded(error: AtollError | None) -> None:
-            self.index.answers.clear()  # the peer may have become an owner again meanwhile
+            self.index.drop_answers()  # the peer may have become an owner again meanwhile
             if self.sums is not None:
                 for partition in {partition_in(key) for key in keys}:
                     self.sums.drop(partition)

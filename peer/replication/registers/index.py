@@ -14,7 +14,8 @@ INDEX-4  A pass writes no entry whose row another commit has written since the p
     If such an entry was wrong, the pass compares it again.
 INDEX-5  A flipped bit in a key leaves its entry out of order. Such an entry cuts ranges short, misdirects searches and
     writes, and cannot be deleted. So each read also checks the adjacent entries, and a corrupt one clears the whole table.
-INDEX-6  A cached answer was read while no commit of a row was queued, and is dropped when one in its range is queued.
+INDEX-6  A cached answer was read while no commit of a row was queued, and is dropped when one in the range that it
+    covers is queued.
 """
 
 from __future__ import annotations
@@ -104,6 +105,12 @@ class Index:
         self._touched: set[bytes] | None = None
         self.answers: list[CachedAnswer] = []
         """Cached answers, oldest first. A commit in the range of one drops it (INDEX-6)."""
+        self.changes = 0
+        """Grows whenever an answer may become outdated, also one that a thread is still reading."""
+
+    def drop_answers(self) -> None:
+        self.changes += 1
+        self.answers.clear()
 
     def cache(self, answer: CachedAnswer) -> None:
         """Add an answer, and evict the oldest ones if the cache is full."""
@@ -126,6 +133,7 @@ class Index:
         )
         if self._touched is not None:
             self._touched.add(key)
+        self.changes += 1
         if self.answers:
             self.answers = [cached for cached in self.answers if not cached.start <= key < cached.stop]
         return [(INDEX_TABLE, key, entry)]
@@ -145,7 +153,7 @@ class Index:
     def _begin_pass(self) -> None:
         self.cursor = b""
         self.passes += 1
-        self.answers.clear()
+        self.drop_answers()
         self.on_due()
 
     @contextmanager

@@ -146,7 +146,7 @@ def answer_seek(
     for cached in index.answers:
         if cached.ask == request:
             return reply(cached.answer)
-    until_s = env.now() + WALK_S
+    until_s, changes = env.now() + WALK_S, index.changes
     results: list[Answer | None] = []
 
     def read() -> None:
@@ -155,13 +155,13 @@ def answer_seek(
     def answer(error: AtollError | None = None) -> None:
         if error is None and results == [None]:
             index.found_damaged(rotten=True)
+        if at_rest and index.changes == changes and results and results[0]:
+            _cache(index, request, results[0])
         reply(error or (results[0] if results and results[0] else NO_INDEX))
 
     if not rows.cache.cold:
         with suppress(Cold, Corrupt):
             rows.cache.impatiently(read)
-    if at_rest and results and results[0]:
-        _cache(index, request, results[0])
     return answer() if results else rows.cache.fetch(read, Lane.LISTING, answer)
 
 

@@ -13,6 +13,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from peer.base.lanes import Lane
 from peer.errors import Full, Unavailable
 from peer.objects.heads import DELETE_MARKER, ENABLED, INLINE, KEPT, NULL_VERSION, Head
 from peer.objects.listing import list_objects
@@ -32,7 +33,7 @@ from tests.support.objects.world import objects_of, put
 from tests.support.replication.chunks import Store, simulate_stores
 from tests.support.replication.world import POWER, Peer, SimPeers, ballot_at, error_of, rot, simulate
 from tools.lab.sim.judges.listing import is_indexed
-from tools.lab.sim.machine.disk import SimRows
+from tools.lab.sim.machine.disk import SimCache, SimRows
 
 
 async def index(*peers: Peer) -> None:
@@ -231,6 +232,32 @@ def test_more_tombstones_than_the_cache_could_hold_are_read_once_and_never_sent(
         patch("peer.replication.registers.index.MAX_ANSWERS_BYTES", 16 << 10),
     ):
         simulate_stores(scenario, peers)
+
+
+def test_an_answer_that_a_thread_has_read_is_cached_unless_a_key_was_written_meanwhile() -> None:
+    """Goal (INDEX-6)."""
+
+    async def scenario(world: SimPeers, store: Store) -> None:
+        objects, cache, env = await bucket((store,), [b"a"]), store.peer.rows.cache, store.peer.env
+        fetch = cache.fetch
+
+        def slow_fetch(read, lane, done) -> None:
+            fetch(
+                read, lane, lambda error: env.call_later(0.5 * (lane is Lane.LISTING), partial(done, error))
+            )
+
+        with patch.object(SimCache, "cold", True), patch.object(cache, "fetch", slow_fetch):
+            listing = env.spawn(listed(objects), "list")
+            await env.sleep(0.7)  # the gates were fetched first
+            await objects.delete("bucket", b"a")
+            assert await listing == [b"a"]
+            assert await listed(objects) == []
+            with reads() as counted:
+                assert await listed(objects) == []
+        assert not counted
+
+    with patch.object(seek, "MIN_CACHED_BYTES", 0):
+        simulate_stores(scenario, 1)
 
 
 def test_peers_of_the_earlier_release_are_not_asked_for_digests() -> None:
