@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.cluster import home_server
 from tests.support.cluster.home_server import ROWS, costs_ms, measure_rest
+from tests.support.cluster.throughput import BUCKET
 from tests.support.effort import few
 from tests.support.importing.other_stores import MINIO_SETTINGS
 from tools.lab.bench.report import number
@@ -47,7 +48,9 @@ def test_four_disks_with_tls_and_encryption(
                 features.append(
                     f"| {row.label} | {number(least)} | {number(ours)} | {number(most)} | {most / least:.1f} |"
                 )
-        copies = [path for path in (backed.home / "usb").rglob("*") if path.is_file() and "new" in path.parts]
+        copies = [
+            path for path in (backed.home / "usb").rglob("*") if path.is_file() and BUCKET in path.parts
+        ]
         encrypted = sum(path.read_bytes().startswith(b"age-encryption.org/") for path in copies)
         assert encrypted >= (1 + TURNS) * sum(ROWS[name].requests for name in WITH_BACKUP)
     record_property(
