@@ -29,7 +29,7 @@ from peer.errors import AtollError, Invalid, Unavailable, UnknownOutcome, invali
 from peer.http.accesslog import ACCESS_LOG
 from peer.http.accounting import GONE
 from peer.http.context import Subject
-from peer.http.protocol import inflow_of
+from peer.http.protocol import inflow_of, may_have_left
 from peer.objects.names import check_key
 from peer.objects.upload import BytesBody
 
@@ -167,6 +167,9 @@ async def _answer(
     places = inflow_of(call.request).bodies
 
     async def run(at: int) -> BatchResult:
+        # An interrupted command may be repeated at once. It would send again what is stored after its listing.
+        if may_have_left(call.request):
+            raise Invalid("not tried, as the client has closed the connection", code="IncompleteBody")
         began_s, status, error = perf_counter(), GONE, None
         try:
             with separate_permits():

@@ -136,7 +136,7 @@ class Batches:
         refused: list[Mapping[str, Any]] = [{}] * len(entries)
         if time.monotonic() < self._paused_until_s:
             return refused
-        what = f"{route} {len(entries)} objects of {bucket}"
+        what = f"{route} a batch of {len(entries)} objects in {bucket}"
 
         def parse(status: int, headers: Headers, body: bytes) -> Sequence[Mapping[str, Any]]:
             if headers.get("content-type") != MSGPACK:

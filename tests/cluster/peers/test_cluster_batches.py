@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import os
+import re
+import signal
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
+import msgpack
 import pytest
 
+from peer.base.batches import MAX_OBJECTS
 from tests.support.cluster.world import FEW, ClusterWorld
 from tests.support.released.earlier import earlier_code
 from tests.support.waiting import wait_until
@@ -51,6 +56,25 @@ def test_a_killed_peer_loses_no_file_and_doubles_no_version(tmp_path):
             without_majority.returncode not in (0, 7)
             and "gave up after 24 failures" in without_majority.stderr
         )
+
+
+def test_a_peer_begins_no_more_objects_once_the_client_has_left(tmp_path):
+    """Goal: the repeat of an interrupted command does not race with the rest of its batches, which would double versions."""
+    body = msgpack.packb({"objects": [{"key": str(number), "data": b"x"} for number in range(MAX_OBJECTS)]})
+    with ClusterWorld(tmp_path, 3, options=FEW) as world:
+        assert world.call("PUT", "/v1/buckets/box").status == 201
+        for peer in (1, 2):
+            world.signal(peer, signal.SIGSTOP)
+        with closing(world.connection(0, 30.0)) as connection:
+            connection.request("POST", "/v1/buckets/box/put", body, {"Authorization": world.authorization})
+        world.call("GET", "/health")  # the peer has seen the end of that connection by now
+        for peer in (1, 2):
+            world.signal(peer, signal.SIGCONT)
+        wait_until(
+            lambda: re.search(r'requests_total.*"put_objects"', world.call("GET", "/metrics").body.decode()),
+            "the end",
+        )
+        assert world.json_of("/v1/buckets/box/objects")["objects"] == []
 
 
 @pytest.mark.parametrize("tls", ["", "auto"])
