@@ -286,6 +286,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
             "peer.backup.takeover_text",
             "peer.backup.target",
             "peer.errors",
+            "peer.base.batches",
             "peer.base.filetimes",
             "peer.base.textfile",
             "ring.levels",

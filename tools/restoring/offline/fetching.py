@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import BinaryIO
 
 from peer.backup.target.names import Record
-from peer.backup.target.prefetching import MAX_KEPT_FILE_BYTES
 from peer.backup.target.records import VersionDescription
+from peer.base.batches import MAX_OBJECT_BYTES, in_batches
 from peer.base.filetimes import modified_ns, permissions_of
 from peer.client.content.files import write_all
 from peer.errors import AtollError, Invalid, NotFound
@@ -29,8 +29,6 @@ from tools.restoring.parts import Scope, belongs_to, stored_size
 from tools.restoring.reading.history import History
 from tools.restoring.reading.source import Damaged
 
-GROUP_FILES = 32
-"""So many small files are read together, as a switch to the thread that reads costs more than such a file."""
 NEEDS_KEY = (
     "it is encrypted with a key of its client (SSE-C); use `atoll backup restore`, and then that client"
 )
@@ -98,7 +96,7 @@ class GetCommand(OfflineCommand):
             records = self._current_records(self._plan.histories(scope))
             prefetched = self._source.prefetched(records, lambda record: [record], contents=True, keeps=True)
             groups = run_parallel(
-                _in_groups(prefetched),
+                in_batches(prefetched, stored_size),
                 lambda group: self._fetch_group(group, scope, root, tree, progress),
                 workers=JOBS,
                 stop=self._source.stop,
@@ -123,11 +121,12 @@ class GetCommand(OfflineCommand):
     def _fetch_group(
         self, group: list[Record], scope: Scope, root: Path, tree: LocalTree, progress: Transfers
     ) -> list[JobResult[Record, str]]:
+        """Read small files together, as a switch to the thread that reads costs more than such a file."""
         descriptions = list(zip(group, self._source.read_records(group), strict=True))
         small = {
             record: description
             for record, description in descriptions
-            if isinstance(description, VersionDescription) and _is_small(record)
+            if isinstance(description, VersionDescription) and stored_size(record) <= MAX_OBJECT_BYTES
         }
         contents = dict(zip(small, self._source.read_contents(list(small.items())), strict=True))
         outcomes: list[JobResult[Record, str]] = []
@@ -221,25 +220,6 @@ class GetCommand(OfflineCommand):
 
 def _lies_in(path: Path | str, folder: Path | str) -> bool:
     return Path(os.path.realpath(path)).is_relative_to(os.path.realpath(folder))
-
-
-def _is_small(record: Record) -> bool:
-    return stored_size(record) <= MAX_KEPT_FILE_BYTES
-
-
-def _in_groups(records: Iterable[Record]) -> Iterator[list[Record]]:
-    """Yield small versions in groups, and each large one alone."""
-    group: list[Record] = []
-    for record in records:
-        if not _is_small(record):
-            yield [record]
-            continue
-        group.append(record)
-        if len(group) == GROUP_FILES:
-            yield group
-            group = []
-    if group:
-        yield group
 
 
 def _outcomes_of(
