@@ -297,8 +297,8 @@ class Client(AllOperations, BlockingClient):
         content: Callable[[], Iterator[bytes]] | None = None,
         note: Mapping[str, Any] | None = None,
     ) -> Sequence[restoring.EntryResult]:
-        """Send one step of a restore from a backup, as `atoll backup restore` does. For operators. For a step with a single
-        entry that has bytes, pass a function as `content`, which returns an iterator over those bytes. The client calls
+        """Send one step of a restore from a backup, as `atoll backup restore` does. For operators. For a step whose entries
+        have bytes, pass a function as `content`, which returns an iterator over all those bytes. The client calls
         that function anew for each attempt. If the iterator raises an exception, nothing is stored."""
         call, source = restoring.step(step, entries, dry, note, content)
         return self._run(call, Metered(source, self._core.chunk_bytes, None) if source else None)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Final
 
@@ -15,12 +15,13 @@ from peer.api.arguments import decode
 from peer.api.context import Call
 from peer.api.declare import Raw, route
 from peer.api.operators.encryption import need_masters
+from peer.backup.restore.batches import read_contents
 from peer.backup.restore.catalog import CatalogRestore
 from peer.backup.restore.steps import Entry, Outcome, Outcomes, Step
 from peer.backup.version_states import parse_state
 from peer.base.documents import parse_json
 from peer.base.tasks import cancel_all
-from peer.errors import Invalid, NotFound, invalid_argument
+from peer.errors import AtollError, Invalid, NotFound
 from peer.http.bodies import Body
 from peer.http.context import SLOW_BODY_S
 from peer.objects.conditions import Conditions
@@ -41,7 +42,7 @@ MAX_READ_BYTES: Final = 1 << 30
 
 @route(
     "POST /v1/restore", "change_cluster", Action.Operate, errors=[404, 409, 413],
-    raw=Raw("A step, as one line of JSON. The content of its only entry may follow the line.", {"*/*": Step}),
+    raw=Raw("A step, as one line of JSON. The contents of its entries may follow the line, in their order.", {"*/*": Step}),
 )  # fmt: skip
 async def restore(call: Call) -> Outcomes:
     """Carry out one step of a restore from a backup, as `atoll backup restore` does.
@@ -51,6 +52,9 @@ async def restore(call: Call) -> Outcomes:
 
     A version that exists already is repaired if it is listed as damaged, or cannot be read. The peer tries to read it only
     if the entries have at most 1 GiB together.
+
+    The contents of several entries may have at most 768 KiB together. If one of those entries fails, it stays "missing",
+    as do the following entries of its key. Send it alone to get the error.
     """
     with Body(call.request, call.context.transfers) as body:
         reader, began_s = _StepReader(body), call.context.replica.env.now()
@@ -118,28 +122,29 @@ async def _restore_versions(
             elsewhere=entry.elsewhere,
         )
         by_key.setdefault((entry.area, entry.key), []).append((index, entry, saved))
-    content = None
-    if await reader.has_more():
-        if len(step.entries) != 1 or not step.entries[0].size:
-            raise invalid_argument("content may follow only a step with one entry, which has a size")
-        content = Content(reader, step.entries[0].hash)
+    contents = await read_contents(step.entries, reader) if await reader.has_more() else []
     outcomes: dict[int, Outcome] = {}
     waiting = iter(by_key.values())
 
     async def work() -> None:
         for versions in waiting:
-            for index, entry, saved in versions:
-                outcomes[index] = await _restore_version(call, entry, saved, content, step, may_read)
-                if outcomes[index].outcome == "restored":
-                    account = entry.area, USER.of(saved.head.more) or b""
-                    written[account] = written.get(account, NOTHING).plus(Amount(entry.size or 0, 1))
+            with suppress(AtollError) if len(contents) > 1 else nullcontext():
+                for index, entry, saved in versions:
+                    content = contents[index] if contents else None
+                    outcomes[index] = await _restore_version(call, entry, saved, content, step, may_read)
+                    if outcomes[index].outcome == "restored":
+                        account = entry.area, USER.of(saved.head.more) or b""
+                        written[account] = written.get(account, NOTHING).plus(Amount(entry.size or 0, 1))
 
     tasks = [asyncio.ensure_future(work()) for _ in range(min(KEY_CONCURRENCY, len(by_key)))]
     try:
         await asyncio.gather(*tasks)
     finally:
         await cancel_all(*tasks)
-    return [outcomes[index] for index in range(len(step.entries))]
+    return [
+        outcomes.get(index) or Outcome("missing", wants_content=bool(entry.size))
+        for index, entry in enumerate(step.entries)
+    ]
 
 
 async def _restore_version(

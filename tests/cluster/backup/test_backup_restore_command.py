@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -21,7 +22,7 @@ from peer.backup.target.claims import BackupClaim, ClaimHistory
 from peer.backup.target.names import time_to_name
 from peer.base.times import DAY_US
 from peer.client import Client
-from peer.errors import NotFound
+from peer.errors import Invalid, NotFound
 from tests.support.backup.drills import Target, backed_up, claimed_at_target, site, succeed
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cli.watching import interruptible
@@ -488,3 +489,24 @@ def test_it_goes_on_when_a_peer_dies(made: Made, atoll: Atoll, tmp_path: Path) -
             world.kill(0)
             said = process.communicate(timeout=120)[1]
         assert process.returncode == 0 and replace(made, client=client).objects("many") == MANY, said
+
+
+@pytest.mark.parametrize("peer", ["accepts", "refuses"])
+def test_small_objects_share_requests_if_the_peer_accepts_that(
+    made: Made, atoll: Atoll, monkeypatch: pytest.MonkeyPatch, peer: str
+) -> None:
+    send, uploads = Client.restore_step, list[int]()
+
+    def step(client: Client, kind: str, versions: Any, **more: Any) -> Any:
+        if more.get("content"):
+            if peer == "refuses" and len(versions) > 1:
+                raise Invalid("content may follow only a step with one entry, which has a size")
+            uploads.append(len(versions))
+        return send(client, kind, versions, **more)
+
+    monkeypatch.setattr(Client, "restore_step", step)
+    monkeypatch.setattr(entries, "MAX_BATCH_RECORDS", 200)
+    ran = atoll(*made.target.restore, "many", "--into", peer, "--yes")
+    assert ran.code == 0 and "restored 120 " in ran.err, ran.err
+    assert made.objects(peer) == MANY
+    assert sorted(uploads) == ([20, 100] if peer == "accepts" else [1] * 120)

@@ -103,6 +103,31 @@ def test_content_that_fails_at_its_end_stores_nothing(cluster: ClusterWorld, buc
         assert client.restore_step("version", [entry(bucket)], dry=True)[0].wants_content
 
 
+def test_several_contents_share_a_step_and_a_failure_affects_only_its_key(
+    cluster: ClusterWorld, bucket: str
+) -> None:
+    boto(cluster, 1).put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    entries = [
+        entry(bucket, b"old", "a") | {"current": False},
+        entry(bucket, b"right", "bad") | {"current": False},
+        entry(bucket, b"", "empty"),
+        entry(bucket, CONTENT, "a", tags={"t": "2"}) | {"version": NEWER},
+        entry(bucket, b"later", "bad") | {"version": NEWER},
+    ]
+    body = b"old" + b"wrong" + CONTENT + b"later"
+    with cluster.client() as client:
+        for done in ("restored", "there"):
+            answers = client.restore_step("version", entries, content=lambda: iter([body]))
+            assert [answer.outcome for answer in answers] == [done, "missing", done, done, "missing"]
+        assert client.get(bucket, "a").read() == CONTENT
+        assert client.get(bucket, "a", version=OLDER).read() == b"old"
+    listed = boto(cluster, 1).list_object_versions(Bucket=bucket)["Versions"]
+    assert [(it["Key"], it["VersionId"]) for it in listed] == [("a", NEWER), ("a", OLDER), ("empty", OLDER)]
+    assert boto(cluster, 1).get_object_tagging(Bucket=bucket, Key="a")["TagSet"] == [
+        {"Key": "t", "Value": "2"}
+    ]
+
+
 def test_bad_input_changes_nothing(cluster: ClusterWorld, bucket: str) -> None:
     good = entry(bucket, b"", "good")
 
@@ -122,6 +147,9 @@ def test_bad_input_changes_nothing(cluster: ClusterWorld, bucket: str) -> None:
         b"{",
         b'{"step": "other"}',
         line(good, good) + b"x",
+        line(good, entry(bucket, b"xy")) + b"x",
+        line(good, entry(bucket, b"xy")) + b"xyz",
+        line(*[entry(bucket)] * 8) + CONTENT * 8,
         line(entry(bucket)) + CONTENT[::-1],
     ]
     for body in [*bodies, *(line(good, one) for one in wrong)]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
@@ -111,6 +112,10 @@ class MemoryCluster:
         )
 
     def restore_step(self, step, entries, dry=False, note=None, content=None):
+        if content and len(entries) > 1:  # each is a write, so that an interruption can fall between them
+            body = io.BytesIO(b"".join(content()))
+            parts = [(entry, [body.read(entry["size"] or 0)]) for entry in entries]
+            return [self.restore_step(step, [entry], content=blocks.copy)[0] for entry, blocks in parts]
         if step in ("version", "delete"):
             data = b"".join(content()) if content else None
             outcomes = [getattr(self, f"_{step}")(entry, dry, data) for entry in entries]

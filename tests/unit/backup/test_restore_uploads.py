@@ -22,6 +22,6 @@ def test_the_number_of_parallel_uploads(jobs: int | None, size: int, expected: i
         together.wait()
         running.remove(version)
 
-    keys = [[Mock(size=size)] for _ in range(128)]
-    Uploader.restore(Mock(_upload=upload, _keys_to_upload=iter), keys, jobs, together.abort)
+    keys = ([Mock(size=size)] for _ in range(128))
+    Uploader.restore(Mock(_upload=upload, _upload_small_keys=lambda *_: keys), [], jobs, together.abort)
     assert max(counts) == expected

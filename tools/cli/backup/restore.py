@@ -255,7 +255,7 @@ def _only_if_typed(context: click.Context, option: click.Parameter, value: objec
 @click.option("--damaged", is_flag=True, help="Restore only the objects that `atoll repair damaged` lists.")
 @click.option("-n", "--dry-run", is_flag=True, help="List all that would be restored, and change nothing.")
 @click.option(
-    "--jobs", type=click.IntRange(1, 64), help="Objects in parallel. By default 8, or 32 small ones."
+    "--jobs", type=click.IntRange(1, 64), help="Objects in parallel. By default 8, or many small ones."
 )
 @confirms
 @lists

@@ -2,7 +2,7 @@
 
 Versions are first sent in batches, with only their metadata (their `entry`). That is enough for a delete marker, an empty
 object, or a version whose bytes the cluster has. A version that is still "missing" after that must be uploaded with its
-content.
+content. The contents of small keys share a request, as a **group**. What a group does not restore is uploaded alone.
 
 A "missing" answer also says what writing the version would do. With `replaces`, it would overwrite or hide the key's present
 object, or that object's tags or ACL. With `is_older` as well, the backup's version is older than that object.
@@ -10,14 +10,16 @@ object, or that object's tags or ACL. With `is_older` as well, the backup's vers
 
 from __future__ import annotations
 
+import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing, nullcontext
 from dataclasses import dataclass, field
-from itertools import groupby
+from itertools import chain, groupby
 from threading import Semaphore
 
 from peer.backup.target.names import Record
+from peer.base.batches import in_batches
 from peer.client.methods.restoring import EntryResult
 from peer.errors import AtollError, Conflict
 from tools.clikit.parallel import run_parallel
@@ -31,6 +33,12 @@ from tools.restoring.sending.step_client import DESTINATION_CHANGED, StepClient
 JOBS, SMALL_JOBS = 8, 32
 """The default numbers of parallel uploads. Small ones mostly wait for the cluster's disk flushes, which they can share."""
 SMALL_BYTES = 1 << 20
+GROUP_JOBS = 4
+"""The number of groups that are uploaded at once."""
+GROUP_PAUSE_S = 30.0
+"""How long no group is sent after one has failed as a whole, as at a peer of 0.35."""
+MAX_GROUPED_VERSIONS = 10
+"""Of one key. A group has up to 100 keys, and a step up to 1,000 entries."""
 
 # In three cases, the restore itself decides to keep the cluster's object. It then acts as if it got one of these answers.
 #
@@ -60,6 +68,12 @@ def send_metadata(
     return list(zip(versions, answers, strict=True))
 
 
+def _size_in_group(versions: list[Version]) -> int | None:
+    if len(versions) > MAX_GROUPED_VERSIONS:
+        return None
+    return sum(version.size + version.listed.record.sent.size for version in versions)
+
+
 @dataclass
 class Uploader:
     """Serves all buckets of one run."""
@@ -78,6 +92,7 @@ class Uploader:
     on_answered: Callable[[int, int], None]
     """Called for each batch, with the numbers of versions to upload and of all versions."""
     _unrestored_by_reason: Counter[str] = field(default_factory=Counter)
+    _groups_paused_until_s: float = 0.0
 
     def restore(self, batches: Iterable[list[Version]], jobs: int | None, stop: Callable[[], None]) -> None:
         """Upload `jobs` keys in parallel, but the versions of one key in their order. `stop` aborts running uploads."""
@@ -88,8 +103,10 @@ class Uploader:
             with large_uploads if is_large else nullcontext():
                 return [self._upload(version) for version in versions]
 
-        keys = self._keys_to_upload(batches)
-        with closing(run_parallel(keys, upload_key, workers=jobs or SMALL_JOBS, stop=stop)) as uploads:
+        with (
+            closing(self._upload_small_keys(batches, jobs, stop)) as keys,
+            closing(run_parallel(keys, upload_key, workers=jobs or SMALL_JOBS, stop=stop)) as uploads,
+        ):
             for upload in uploads:
                 if upload.error is not None:
                     raise upload.error
@@ -97,8 +114,63 @@ class Uploader:
                 for version, answer in zip(versions, answers, strict=True):
                     self._count(version, answer, was_uploaded=True)
 
-    def _keys_to_upload(self, batches: Iterable[list[Version]]) -> Iterator[list[Version]]:
-        """Restore the versions that need no content, and yield for each key those whose content must be uploaded."""
+    def _upload_small_keys(
+        self, batches: Iterable[list[Version]], jobs: int | None, stop: Callable[[], None]
+    ) -> Generator[list[Version]]:
+        """Upload small keys in groups, unless the user has set `jobs`. Yield the keys that must be uploaded alone."""
+        if jobs:
+            yield from chain.from_iterable(self._keys_to_upload(batches))
+            return
+        # A group waits for no further batch, because the cluster's answer that its versions are missing would grow old.
+        groups = (
+            group for keys in self._keys_to_upload(batches) for group in in_batches(keys, _size_in_group)
+        )
+        with closing(run_parallel(groups, self._upload_group, workers=GROUP_JOBS, stop=stop)) as uploads:
+            for upload in uploads:
+                if upload.error is not None:
+                    raise upload.error
+                answers = upload.result or {}
+                for versions in upload.job:
+                    rest = []
+                    for version in versions:
+                        if answer := answers.get(version.listed.record):
+                            with self.progress.begin(version.name, version.size) as item:
+                                item.moved(version.size)
+                                item.worked = answer.outcome == "restored"
+                            self._count(version, answer, was_uploaded=True)
+                        else:
+                            rest.append(version)
+                    if rest:
+                        yield rest
+
+    def _upload_group(self, keys: list[list[Version]]) -> dict[Record, EntryResult]:
+        """Upload these keys with one request, and return the final answers. Errors are left to the single uploads."""
+        if len(keys) == 1 or time.monotonic() < self._groups_paused_until_s:
+            return {}
+        wanted = {version.listed.record: version.description for version in chain.from_iterable(keys)}
+        results = zip(wanted, self.plan.source.read_contents(list(wanted.items())), strict=True)
+        contents = {record: content for record, content in results if isinstance(content, bytes)}
+        readable_keys = (key for key in keys if all(version.listed.record in contents for version in key))
+        if not (versions := list(chain.from_iterable(readable_keys))):
+            return {}
+        body = b"".join(contents[version.listed.record] for version in versions)
+        try:
+            answers = self.steps.send(
+                "version", [version.entry for version in versions], content=lambda: iter([body])
+            )
+        except AtollError as error:
+            if error.code == DESTINATION_CHANGED:
+                raise
+            self._groups_paused_until_s = time.monotonic() + GROUP_PAUSE_S
+            return {}
+        return {
+            version.listed.record: answer
+            for version, answer in zip(versions, answers, strict=True)
+            if answer.outcome != "missing"
+        }
+
+    def _keys_to_upload(self, batches: Iterable[list[Version]]) -> Iterator[list[list[Version]]]:
+        """For each batch, restore the versions that need no content, and yield by key those that must be uploaded."""
         for batch in batches:
             to_send, to_upload = batch, list[Version]()
             must_protect_objects = not self.may_replace or self.plan.keeps_newer_objects
@@ -111,8 +183,9 @@ class Uploader:
                     self._count(version, answer, was_uploaded=False)
             self.on_answered(len(to_upload), len(batch))
             prefetched = self.plan.source.prefetched(to_upload, self._still_on_disk, contents=True)
-            for _, versions in groupby(prefetched, lambda version: version.description.key):
-                yield list(versions)
+            yield [
+                list(versions) for _, versions in groupby(prefetched, lambda version: version.description.key)
+            ]
 
     def _still_on_disk(self, version: Version) -> list[Record]:
         return [] if self.plan.source.keeps_content(version.listed.record) else [version.listed.record]
