@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
@@ -20,6 +21,8 @@ from peer.errors import AtollError, Unavailable
 from tools.clikit.exits import OTHER, PARTLY, code_of, remedy, sentence
 
 _stopped: ContextVar[threading.Event] = ContextVar("stopped")
+_turn = threading.Lock()
+TURN_S, MAX_TURN_WAIT_S = 0.05, 1.0
 
 PAGE = 250
 """Objects in one request that handles many: few enough that progress is visible and several requests can run at once."""
@@ -74,16 +77,37 @@ def run_batched[J, B: Batched, R](
         return partial(_run_one, job, partial(work, job, sent))
 
     def run_batch(batch: Sequence[J]) -> list[JobResult[J, R] | _Task[J, R]]:
-        results: list[JobResult[J, R] | _Task[J, R]] = []
-        for job, sent in zip(batch, send(batch), strict=True):
-            check_stopped()
-            task = task_for(job, sent)
-            results += task() if sent is not None and sent.is_done else [task]
-        return results
+        def finish(pair: tuple[J, B | None]) -> Sequence[JobResult[J, R] | _Task[J, R]]:
+            job, sent = pair
+            return task_for(job, sent)() if sent is not None and sent.is_done else [task_for(job, sent)]
+
+        return list(chain.from_iterable(map_in_turn(finish, zip(batch, send(batch), strict=True))))
 
     groups = in_batches(jobs, size_of)
     tasks = (partial(run_batch, group) if len(group) > 1 else task_for(group[0]) for group in groups)
     return _run_tasks(tasks, workers, stop)
+
+
+def map_in_turn[J, R](work: Callable[[J], R], jobs: Iterable[J]) -> list[R]:
+    """Do the local work for a batch, such as writing its files, while other threads wait for their turn.
+
+    Threads that make many quick system calls at once pass the interpreter lock back and forth, which doubles their CPU
+    time. On a slow disk they should overlap, so a turn ends after TURN_S.
+    """
+    results = []
+    has_turn = _turn.acquire(timeout=MAX_TURN_WAIT_S)
+    ends_s = time.monotonic() + TURN_S
+    try:
+        for job in jobs:
+            check_stopped()
+            results.append(work(job))
+            if has_turn and time.monotonic() > ends_s:
+                has_turn = False
+                _turn.release()
+    finally:
+        if has_turn:
+            _turn.release()
+    return results
 
 
 type _Task[J, R] = Callable[[], Sequence[JobResult[J, R] | _Task[J, R]]]

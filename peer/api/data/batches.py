@@ -135,8 +135,9 @@ async def get_objects(call: Call, bucket: str) -> web.StreamResponse:
                 "the object does not fit into the batch; get it alone", code="EntityTooLarge", status=413
             )
         room_bytes -= size
-        async with contextlib.aclosing(permit.objects.read(found, 0, size)) as pieces:
-            data = b"".join([bytes(piece.data) async for piece in pieces])
+        if (data := found.inline) is None:
+            async with contextlib.aclosing(permit.objects.read(found, 0, size)) as pieces:
+                data = b"".join([bytes(piece.data) async for piece in pieces])
         return BatchResult(headers=await headers_for(permit, found.head), data=data)
 
     subjects = [(bucket, entry.key.encode(), entry.version) for entry in entries]

@@ -30,7 +30,7 @@ from tools.clikit.candidates import files_then_objects
 from tools.clikit.common_options import connects, lists
 from tools.clikit.localtree import LINKS, LocalFile, Skipped, Unmappable, permissions_in, walk
 from tools.clikit.output import Records
-from tools.clikit.parallel import Tally, check_stopped, run_batched, terminable
+from tools.clikit.parallel import Tally, check_stopped, map_in_turn, run_batched, terminable
 from tools.clikit.progress import Transfers
 from tools.clikit.rules import needs
 from tools.clikit.session import connect, note, split_target
@@ -265,7 +265,7 @@ def store_batch(
     batches: Batches, bucket: str, uploads: Sequence[tuple[Upload, PutOptions]]
 ) -> Sequence[SmallPut | None]:
     """Send small files in one request. Pass each result to `store`, which finishes the job or reports its error."""
-    puts = [_small_put(bucket, upload, options) for upload, options in uploads]
+    puts = map_in_turn(lambda pair: _small_put(bucket, *pair), uploads)
     batches.put([put for put in puts if put is not None])
     return puts
 
@@ -273,7 +273,6 @@ def store_batch(
 def _small_put(bucket: str, upload: Upload, options: PutOptions) -> SmallPut | None:
     """Read a small file. Returns None if that fails, if the file changes meanwhile, or if it cannot be sent."""
     assert upload.path is not None
-    check_stopped()
     with suppress(OSError, Invalid), open(upload.path, "rb", buffering=0) as file:
         data = file.read(MAX_OBJECT_BYTES + 1)
         status = os.fstat(file.fileno())
