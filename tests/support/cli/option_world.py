@@ -273,7 +273,10 @@ class OptionWorld:
         def answer(client: Client, call: Call[Any], body: Any = None, *_: Any, **__: Any) -> Any:
             request = call.request
             headers = {name: value for name, value in request.headers.items() if "Operation" not in name}
-            self._note_client(client, request.method, request.path, headers, request.body)
+            sent = request.body and re.sub(
+                rb"(?s)(Operation.)[0-9a-f]{16}", rb"\1", request.body
+            )  # in a batch
+            self._note_client(client, request.method, request.path, headers, sent)
             found = _answer(request.path, request.body)
             if body is not None:
                 found |= {"size": sum(map(len, body.blocks())), "etag": body.hasher.etag()}
