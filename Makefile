@@ -42,7 +42,7 @@ test check: $(DEV)
 test-rest: test-deps compiled
 	$(call tests,$(VENV),rest,$(ONLY))
 	$(if $(ONLY),,@$(MAKE) --no-print-directory test-pythons PYTHONS=$(lastword $(TESTED)))
-	$(if $(ONLY),,@$(MAKE) --no-print-directory test-newest ONLY=tests/cluster/console/test_previews.py::test_a_thumbnail_is_made)
+	$(if $(ONLY),,@$(MAKE) --no-print-directory test-newest ONLY=tests/cluster/gateway/console/test_previews.py::test_a_thumbnail_is_made)
 
 # What each worker would otherwise do anew after a checkout.
 compiled: $(DEV)
@@ -55,7 +55,7 @@ coverage: test-deps $(DEV)
 mutants: $(DEV)
 	$(BIN)/python -m tests.support.power.mutants $(SEED) $(ONLY)
 
-# The tests that CI leaves out, by their markers. `ONLY=tests/cluster/backup` runs those of some folders or files.
+# The tests that CI leaves out, by their markers. `ONLY=tests/cluster/services/backup` runs those of some folders or files.
 test-slow: compiled
 	$(call tests,$(VENV),slow,$(ONLY))
 
@@ -169,11 +169,11 @@ DENO := "$(abspath $(BIN))/deno"
 lint: $(DEV)
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	cd peer/console/web && $(DENO) fmt --quiet --check . && $(DENO) lint --quiet .
+	cd peer/gateway/console/web && $(DENO) fmt --quiet --check . && $(DENO) lint --quiet .
 
 types: $(DEV)
 	$(BIN)/mypy
-	cd peer/console/web && $(DENO) check --quiet . && $(DENO) test --quiet .
+	cd peer/gateway/console/web && $(DENO) check --quiet . && $(DENO) test --quiet .
 
 # The pictures in README and docs, taken of live clusters of five (ports from 7500 on).
 picture: $(DEV)

@@ -1,6 +1,6 @@
 """Atoll for Python programs: `from atoll import Client, AsyncClient`.
 
-All names come from `peer.client`, which documents them. `peer.client` is imported when a name is first used: the command
+All names come from `atoll.client`, which documents them. `atoll.client` is imported when a name is first used: the command
 `atoll` imports this package, too, and must first make sure that `peer` is Atoll's own (`__main__`).
 
 `atoll.testing` starts a server for tests.
@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from peer.client import *  # noqa: F403
+    from atoll.client import *  # noqa: F403
 
 __version__: str
 
@@ -35,7 +35,7 @@ def __dir__() -> list[str]:
 
 def _client() -> Any:
     try:
-        from peer import client
+        from atoll import client
     except ModuleNotFoundError:
         raise  # the error names the package that is missing
     except ImportError as error:

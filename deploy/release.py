@@ -85,7 +85,9 @@ def components(source: Path) -> Iterator[dict[str, object]]:
             if package.version not in locked.specifier:
                 sys.exit(f"{lock} has {locked}, but {package.version} is installed: run `make clean dist`")
             yield component("pypi", locked.name, package.version, scope=scope, licenses=licences(package))
-    vendor = json.loads((source / "peer/console/web/vendor/package-lock.json").read_text())["packages"]
+    vendor = json.loads((source / "peer/gateway/console/web/vendor/package-lock.json").read_text())[
+        "packages"
+    ]
     for name in sorted(vendor[""]["devDependencies"].keys() - {"esbuild"}):
         library = vendor[f"node_modules/{name}"]
         yield component("npm", name, library["version"], licenses=[{"expression": library["license"]}])

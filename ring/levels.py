@@ -60,7 +60,7 @@ them at an overwrite."""
 HIDDEN_NAMES_LEVEL: Final = 17
 """Backups of format 2, which hide the names of objects. Earlier software cannot write them."""
 SEALED_LEVEL: Final = 17
-"""A sealed root secret in the epoch, and sealed files in the data directory (`peer.clusterkey.sealed`)."""
+"""A sealed root secret in the epoch, and sealed files in the data directory (`peer.services.clusterkey.sealed`)."""
 DIGESTS_LEVEL: Final = 17
 """Digests in place of tombstones in answers to listings (SEEK-6). Earlier software refuses the request."""
 

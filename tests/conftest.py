@@ -19,9 +19,9 @@ from typing import Any
 import pytest
 import uvloop
 
-import peer.api.routes  # noqa: F401 (the order of the API's reference must not depend on which test imports a route first)
+import peer.gateway.api.routes  # noqa: F401 (the order of the API's reference must not depend on which test imports a route first)
+from atoll.client import Client
 from peer.base import failures
-from peer.client import Client
 from tests.support.client.adapter import BlockingAsyncClient
 from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few, only

@@ -4,7 +4,7 @@
 page. Start reading there.
 
 top, page, pages           what widgets may ask of the app; the base of every page; the pages by their keys
-reading, model, journal    from JSON to the records of `peer.reports`, and from these to what is drawn
+reading, model, journal    from JSON to the records of `peer.base.reports`, and from these to what is drawn
 troubles, terminal, clean  errors; what the terminal can show; escaping text from elsewhere
 
 widgets/     what several pages use: tables, dialogs, header and footer
@@ -17,7 +17,7 @@ logs/        page 6: the journals of all peers
 browser/     page 7: buckets, objects and downloads
 
 Requests go through the public client. The peers judge the cluster's state; for the answers of an older one, this package
-calls the same functions in `peer.status`.
+calls the same functions in `peer.health.status`.
 """
 
 from contextlib import suppress

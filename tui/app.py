@@ -43,7 +43,7 @@ from tui.widgets.help import HelpScreen
 from tui.widgets.newest import Newest
 
 if TYPE_CHECKING:
-    from peer.client import Event
+    from atoll.client import Event
 
 REDRAW_S = 1.0
 URGENT_DELAY_S = 0.1

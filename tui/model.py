@@ -13,13 +13,13 @@ from functools import partial
 from itertools import cycle
 from typing import TYPE_CHECKING, Literal
 
+from peer.base.reports.node_status import used_part
+from peer.base.reports.summary.facts import is_only_moving
 from peer.base.words import rate_text, seconds_text, share_text, size_text
-from peer.status.node_status import used_part
-from peer.status.summary.facts import is_only_moving
 from tui import reading
 
 if TYPE_CHECKING:
-    from peer.reports import records
+    from peer.base.reports import records
 
 DASH = "-"
 LABELS = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"

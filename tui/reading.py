@@ -1,4 +1,4 @@
-"""Reads what a peer sends as the records of `peer.reports`, and never raises. Pure.
+"""Reads what a peer sends as the records of `peer.base.reports`, and never raises. Pure.
 
 A missing or invalid field becomes None where the record allows that. Otherwise text, lists and records become empty, and a
 state becomes "unknown". An invalid number or boolean is left out, never taken as zero: read it with `get`.
@@ -14,10 +14,10 @@ from functools import cache
 from sys import float_info
 from typing import TYPE_CHECKING, Any, Literal, cast, get_args, get_origin, get_type_hints, is_typeddict
 
-from peer.status.verdict import answers, opinions, work
+from peer.base.reports import answers, opinions, work
 
 if TYPE_CHECKING:
-    from peer.reports.records import Cluster, Lookup, RequestsEvent, Ring, RingChange, Views, Workers
+    from peer.base.reports.records import Cluster, Lookup, RequestsEvent, Ring, RingChange, Views, Workers
 
 Reader = Callable[[Any], Any]
 """Returns the value if it fits its type, or else INVALID."""
@@ -64,7 +64,7 @@ def change(data: object) -> RingChange:
 def _read(record: str, data: object) -> Any:
     import msgspec  # the first frame need not wait for it
 
-    from peer.reports import records
+    from peer.base.reports import records
 
     kind = getattr(records, record)
     if kind is not records.Ring:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:  # importing it takes as long as drawing the first frame, which need not wait for it
-    from peer.client import AsyncClient, Event
+    from atoll.client import AsyncClient, Event
 
 Keys = tuple[str, str]
 WAIT_S = 0.1
@@ -66,7 +66,7 @@ class Live:
 
     def client(self) -> AsyncClient | None:
         if self._client is None and (keys := self._keys()) is not None:
-            from peer.client import AsyncClient
+            from atoll.client import AsyncClient
 
             self._client = AsyncClient(
                 self._endpoints,
@@ -108,7 +108,7 @@ class Recorded:
 def recorded(path: Path) -> Iterator[tuple[float, Event]]:
     """The events with their times, in seconds since the recording began. Raises ValueError with the number of the first
     invalid line (without a number if the file is not UTF-8), and OSError if the file cannot be read."""
-    from peer.client import Event
+    from atoll.client import Event
 
     with path.open(encoding="utf-8") as lines:
         for number, line in enumerate(lines, 1):

@@ -15,14 +15,14 @@ from datetime import UTC, datetime
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
-from peer.status.placement.partitions import Ranking
+from peer.base.reports.partitions import Ranking
 from tui import reading
 from tui.journal import Journal, entry_of
 from tui.model import Cluster, Peer, cluster_of, refreshed
 
 if TYPE_CHECKING:
-    from peer.client import Event
-    from peer.reports.records import NodeRates, RequestsEvent, Ring, Views, Workers
+    from atoll.client import Event
+    from peer.base.reports.records import NodeRates, RequestsEvent, Ring, Views, Workers
 
 HISTORY = 600  # values, one a second
 PEER_HISTORY = 40

@@ -10,8 +10,8 @@ import socket
 from collections.abc import Callable
 from typing import Any, NoReturn
 
+from atoll.errors import StartupError
 from peer.base.failures import caught
-from peer.errors import StartupError
 
 log = logging.getLogger(__name__)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from peer.errors import Invalid
+from atoll.errors import Invalid
 
 MIN_BYTES_PER_S, MAX_BYTES_PER_S = 10_000, 10**12
 _RATE = re.compile(r"(\d{1,15}\.?\d*|\.\d+) ?([kmg]i?|)(bit|byte|b)s?(/s|ps)?", re.IGNORECASE | re.ASCII)

@@ -22,9 +22,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Self
 
-from peer.base.etag import DEFAULT_CHUNK_BYTES
+from atoll.base.etag import DEFAULT_CHUNK_BYTES
+from atoll.errors import Unavailable
 from peer.base.failures import caught
-from peer.errors import Unavailable
 
 HEADER_BYTES = 64
 """Size of a record's header, which precedes the payload. `peer.storage.records` defines its fields."""

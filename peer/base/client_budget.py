@@ -4,12 +4,12 @@ A request may have FREE_BYTES of its head and of its body read at once, so healt
 wait. Anything more needs a place. Without one the request waits unread, and users take turns (`turns`).
 
 `entrance`     places for reading a large head, and in a crowd for beginning any large request
-`bodies`       places for bodies that are collected in memory, by their announced size (`peer.http.inflow`)
+`bodies`       places for bodies that are collected in memory, by their announced size (`peer.gateway.http.inflow`)
 `work`         places for building a page of a listing, and for fetching a chunk of a download
 `read_bytes`   how much a connection reads at once (`short_reads`), and how much of a body a new one may have unread
 `may_keep`     whether a connection may stay open after a large head or answer
 
-Chunks have pools of their own (`buffers`), and `peer.http.bodies` limits the answers that clients have yet to read.
+Chunks have pools of their own (`buffers`), and `peer.gateway.http.bodies` limits the answers that clients have yet to read.
 
 BUDGET-1  The places that are taken never exceed their bound and its reserve. Without a place, a connection holds
     only its own state, one read, and one TLS record.

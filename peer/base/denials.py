@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
-from peer.base.documents import as_list
+from atoll.base.documents import as_list
 
 _OF_VERSIONS: Final = {
     "s3:GetObject": "s3:GetObjectVersion",

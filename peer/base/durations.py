@@ -1,6 +1,6 @@
 """Histograms of durations: how many fell into each class.
 
-They are plain integers, so counting a duration takes a fraction of a microsecond. `peer.metrics` turns them into Prometheus
+They are plain integers, so counting a duration takes a fraction of a microsecond. `peer.gateway.metrics` turns them into Prometheus
 histograms when it is asked.
 """
 

@@ -16,7 +16,7 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from peer.errors import AtollError, ProtocolError
+from atoll.errors import AtollError, ProtocolError
 
 PLACES_MOST = 64
 AGAIN_S = 60.0
@@ -28,7 +28,7 @@ PACKAGES = ("peer", "ring", "gossip")
 _OUTSIDE = (AtollError, OSError)
 
 if TYPE_CHECKING:
-    from peer.reports.report import Fault
+    from peer.base.reports.report import Fault
 
 log = logging.getLogger("atoll.failures")
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Protocol
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 
 EVERY_KEY = b"\xff\xff\xff every key"
 """Deleting this key empties its table, also of rows that no search finds. Other writes of the transaction may survive."""

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from peer.errors import Invalid
+from atoll.errors import Invalid
 
 _NAMES: Final = {
     "id": "ID",

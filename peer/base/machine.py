@@ -18,9 +18,9 @@ from typing import Final, Literal, NamedTuple
 
 from peer.base.accepting import resolve, unusable_port
 from peer.base.remedies import SERVICE_CONFIG
+from peer.base.reports.disk_fault import DiskFault
+from peer.base.reports.report import UnusedDatabase
 from peer.base.stop_notice import StopNotice
-from peer.reports.disk_fault import DiskFault
-from peer.reports.report import UnusedDatabase
 
 SLOTS: Final = 64
 BACKLOG: Final = 4096
@@ -62,7 +62,7 @@ class Standing(IntEnum):
 
 class DiskNotice(NamedTuple):
     """One disk as the supervisor sees it. `member`: the id of the member that is or was there, or "". `problem` and
-    `remedy` are "" if all is well. `hardware` and `shares` are those of `peer.machine.disks.DiskPlan`."""
+    `remedy` are "" if all is well. `hardware` and `shares` are those of `peer.runtime.machine.disks.DiskPlan`."""
 
     path: str
     state: str
@@ -212,7 +212,7 @@ def is_service() -> bool:
 
 
 def inboxes() -> tuple[socket.socket, ...]:
-    """A socket for each slot, on which its peer receives connections from siblings (`peer.rpc.siblings`). They are
+    """A socket for each slot, on which its peer receives connections from siblings (`peer.network.rpc.siblings`). They are
     paired: what is sent on that of `slot ^ 1` arrives at that of `slot`. None blocks."""
     pairs = (socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET) for _ in range(SLOTS // 2))
     ends = tuple(end for pair in pairs for end in pair)

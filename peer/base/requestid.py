@@ -1,7 +1,7 @@
 """The id of the client's request that the current task works for. It finds the log lines of one request on all peers.
 
 The HTTP server sets it for the task of the request, and tasks started there inherit it. It goes along with messages to other
-peers (`peer.rpc`) and stands in each line of the log (`peer.base.logs`). No decision depends on its value.
+peers (`peer.network.rpc`) and stands in each line of the log (`peer.base.logs`). No decision depends on its value.
 """
 
 from __future__ import annotations

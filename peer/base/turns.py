@@ -15,8 +15,8 @@ from collections.abc import Callable, Hashable
 from functools import partial
 from typing import NamedTuple
 
+from atoll.errors import Unavailable
 from peer.base.buffers import BufferStats
-from peer.errors import Unavailable
 
 STUCK_S = 30.0
 NEWEST_FIRST_S = 10.0

@@ -25,7 +25,7 @@
     fanout       how many keys of one call are handled at once
     rights       stores a bucket's policy and ACL
     notifications  a bucket's notification rules
-    settings     the registers that hold settings of buckets (`peer.bucketsettings`)
+    settings     the registers that hold settings of buckets (`peer.services.bucketsettings`)
     weights      how many bytes and objects a row adds to the usage of its bucket and user
     keyrows      the one reader of a key's rows, for upkeep, garbage collection, audit and export
     references   how garbage collection reads the rows of objects and parts
@@ -36,7 +36,7 @@
     encryption/  encryption at rest
     lifecycle/   lifecycle rules, and the worker that applies them
 
-May import `peer.replication`, `peer.base.buffers`, `peer.errors`, `peer.base.etag`. The head of an object is a
+May import `peer.replication`, `peer.base.buffers`, `atoll.errors`, `atoll.base.etag`. The head of an object is a
 register. It is the commit point: the bytes, manifests and references are durable before it is written.
 
 These names mean the same throughout:

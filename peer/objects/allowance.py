@@ -1,6 +1,6 @@
 """Checks a write against the quotas of its bucket, tenant and user, before it stores bytes.
 
-`peer.accounts.quotas.enforcement` implements the check. Deletions are never limited, nor is a peer's own work, such as
+`peer.identity.accounts.quotas.enforcement` implements the check. Deletions are never limited, nor is a peer's own work, such as
 upkeep.
 """
 

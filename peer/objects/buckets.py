@@ -32,9 +32,9 @@ from typing import Any
 
 import msgpack
 
+from atoll.errors import AtollError, Conflict, NotFound, Unavailable, invalid_argument
 from peer.base.caches import remember
 from peer.base.tasks import paced
-from peer.errors import AtollError, Conflict, NotFound, Unavailable, invalid_argument
 from peer.objects import callers
 from peer.objects.callers import CALLER, JUDGED, OPERATORS
 from peer.objects.encryption.bucketkeys import BucketKeys, KeyId
@@ -46,7 +46,7 @@ from peer.replication.keys import GATE, SYSTEM, Space, prefix_end, shard_prefix
 from peer.replication.messages import NO_GATE
 from peer.replication.registers import judges
 from peer.replication.registers.coordinator import Assign, Current, Keep
-from peer.replication.registers.gates import BEHIND, CLOSED, OPEN, GateRefused, gate_payload
+from peer.replication.registers.shard_gates import BEHIND, CLOSED, OPEN, GateRefused, gate_payload
 from peer.replication.replica import Replica
 from peer.replication.value import REMOVING
 

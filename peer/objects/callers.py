@@ -1,6 +1,6 @@
 """The identity of the current caller, and the buckets that it can see.
 
-By default it sees none. `peer.access.gate` sets `CALLER` and `JUDGED` for a request, and the request's tasks inherit
+By default it sees none. `peer.identity.access.gate` sets `CALLER` and `JUDGED` for a request, and the request's tasks inherit
 them. Background workers use `as_system`.
 """
 
@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 
 if TYPE_CHECKING:
     from peer.objects.heads import Bucket

@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Literal
 
-from peer.errors import Conflict, Corrupt, Unavailable
+from atoll.errors import Conflict, Corrupt, Unavailable
 from peer.objects import fields
 from peer.objects.conditions import Conditions, undecided
 from peer.objects.events import Announcement, Events

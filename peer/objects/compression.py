@@ -14,7 +14,7 @@ from typing import Final
 
 from zstandard import ZstdCompressor, ZstdDecompressor, ZstdError, frame_content_size
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 
 ZSTD_LEVEL: Final = 1
 SAMPLES: Final = 8

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from peer.errors import Conflict, Denied, NotFound
+from atoll.errors import Conflict, Denied, NotFound
 from peer.objects import fields
 from peer.objects.heads import KEPT, Head
 

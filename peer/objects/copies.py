@@ -12,7 +12,7 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from peer.errors import AtollError, Conflict, Lost, NotFound, invalid_argument
+from atoll.errors import AtollError, Conflict, Lost, NotFound, invalid_argument
 from peer.objects import callers, fields
 from peer.objects.classes import class_of, labelled
 from peer.objects.commit import CommitResult, HeadChange, QuotaScope

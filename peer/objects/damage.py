@@ -22,8 +22,8 @@ from typing import Final, NamedTuple
 
 import msgpack
 
+from atoll.errors import AtollError, Corrupt, Lost, NotFound, Unavailable
 from peer.base.caches import remember
-from peer.errors import AtollError, Corrupt, Lost, NotFound, Unavailable
 from peer.objects import fields
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.heads import INLINE, Bucket, Head, decode_head, fields_in

@@ -23,9 +23,10 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
+from atoll.errors import Abstained, AtollError, Corrupt
+from peer.base.jobs.workers import Job, Worker
 from peer.base.lanes import Lane
-from peer.errors import Abstained, AtollError, Corrupt
-from peer.jobs.workers import Job, Worker
+from peer.base.reports.report import LossReport
 from peer.objects.damage import CONCURRENCY, Damage, Entry, Unsure, damaged_space
 from peer.objects.heads import INLINE, NAME_BYTES
 from peer.objects.keyrows import HeadRow, HistoryRow, read_row
@@ -47,7 +48,6 @@ from peer.replication.healing.service import Healing
 from peer.replication.keys import HISTORY, OBJECT, SYSTEM, partition_in, prefix_end
 from peer.replication.ownrows import OwnRows, intact_payload
 from peer.replication.replica import Replica
-from peer.reports.report import LossReport
 
 JOBS_PER_STEP: Final = 64
 MAX_SUSPECTS: Final = 10_000

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Sequence
 from typing import NamedTuple
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.objects.conditions import Conditions
 from peer.objects.fanout import Fanout
 from peer.objects.store import Deleted, Objects

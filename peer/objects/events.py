@@ -11,14 +11,14 @@ EVENT-1  Before a head that matches a rule is accepted, the row of its event is 
 EVENT-2  An event has a **place**, a ballot that its coordinator issued. The new head is accepted only if the ballot of the
     old one is below the place, and only under a ballot above the place. So the events of a key, sorted by place, have the
     order of its heads, whatever clocks say. If another change was faster, the event is announced again at a higher place.
-EVENT-3  If the coordinator of an announced row is silent, the row is settled by the head (`peer.notifications.settling`).
+EVENT-3  If the coordinator of an announced row is silent, the row is settled by the head (`peer.services.notifications.settling`).
     First the present head is accepted again, above the place. By EVENT-2 the announced change cannot happen after that. If
     it happened before, the history of the head names its operation. That history is short. So the row names earlier
     operations and their digest, and while those are in the history, no later one was dropped. On a busy key they soon are
     not, so a done row keeps the history as its change left it. If the outcome still cannot be known, the event is sent as
     **unconfirmed**.
 EVENT-4  All events of one key for one target lie in one **lane**, which one peer at a time reads and sends
-    (`peer.notifications.sender`).
+    (`peer.services.notifications.sender`).
 
 A bucket without rules has no rows here, and its writes cost nothing extra. With rules, a write needs a read and one more
 change of a register before the head changes, and another change after the client was answered.
@@ -35,8 +35,8 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
+from atoll.errors import AtollError, Unavailable, UnknownOutcome
 from peer.base.requestid import CURRENT
-from peer.errors import AtollError, Unavailable, UnknownOutcome
 from peer.objects import callers
 from peer.objects.heads import NEVER, Bucket, Head, fields_in
 from peer.objects.notifications import CREATED, DELETE, EXPIRED, MARKER, REMOVED, RULES, rules_of

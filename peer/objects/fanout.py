@@ -11,7 +11,7 @@ import asyncio
 from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 
-from peer.errors import AtollError, Unavailable, UnknownOutcome
+from atoll.errors import AtollError, Unavailable, UnknownOutcome
 
 CALL_SLOTS, TOTAL_SLOTS = 32, 128
 """The concurrency that is always allowed, however slow the owners are: for one call, and for all calls together."""

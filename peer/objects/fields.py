@@ -27,7 +27,7 @@ class By(Flag):
     RENAME = auto()
     REWIND = auto()
     RESTORE = auto()
-    """A restore that makes an old version current again. `peer.backup.version_states` decides what a backup holds."""
+    """A restore that makes an old version current again. `peer.services.backup.version_states` decides what a backup holds."""
     COMPLETION = auto()
     """The completion of a multipart upload, which takes the fields that the upload was created with."""
     REENCRYPTION = auto()
@@ -74,7 +74,7 @@ class TupleField(Field[T]):
 CLASS = Field[str]("class", By.ALL)
 """The storage class, unless it is STANDARD (`classes`)."""
 ACL = Field[str]("acl", By.COMPLETION | By.RESTORE)
-"""Who else may read the object (`peer.s3.subresources.acls`)."""
+"""Who else may read the object (`peer.gateway.s3.subresources.acls`)."""
 LOCK = TupleField[tuple[str, int, bool]]("lock", By.COMPLETION | By.RESTORE)
 USER = Field[bytes]("user", By.COMPLETION | By.RESTORE | By.RENAME)
 """The user whose quota is charged. The root key belongs to no user."""

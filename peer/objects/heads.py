@@ -34,7 +34,7 @@ from typing import Any, NamedTuple
 import msgpack
 import msgspec
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.objects import fields
 from peer.objects.classes import class_of
 from peer.objects.encryption.customer import Access

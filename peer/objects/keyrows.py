@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from itertools import islice
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.objects.heads import Head, Unsettled, decode_head
 from peer.objects.multipart.parts import PartRecord, UploadRecord
 from peer.objects.versions.history import column_of

@@ -23,7 +23,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, NamedTuple, Protocol
 
-from peer.errors import Corrupt, Invalid
+from atoll.errors import Corrupt, Invalid
 from peer.objects import fields
 from peer.objects.encryption.ciphers import BucketCipher, tagged_bytes
 from peer.objects.heads import (

@@ -1,6 +1,6 @@
 """Notification rules, which are stored in the bucket's record.
 
-A rule names a target, which an operator has allowed (`peer.notifications.targets`), and the changes of objects that are
+A rule names a target, which an operator has allowed (`peer.services.notifications.targets`), and the changes of objects that are
 reported to it, by S3's names for them. At most one rule of a bucket matches a change, as in S3.
 
 Every peer must obey the rules, so a change of them raises the bucket's generation (BUCKET-3). Once it is answered, all
@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
-from peer.errors import Invalid, invalid_argument
+from atoll.errors import Invalid, invalid_argument
 from peer.objects.heads import Bucket
 
 RULES: Final = "notify"

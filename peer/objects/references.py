@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import assert_never
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.objects.encryption.bucketkeys import KeyRecord, chunk_in
 from peer.objects.heads import INLINE
 from peer.objects.keyrows import (

@@ -33,9 +33,9 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
+from atoll.errors import AtollError, Conflict, Denied, NotFound, UnknownOutcome
 from peer.base.filetimes import modified_ns, with_time
 from peer.base.times import SECOND_US, iso_time
-from peer.errors import AtollError, Conflict, Denied, NotFound, UnknownOutcome
 from peer.objects import callers, fields
 from peer.objects.buckets import rights_id
 from peer.objects.commit import HeadChange, QuotaScope

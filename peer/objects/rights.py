@@ -1,6 +1,6 @@
 """A bucket's **rights**: its access settings, such as policy and ACL.
 
-They are a map of strings, which `peer.access.rules` interprets. This module stores the map, and makes sure that every
+They are a map of strings, which `peer.identity.access.rules` interprets. This module stores the map, and makes sure that every
 peer obeys a change once it is answered.
 
 RIGHTS-1  The map with one id never changes. It is stored in a setting that has the id in its name, and the bucket's record
@@ -21,8 +21,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
+from atoll.errors import Unavailable
 from peer.base.caches import remember
-from peer.errors import Unavailable
 from peer.objects.buckets import MAX_CHANGES, RIGHTS, BucketChanged, Buckets, rights_id
 from peer.objects.callers import JUDGED
 from peer.objects.heads import Bucket

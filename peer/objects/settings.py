@@ -13,7 +13,7 @@ from typing import Final
 
 import msgpack
 
-from peer.errors import Corrupt, Invalid
+from atoll.errors import Corrupt, Invalid
 from peer.objects.buckets import Buckets
 from peer.objects.heads import Bucket
 from peer.replication.keys import SYSTEM, Space

@@ -15,9 +15,9 @@ from functools import partial
 
 from msgspec import Struct
 
+from atoll.errors import Abstained, AtollError, Conflict, Corrupt, Full, Lost, NotFound, Unavailable
 from peer.base.buffers import BufferPool, Lease
 from peer.base.memory import PLENTY, Budget
-from peer.errors import Abstained, AtollError, Conflict, Corrupt, Full, Lost, NotFound, Unavailable
 from peer.objects import callers, fields
 from peer.objects.allowance import Quotas, metered
 from peer.objects.buckets import Buckets

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from peer.errors import Invalid
+from atoll.errors import Invalid
 
 MAX_TAGS = 10
 MAX_NAME_LENGTH = 128

@@ -23,12 +23,12 @@ from typing import NamedTuple, Protocol
 
 from blake3 import blake3
 
+from atoll.base.etag import etag_of, etag_of_digests
+from atoll.errors import Corrupt, Invalid, Unavailable
 from peer.base.buffers import BufferPool, Lease
 from peer.base.client_budget import ClientBudget
-from peer.base.etag import etag_of, etag_of_digests
 from peer.base.memory import PLENTY, Budget
 from peer.base.turns import Turns
-from peer.errors import Corrupt, Invalid, Unavailable
 from peer.objects import fields
 from peer.objects.callers import CALLER
 from peer.objects.compression import compress_chunk, decompress_chunk, looks_compressible

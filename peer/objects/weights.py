@@ -18,8 +18,8 @@ from typing import Any, Final
 
 import msgpack
 
+from atoll.errors import Corrupt
 from peer.base.times import DAY_US
-from peer.errors import Corrupt
 from peer.objects.fields import USER, More
 from peer.objects.heads import DELETE_MARKER, INLINE, KEPT, PLAIN_HEAD
 from peer.objects.layout import saved_in

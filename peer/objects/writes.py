@@ -10,7 +10,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 
-from peer.errors import AtollError, Conflict, Corrupt, NotFound
+from atoll.errors import AtollError, Conflict, Corrupt, NotFound
 from peer.objects import callers
 from peer.objects.allowance import UNLIMITED, Allowance, Quotas
 from peer.objects.buckets import MAX_CHANGES, Buckets
@@ -27,7 +27,7 @@ from peer.objects.notifications import COPY
 from peer.objects.versions.history import GarbageSink, History
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import split_names
-from peer.replication.registers.gates import GateRefused
+from peer.replication.registers.shard_gates import GateRefused
 from peer.replication.replica import Replica
 
 log = logging.getLogger(__name__)

@@ -23,7 +23,7 @@ Each line may import only the lines above it:
     ownrows                         this peer's copies of rows, for workers that look for something to do
     healing/                        the workers that restore missing copies and carry out changes of the ring
 
-Besides, all may import `ring`, the base modules of `peer`, `peer.jobs` and `peer.storage.records`. Time, randomness,
+Besides, all may import `ring`, the base modules of `peer`, `peer.base.jobs` and `peer.storage.records`. Time, randomness,
 sockets and files are used only through `env`, so that the simulator runs the same code. `peer.runtime.assembly` and
 `peer.replication.healing.service` build all of it.
 """

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import struct
 
-from peer.jobs.env import Env
+from peer.base.jobs.env import Env
 
 NONE = b""
 BALLOT_BYTES = 20

@@ -1,4 +1,4 @@
-"""What replication uses of its surroundings: network and rows, beside the clock, randomness and tasks of `peer.jobs.env`.
+"""What replication uses of its surroundings: network and rows, beside the clock, randomness and tasks of `peer.base.jobs.env`.
 
 A real peer (`peer.runtime.realenv`) and the simulator each implement these protocols. No other module here uses clocks,
 sockets, threads or randomness, so the simulator runs the same code as a peer.
@@ -11,13 +11,13 @@ from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import Any, Protocol
 
+from atoll.errors import AtollError
+from peer.base.jobs.env import Awaited as Awaited
+from peer.base.jobs.env import Cancellable as Cancellable
+from peer.base.jobs.env import Chance as Chance
+from peer.base.jobs.env import Env as Env
+from peer.base.jobs.env import Signal as Signal
 from peer.base.lanes import Cold, Lane, RowCache
-from peer.errors import AtollError
-from peer.jobs.env import Awaited as Awaited
-from peer.jobs.env import Cancellable as Cancellable
-from peer.jobs.env import Chance as Chance
-from peer.jobs.env import Env as Env
-from peer.jobs.env import Signal as Signal
 from peer.replication.messages import Reply as Reply
 from ring.epoch import Epoch
 

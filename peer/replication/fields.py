@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any, get_type_hints
 
-from peer.errors import ProtocolError
+from atoll.errors import ProtocolError
 from peer.replication.ballot import BALLOT_BYTES
 from peer.replication.keys import PREFIX_BYTES
 from peer.storage.records import NAME_BYTES

@@ -27,8 +27,8 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
+from atoll.errors import AtollError, Corrupt, ReadOnly, Unavailable
 from peer.base.lanes import Lane
-from peer.errors import AtollError, Corrupt, ReadOnly, Unavailable
 from peer.replication import messages
 from peer.replication.env import Env, Reply, RowStore, Write, answer_later, durable, read_rows
 from peer.replication.messages import ACK, Ack, Failed, HintsOk

@@ -13,10 +13,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any, Literal, Protocol, Self, TypeVar, get_args, get_origin
 
-from peer.errors import AtollError, Full, ProtocolError, ReadOnly
+from atoll.errors import AtollError, Full, ProtocolError, ReadOnly
+from peer.base.reports.report import Report, WorkerReport
 from peer.replication import fields as f
 from peer.replication.record import Array, Record
-from peer.reports.report import Report, WorkerReport
 from ring.members import Member
 
 PREPARE, ACCEPT, READ, BALLOT, SCAN, SEEK, TICKET = 1, 2, 3, 4, 5, 6, 7
@@ -363,7 +363,7 @@ class Join(Request[EpochOk], code=JOIN):
 
 class FoundingOk(Record, code=OK):
     epoch: bytes | None
-    offer: Array | None = None  # from a machine without a cluster (`peer.machine.bootstrap.Offer`)
+    offer: Array | None = None  # from a machine without a cluster (`peer.runtime.machine.bootstrap.Offer`)
 
 
 class Founding(Request[FoundingOk], code=FOUNDING, grows=True):
@@ -677,7 +677,7 @@ class Usage(Request[UsageOk], code=USAGE, grows=True):
 class InfoOk(Record, code=OK):
     report: Report
     about: str = ""
-    delta: bytes = b""  # in place of `report` (`peer.status.deltas`)
+    delta: bytes = b""  # in place of `report` (`peer.health.status.deltas`)
 
 
 class Info(Request[InfoOk], code=INFO, grows=True):
@@ -783,7 +783,7 @@ class BackupPull(Request[BackupPullOk], code=BACKUP_PULL, grows=True):
 
 class BackupSync(Request[Items[Array]], code=BACKUP_SYNC, grows=True):
     """Asks for the outcome of each of `tickets`. `orders`: [ticket, area, key, by folder, lane, [damaged file], [[row key,
-    ballot]]], see `peer.backup.worker`."""
+    ballot]]], see `peer.services.backup.worker`."""
 
     name: Annotated[str, f.text]
     setting: f.Value

@@ -19,7 +19,7 @@ from typing import Any, Protocol
 
 import msgpack
 
-from peer.errors import AtollError, Corrupt
+from atoll.errors import AtollError, Corrupt
 from peer.replication.env import Env, RowStore, Write, durable
 
 TABLE = "meta"

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.replication.env import RowStore, all_rows
 from peer.replication.keys import partition_in, prefix_end
 from peer.replication.replica import Replica

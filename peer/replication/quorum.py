@@ -22,7 +22,7 @@ from functools import partial
 from itertools import chain
 from typing import Any
 
-from peer.errors import AtollError, Unavailable
+from atoll.errors import AtollError, Unavailable
 from peer.replication import messages
 from peer.replication.ballot import is_ceiling
 from peer.replication.env import Cancellable, Done, Env

@@ -23,9 +23,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+from atoll.errors import AtollError, Unavailable
+from peer.base.jobs.throttle import Activity, Throttle
 from peer.base.lanes import Cold, Lane
-from peer.errors import AtollError, Unavailable
-from peer.jobs.throttle import Activity, Throttle
 from peer.replication import messages, meta
 from peer.replication.agreement.epochs import Epochs
 from peer.replication.agreement.identity import ASK_S, MEMBERS_KEPT, Amnesia, Identity

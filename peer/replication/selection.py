@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from peer.base.backoff import Backoff
+from atoll.base.backoff import Backoff
 from peer.base.roundtrips import FAR_S, QUEUE_S
 from peer.replication.env import Cancellable, Done, Env
 from peer.replication.quorum import Send

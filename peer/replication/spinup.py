@@ -20,8 +20,8 @@ from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 from typing import NamedTuple
 
+from atoll.errors import Unavailable
 from peer.base.requestid import CURRENT
-from peer.errors import Unavailable
 from peer.replication.env import Cancellable, Cluster, Env, Reply, answer_later
 from peer.replication.messages import Wake, WakeOk
 from peer.replication.quorum import answer_of

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from peer.base.reports.report import TallyReport
 from peer.replication.env import Env
-from peer.reports.report import TallyReport
 
 
 class Tally:

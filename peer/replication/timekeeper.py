@@ -17,9 +17,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
-from peer.errors import AtollError, Unavailable
-from peer.jobs.clocks import AGREE_S, Trusted
-from peer.jobs.setbacks import STEP_S, Kept
+from atoll.errors import AtollError, Unavailable
+from peer.base.jobs.clocks import AGREE_S, Trusted
+from peer.base.jobs.setbacks import STEP_S, Kept
 from peer.replication import messages, meta
 from peer.replication.env import Done, Reply, RowStore, Signal
 from peer.replication.messages import Answer, ClockOk

@@ -19,7 +19,7 @@ from typing import NamedTuple
 import mmh3
 import msgpack
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.replication.ballot import BALLOT_BYTES, NONE
 
 OP_ID_BYTES = 8

@@ -6,7 +6,7 @@ advertised address was one of the machine's, and the machine has lost it, the pe
 reaches the others, until the machine has the former one again. To change the address, the peer ends and starts again
 within its process (`Moved`). A host name is never replaced, nor is an address that the machine never had, such as that
 of a NAT or of a container's host. An address on a VPN is replaced only by another one of that VPN.
-Under `atoll serve` the supervisor decides for all peers (`peer.machine.address`).
+Under `atoll serve` the supervisor decides for all peers (`peer.runtime.machine.address`).
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any, Final, NoReturn
 
-from peer.base.addresses import family_of, is_own
-from peer.errors import AtollError
-from peer.rpc.resolver import resolve
+from atoll.base.addresses import family_of, is_own
+from atoll.errors import AtollError
+from peer.health.status.local.vpn import vpn_of
+from peer.network.rpc.resolver import resolve
 from peer.runtime.settings import PeerConfig, is_wildcard
-from peer.status.local.vpn import vpn_of
 
 log = logging.getLogger("atoll.peer")
 

@@ -8,52 +8,65 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
+from atoll.errors import AtollError, Unavailable
 from peer import __version__
-from peer.access.notice import Widened
-from peer.access.share_ids import ShareIds
-from peer.access.shared_folders import SharedFolders
-from peer.accounts.quotas.usage import lacks_of
-from peer.accounts.service import AccountOptions, Accounts
-from peer.accounts.signin.passwords import Argon2
-from peer.accounts.sweep import Sweep, rules
-from peer.alerts.service import Alerts
-from peer.api.context import OPERATIONS, ApiContext
-from peer.api.data.moves import log_file
-from peer.api.dav.locktable import LockTable
-from peer.api.operators.encryption import encrypt_bucket
-from peer.api.operators.health import minio_status
-from peer.api.server import ApiServer
-from peer.backup.configurator import BackupConfigurator
-from peer.backup.guarded_stores import guarded_store
-from peer.backup.service import Backups
 from peer.base import erasure, logs, system
 from peer.base.buffers import BufferPool
+from peer.base.jobs.workers import Worker
 from peer.base.machine import API, S3, Fitness, Shared
 from peer.base.memory import Budget, memory_bytes
 from peer.base.stop_notice import StopNotice
-from peer.clusterkey.held import NOTE, ClusterKeys
-from peer.clusterkey.rotation import Rotation
-from peer.clusterkey.sealed import Keyring
-from peer.console.lab import Lab
-from peer.console.previews.service import Previews
-from peer.errors import AtollError, Unavailable
-from peer.http.accounting import AllPorts, Requests
-from peer.http.proxies import Proxies
-from peer.http.sharing import Seat, SharedPort
-from peer.jobs.workers import Worker
-from peer.machine.file_identity import identity_of
-from peer.machine.mounts import has_rows_on_ssd, is_alone, shared_pool, shares_disk
-from peer.metrics.page import Metrics
-from peer.moves.service import Mover
-from peer.notifications.sender import Sender
-from peer.notifications.targets import Targets
+from peer.gateway.api.context import OPERATIONS, ApiContext
+from peer.gateway.api.data.moves import log_file
+from peer.gateway.api.operators.encryption import encrypt_bucket
+from peer.gateway.api.operators.health import minio_status
+from peer.gateway.api.server import ApiServer
+from peer.gateway.console.lab import Lab
+from peer.gateway.console.previews.service import Previews
+from peer.gateway.dav.locktable import LockTable
+from peer.gateway.http.accounting import AllPorts, Requests
+from peer.gateway.http.proxies import Proxies
+from peer.gateway.http.sharing import Seat, SharedPort
+from peer.gateway.metrics.page import Metrics
+from peer.gateway.s3.context import S3Context
+from peer.gateway.s3.routes import KINDS as S3_OPERATIONS
+from peer.gateway.s3.server import S3Server
+from peer.health.alerts.service import Alerts
+from peer.health.status.cluster import ClusterView
+from peer.health.status.endpoints import Endpoints
+from peer.health.status.local.about import about, counters
+from peer.health.status.local.damage_log import DamageLog
+from peer.health.status.local.sources import Running, Sources
+from peer.health.status.local.vitals import SLOW, Vitals
+from peer.health.status.placement.lookup import Lookup
+from peer.health.status.placement.ringadmin import RingAdmin
+from peer.health.status.timeline.events import Events
+from peer.health.status.timeline.growth import Sampler
+from peer.health.status.timeline.health_journal import HealthJournal
+from peer.health.status.timeline.history import History
+from peer.health.status.timeline.journal import WARNING, ClusterJournal, Journal
+from peer.health.status.timeline.reporter import Reporter
+from peer.health.status.workers import WorkersView
+from peer.identity.access.notice import Widened
+from peer.identity.access.share_ids import ShareIds
+from peer.identity.access.shared_folders import SharedFolders
+from peer.identity.accounts.quotas.usage import lacks_of
+from peer.identity.accounts.service import AccountOptions, Accounts
+from peer.identity.accounts.signin.passwords import Argon2
+from peer.identity.accounts.sweep import Sweep, rules
+from peer.network.outgoing.webhook import Webhooks
+from peer.network.rpc.bulkclient import BulkClient
+from peer.network.rpc.bulkserver import BulkServer
+from peer.network.rpc.exchange import Exchange
+from peer.network.rpc.listener import Listener, Service
+from peer.network.rpc.peers import Peers
+from peer.network.rpc.siblings import Siblings
+from peer.network.rpc.stats import Stats
 from peer.objects.buckets import MAX_LISTED
 from peer.objects.damage_search import DamageSearch
 from peer.objects.lifecycle.upkeep import Upkeep
 from peer.objects.references import NAMING
 from peer.objects.store import Objects
-from peer.outgoing.webhook import Webhooks
-from peer.recovery import stale_log, watermark
 from peer.replication import messages, meta
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.ranges import on_read_range
@@ -65,13 +78,6 @@ from peer.replication.hints import Hints
 from peer.replication.messages import EpochOk
 from peer.replication.replica import Listeners, Replica
 from peer.replication.timekeeper import Timekeeper
-from peer.rpc.bulkclient import BulkClient
-from peer.rpc.bulkserver import BulkServer
-from peer.rpc.exchange import Exchange
-from peer.rpc.listener import Listener, Service
-from peer.rpc.peers import Peers
-from peer.rpc.siblings import Siblings
-from peer.rpc.stats import Stats
 from peer.runtime import join, older_database, rejoin, tls_options
 from peer.runtime.bulkservice import BulkService
 from peer.runtime.census import Census
@@ -81,29 +87,23 @@ from peer.runtime.compaction import Compaction
 from peer.runtime.dispatch import answer
 from peer.runtime.faults import dev_socket
 from peer.runtime.identity_files import cluster_keys, follow_root_key
+from peer.runtime.machine.file_identity import identity_of
+from peer.runtime.machine.mounts import has_rows_on_ssd, is_alone, shared_pool, shares_disk
 from peer.runtime.mail import carrier_of, hook_of, receivers_of
 from peer.runtime.masterkeys import masters_of
 from peer.runtime.network import Network
 from peer.runtime.realenv import DiskThreads, LoopEnv
+from peer.runtime.recovery import stale_log, watermark
 from peer.runtime.settings import ACCOUNTS, MAX_CHUNK_BYTES, PeerConfig, parse_networks
-from peer.s3.context import S3Context
-from peer.s3.routes import KINDS as S3_OPERATIONS
-from peer.s3.server import S3Server
-from peer.status.cluster import ClusterView
-from peer.status.endpoints import Endpoints
-from peer.status.local.about import about, counters
-from peer.status.local.damage_log import DamageLog
-from peer.status.local.sources import Running, Sources
-from peer.status.local.vitals import SLOW, Vitals
-from peer.status.placement.lookup import Lookup
-from peer.status.placement.ringadmin import RingAdmin
-from peer.status.timeline.events import Events
-from peer.status.timeline.growth import Sampler
-from peer.status.timeline.health_journal import HealthJournal
-from peer.status.timeline.history import History
-from peer.status.timeline.journal import WARNING, ClusterJournal, Journal
-from peer.status.timeline.reporter import Reporter
-from peer.status.workers import WorkersView
+from peer.services.backup.configurator import BackupConfigurator
+from peer.services.backup.guarded_stores import guarded_store
+from peer.services.backup.service import Backups
+from peer.services.clusterkey.held import NOTE, ClusterKeys
+from peer.services.clusterkey.rotation import Rotation
+from peer.services.clusterkey.sealed import Keyring
+from peer.services.moves.service import Mover
+from peer.services.notifications.sender import Sender
+from peer.services.notifications.targets import Targets
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.datadir import DataDir
 from peer.storage.scratch import ScratchFile

@@ -22,12 +22,12 @@ from collections.abc import Iterator, Sequence
 from itertools import combinations
 from pathlib import Path
 
+from atoll.errors import StartupError
 from peer.base.system import exists, is_dir
-from peer.clusterkey.sealed import fingerprints
-from peer.errors import StartupError
 from peer.runtime.local_keys import plain_file
 from peer.runtime.run import found
 from peer.runtime.settings import PeerConfig, is_initialised
+from peer.services.clusterkey.sealed import fingerprints
 from peer.storage.datadir import KEY_FILE, ROOT_FILE, read_cluster_keys
 from peer.storage.durable import write_file
 

@@ -1,6 +1,6 @@
 """Serves bulk transfers: stores a chunk that has arrived, or sends one. Runs in the thread of the transfer.
 
-`peer.rpc.bulkserver` receives the header (`peer.replication.chunks.headers`) and the payload, and sends the answer.
+`peer.network.rpc.bulkserver` receives the header (`peer.replication.chunks.headers`) and the payload, and sends the answer.
 """
 
 from __future__ import annotations
@@ -14,9 +14,11 @@ from concurrent.futures import CancelledError, Future
 from functools import partial
 from typing import Any
 
+from atoll.errors import AtollError, Corrupt, NotFound, ProtocolError
 from peer.base.buffers import HEADER_BYTES, Buffer, BufferPool, Lease
 from peer.base.failures import FAILURES
-from peer.errors import AtollError, Corrupt, NotFound, ProtocolError
+from peer.network.rpc.bulkclient import PROGRESS_S
+from peer.network.rpc.bulkserver import Answer
 from peer.replication.chunks import headers
 from peer.replication.chunks.headers import GetChunk, GetFragment, GetRange, PutChunk, PutFragment
 from peer.replication.chunks.ranges import answer_range
@@ -25,8 +27,6 @@ from peer.replication.chunks.timings import COMMIT_S, STALLED_S
 from peer.replication.fragments import holder
 from peer.replication.messages import ACK, UNCONFIRMED, Ack, Failed, Missing, PartOk, Refusal
 from peer.replication.replica import Replica
-from peer.rpc.bulkclient import PROGRESS_S
-from peer.rpc.bulkserver import Answer
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.records import NAME_BYTES, TRAILER_BYTES, Extent, any_header, payload_name, unpack_trailer
 

@@ -19,9 +19,9 @@ from functools import partial
 
 import msgpack
 
-from peer.errors import AtollError, Corrupt
-from peer.jobs.throttle import Throttle
-from peer.jobs.workers import Status
+from atoll.errors import AtollError, Corrupt
+from peer.base.jobs.throttle import Throttle
+from peer.base.jobs.workers import Status
 from peer.replication import meta
 from peer.replication.chunks.rows import KEYS_END, LIVE, decode_chunk_row
 from peer.replication.chunks.store import ChunkStore

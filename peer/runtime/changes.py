@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from peer.base import erasure
-from peer.membership.addressbook import AddressBook
-from peer.membership.service import MemberView
-from peer.rpc.peers import Peers
+from peer.base.reports.node_status import LIVING
+from peer.health.status.local.about import about
+from peer.health.status.local.sources import Sources
+from peer.health.status.local.vitals import DEGRADED, IDLE, WAKING
+from peer.health.status.timeline.events import Events
+from peer.health.status.timeline.reporter import Reporter
+from peer.network.membership.addressbook import AddressBook
+from peer.network.membership.service import MemberView
+from peer.network.rpc.peers import Peers
 from peer.runtime.cluster_file import joined_at
-from peer.status.local.about import about
-from peer.status.local.sources import Sources
-from peer.status.local.vitals import DEGRADED, IDLE, WAKING
-from peer.status.node_status import LIVING
-from peer.status.timeline.events import Events
-from peer.status.timeline.reporter import Reporter
 from ring.epoch import Epoch
 
 

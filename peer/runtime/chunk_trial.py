@@ -16,8 +16,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from atoll.errors import AtollError, Full, StartupError, Unavailable
 from peer.base.buffers import Buffer
-from peer.errors import AtollError, Full, StartupError, Unavailable
 from peer.runtime.realenv import SMALL_BYTES, DiskThreads
 from peer.runtime.segment_check import in_thread
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions

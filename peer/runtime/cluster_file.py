@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from peer.errors import StartupError
-from peer.membership.addressbook import AddressBook
-from peer.recovery.override import ring_note
+from atoll.errors import StartupError
+from peer.network.membership.addressbook import AddressBook
+from peer.runtime.recovery.override import ring_note
 from peer.storage.datadir import CLUSTER_FILE, PEER_FILE, DataDir, read_json
 from ring.epoch import Epoch
 from ring.members import ACTIVE, LEAVING

@@ -15,13 +15,13 @@ import logging
 from collections.abc import Callable, Mapping
 from functools import partial
 
+from atoll.errors import AtollError, Unavailable
 from peer.base.buffers import BufferPool, Lease
-from peer.errors import AtollError, Unavailable
-from peer.jobs.throttle import Throttle
-from peer.jobs.workers import Worker
+from peer.base.jobs.throttle import Throttle
+from peer.base.jobs.workers import Worker
+from peer.base.reports.report import CompactionReport
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Env
-from peer.reports.report import CompactionReport
 from peer.runtime.realenv import DiskThreads
 from peer.storage.chunkfiles import ChunkFiles, Usage
 from peer.storage.records import Extent

@@ -5,9 +5,9 @@ from __future__ import annotations
 import logging
 from typing import Any
 
+from atoll.errors import ProtocolError
 from peer.base import logs
 from peer.base.failures import FAILURES
-from peer.errors import ProtocolError
 from peer.replication.env import Reply
 from peer.replication.messages import FOUNDING, JOIN, LINEAGES, NAMES, Failed, decode
 from peer.replication.record import Record

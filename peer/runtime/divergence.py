@@ -14,16 +14,16 @@ from contextlib import closing, suppress
 from enum import Enum, auto
 from typing import NoReturn
 
+from atoll.errors import AtollError, Refused, StartupError
 from peer.base.system import exists
-from peer.errors import AtollError, Refused, StartupError
-from peer.membership.addressbook import Address
-from peer.recovery import watermark
+from peer.network.membership.addressbook import Address
 from peer.replication import messages
 from peer.replication.agreement import lineages
 from peer.replication.agreement.identity import StartHistory
 from peer.replication.agreement.lineages import Lineages
 from peer.runtime.cluster_file import left_behind
 from peer.runtime.join import Caller
+from peer.runtime.recovery import watermark
 from peer.storage.datadir import DataDir
 from peer.storage.offline import OfflineRows
 from peer.storage.relocation import DIVERGED_NOTE

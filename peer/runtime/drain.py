@@ -15,7 +15,7 @@ import time
 
 from peer.base.machine import Shared
 from peer.base.tasks import poll_until
-from peer.http.sharing import CHANGED_S
+from peer.gateway.http.sharing import CHANGED_S
 from peer.runtime.assembly import Assembly
 
 log = logging.getLogger("atoll.peer")

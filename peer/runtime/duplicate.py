@@ -20,12 +20,12 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
+from atoll.base.addresses import address_text
+from atoll.errors import AtollError, Refused, StartupError
 from gossip.errors import GossipError
 from gossip.exchange import STATE, decode, encode_state
 from gossip.messages import SUSPECT
-from peer.base.addresses import address_text
-from peer.errors import AtollError, Refused, StartupError
-from peer.rpc.peers import Peers
+from peer.network.rpc.peers import Peers
 
 log = logging.getLogger("atoll.peer")
 

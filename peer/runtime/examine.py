@@ -23,16 +23,17 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from atoll.base.addresses import address_text, covers, host_of, named_url, with_host
+from atoll.errors import AtollError, StartupError
 from peer import __version__
-from peer.base.addresses import address_text, covers, host_of, named_url, with_host
 from peer.base.authorities import expires_soon
+from peer.base.reports.disk_fault import DATABASE_IS_OLDER
+from peer.base.reports.records import Certificate
 from peer.base.system import exists
-from peer.errors import AtollError, StartupError
-from peer.recovery import stale_log
-from peer.reports.disk_fault import DATABASE_IS_OLDER
-from peer.reports.records import Certificate
+from peer.network.tls.certificates import Certificates, Files
 from peer.runtime import older_database, preflight, rejoin, tls_options
 from peer.runtime.cluster_file import known_peers
+from peer.runtime.recovery import stale_log
 from peer.runtime.selftest import TRIALS, try_packages
 from peer.runtime.settings import PeerConfig, is_initialised
 from peer.storage.datadir import (
@@ -45,7 +46,6 @@ from peer.storage.datadir import (
     check_rows_link,
 )
 from peer.storage.syscalls import file_system, punch_hole
-from peer.tls.certificates import Certificates, Files
 
 OK: Final = "ok"
 WARNING: Final = "warning"

@@ -23,7 +23,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Final
 
-from peer.status.local.arrivals import ARRIVALS, STARTS_S
+from peer.health.status.local.arrivals import ARRIVALS, STARTS_S
 
 AGAIN_S: Final = 1.0
 SETTLED_S: Final = 0.1

@@ -10,7 +10,7 @@ import hashlib
 from collections.abc import Mapping
 from typing import Any
 
-from peer.errors import StartupError
+from atoll.errors import StartupError
 from ring.changes import ChangeRefused
 from ring.epoch import Epoch
 from ring.wishes import AUTO, OFF, with_code_choice

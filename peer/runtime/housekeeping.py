@@ -9,11 +9,11 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NoReturn
 
+from atoll.errors import AtollError
 from peer.base.buffers import BufferPool, release_heap
 from peer.base.failures import FAILURES
 from peer.base.ticks import sleep_until_tick
-from peer.errors import AtollError
-from peer.machine.mount_monitor import MountMonitor
+from peer.runtime.machine.mount_monitor import MountMonitor
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.datadir import DataDir
 from peer.storage.durable import end_process

@@ -8,14 +8,14 @@ import os
 import sys
 from functools import partial
 
+from atoll.errors import StartupError
 from peer.base.rootkey import ROOT_OFF
 from peer.base.system import exists
-from peer.clusterkey import sealed
-from peer.clusterkey.sealed import Keyring
-from peer.errors import StartupError
 from peer.runtime import advertise, founding, masterkeys
 from peer.runtime.local_keys import KEY_FILE_ENTRY
 from peer.runtime.settings import PEER_FILE, PeerConfig
+from peer.services.clusterkey import sealed
+from peer.services.clusterkey.sealed import Keyring
 from peer.storage.datadir import CLUSTER_FILE, KEY_BYTES, KEY_FILE, ROOT_FILE, DataDir, read_cluster_keys
 from ring.epoch import Epoch
 

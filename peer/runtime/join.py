@@ -1,6 +1,6 @@
 """How a peer enters a ring: it founds a new one, or a member admits it.
 
-A founder makes the first epoch, with itself as the only member (for machines see `peer.machine.enrollment`). A
+A founder makes the first epoch, with itself as the only member (for machines see `peer.runtime.machine.enrollment`). A
 joining peer asks any seed. The seed proposes an epoch
 with the new member, and answers with the decided one. That is a joint epoch if partitions have to move: the new peer is
 a member already, and copies its share from the others. Writes may need it from then on, so it also asks the voters
@@ -19,11 +19,8 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Protocol
 
-from gossip.record import Record
-from peer import __version__
-from peer.base.addresses import address_text
-from peer.base.rootkey import new_root_key
-from peer.errors import (
+from atoll.base.addresses import address_text
+from atoll.errors import (
     AtollError,
     Conflict,
     Full,
@@ -34,7 +31,12 @@ from peer.errors import (
     StartupError,
     Unavailable,
 )
-from peer.membership.service import Membership
+from gossip.record import Record
+from peer import __version__
+from peer.base.rootkey import new_root_key
+from peer.health.status.local.arrivals import ARRIVALS, ASKS_AGAIN_S
+from peer.network.membership.service import Membership
+from peer.network.rpc.peers import Peers
 from peer.replication import messages
 from peer.replication.agreement.removal import admit_all
 from peer.replication.env import Reply
@@ -43,9 +45,7 @@ from peer.replication.healing.former import change_and_record, was_removed
 from peer.replication.messages import JOIN, EpochOk, Failed, Join
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
-from peer.rpc.peers import Peers
 from peer.runtime.settings import PeerConfig
-from peer.status.local.arrivals import ARRIVALS, ASKS_AGAIN_S
 from peer.storage.datadir import KEY_FILE
 from ring.changes import Arrival
 from ring.epoch import Epoch

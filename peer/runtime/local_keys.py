@@ -1,4 +1,4 @@
-"""Opens the sealed files of a data directory (`peer.clusterkey.sealed`), for commands and before its peer runs."""
+"""Opens the sealed files of a data directory (`peer.services.clusterkey.sealed`), for commands and before its peer runs."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from atoll.errors import Corrupt, StartupError
 from peer.base.rootkey import SEALED, SECRET_URLS
 from peer.base.system import is_file
-from peer.clusterkey.sealed import Keyring, plain_document, recipients_in
-from peer.errors import Corrupt, StartupError
 from peer.runtime import masterkeys
 from peer.runtime.settings import PeerConfig, merged, remembered
+from peer.services.clusterkey.sealed import Keyring, plain_document, recipients_in
 from peer.storage.datadir import (
     KEY_FILE,
     PEER_FILE,

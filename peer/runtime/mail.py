@@ -6,15 +6,15 @@ import logging
 import socket
 from urllib.parse import urlsplit
 
-from peer.accounts.mail.hook import CodeHook
-from peer.accounts.mail.outbox import MailTransport
-from peer.accounts.mail.smtp import Smtp
-from peer.accounts.mail.texts import Mail
-from peer.alerts.receivers import Receiver, addresses_in
-from peer.base.textfile import read_text, secret_warnings
-from peer.errors import Invalid, StartupError
+from atoll.base.textfile import read_text, secret_warnings
+from atoll.errors import Invalid, StartupError
+from peer.health.alerts.receivers import Receiver, addresses_in
+from peer.health.status.timeline.journal import ADMIN, INFO, MAIL, Journal
+from peer.identity.accounts.mail.hook import CodeHook
+from peer.identity.accounts.mail.outbox import MailTransport
+from peer.identity.accounts.mail.smtp import Smtp
+from peer.identity.accounts.mail.texts import Mail
 from peer.runtime.settings import SMTP_LOG, PeerConfig
-from peer.status.timeline.journal import ADMIN, INFO, MAIL, Journal
 
 log = logging.getLogger("atoll.mail")
 

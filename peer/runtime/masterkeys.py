@@ -13,15 +13,15 @@ import subprocess
 from collections.abc import Sequence
 from typing import Final
 
-from peer.accounts.mail.hook import environment
-from peer.backup.records import Backup, BackupTable
+from atoll.errors import AtollError, Invalid, StartupError
 from peer.base.system import as_user
 from peer.base.words import names
-from peer.errors import AtollError, Invalid, StartupError
+from peer.health.status.cluster import ClusterView
+from peer.identity.accounts.mail.hook import environment
 from peer.objects.encryption.masters import Masters, masters_in, read_masters
 from peer.replication.replica import Replica
 from peer.runtime.settings import PeerConfig, remembered
-from peer.status.cluster import ClusterView
+from peer.services.backup.records import Backup, BackupTable
 
 log = logging.getLogger(__name__)
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.errors import Unavailable
-from peer.membership.addressbook import AddressBook
+from atoll.errors import Unavailable
+from peer.health.status.local.sources import Running
+from peer.health.status.local.vitals import FULL, READ_ONLY, SLOW
+from peer.network.membership.addressbook import AddressBook
+from peer.network.rpc.hello import WIRE_LEVEL, Hello
+from peer.network.rpc.peers import Peers
 from peer.replication.env import Done
 from peer.replication.replica import Replica
-from peer.rpc.hello import WIRE_LEVEL, Hello
-from peer.rpc.peers import Peers
-from peer.status.local.sources import Running
-from peer.status.local.vitals import FULL, READ_ONLY, SLOW
 from ring import levels
 
 UNMET_S = 30.0

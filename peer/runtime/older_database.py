@@ -1,4 +1,4 @@
-"""What a peer does if its database is older than its disk (`peer.recovery.watermark`): it does not start, and waits.
+"""What a peer does if its database is older than its disk (`peer.runtime.recovery.watermark`): it does not start, and waits.
 
 OLDER-1  The peer commits nothing, opens no segment and answers nobody. So it frees nothing, confirms no other peer with
     an old database, and starts as usual once the newer database is back.
@@ -18,18 +18,18 @@ import shlex
 from contextlib import closing, suppress
 from pathlib import Path
 
+from atoll.errors import AtollError, Unavailable
+from peer.base.reports.disk_fault import DATABASE_IS_OLDER
 from peer.base.system import exists
-from peer.errors import AtollError, Unavailable
-from peer.membership.addressbook import Address
-from peer.recovery import stale_log, watermark
-from peer.recovery.watermark import Watermark
+from peer.network.membership.addressbook import Address
+from peer.network.rpc.peers import Peers
 from peer.replication import messages
 from peer.replication.quorum import ask
-from peer.reports.disk_fault import DATABASE_IS_OLDER
-from peer.rpc.peers import Peers
 from peer.runtime import join, rejoin
 from peer.runtime.cluster_file import address_book, known_cluster
 from peer.runtime.realenv import LoopEnv
+from peer.runtime.recovery import stale_log, watermark
+from peer.runtime.recovery.watermark import Watermark
 from peer.runtime.settings import PEER_FILE, PeerConfig
 from peer.storage.datadir import USE_FILE, DataDir, unusable
 from peer.storage.durable import sync_directory

@@ -7,7 +7,7 @@ from dataclasses import field
 from pathlib import Path
 from typing import NamedTuple
 
-from peer.errors import Invalid
+from atoll.errors import Invalid
 
 AUTO = "auto"
 _NO_FILES = ("off", "on", "none", "no", "yes", "false", "true", "stdout")

@@ -12,15 +12,18 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
+from atoll.base.addresses import address_text
+from atoll.errors import AtollError, Full, ReadOnly, StartupError, Unavailable
 from peer import __version__
-from peer.accounts.signin.first import create_first_operator
-from peer.base.addresses import address_text
 from peer.base.machine import Shared
-from peer.clusterkey.held import NOTE
-from peer.errors import AtollError, Full, ReadOnly, StartupError, Unavailable
-from peer.membership.service import Membership, Transport
+from peer.health.status.local.about import activity, watched
+from peer.health.status.local.vitals import FULL
+from peer.health.status.members import TLS
+from peer.health.status.placement import rezoning
+from peer.health.status.timeline.journal import ERROR, INFO
+from peer.identity.accounts.signin.first import create_first_operator
+from peer.network.membership.service import Membership, Transport
 from peer.objects.callers import as_system
-from peer.recovery.override import given_up
 from peer.replication import meta
 from peer.replication.agreement.epochs import store
 from peer.replication.agreement.identity import Amnesia
@@ -35,16 +38,13 @@ from peer.runtime.drain import close_ports, drain, drain_before_removal
 from peer.runtime.duplicate import Search
 from peer.runtime.housekeeping import do_housekeeping
 from peer.runtime.identity_files import write_files, write_root_key
+from peer.runtime.recovery.override import given_up
 from peer.runtime.resignation import Resignation
 from peer.runtime.segment_check import in_thread, open_segments
 from peer.runtime.settings import PEER_FILE, PeerConfig, is_initialised
 from peer.runtime.twin import Twin
 from peer.runtime.watermark_keeper import WatermarkKeeper
-from peer.status.local.about import activity, watched
-from peer.status.local.vitals import FULL
-from peer.status.members import TLS
-from peer.status.placement import rezoning
-from peer.status.timeline.journal import ERROR, INFO
+from peer.services.clusterkey.held import NOTE
 from peer.storage import leftovers
 from peer.storage.datadir import CLUSTER_FILE, ROOT_FILE, DataDir
 from peer.storage.durable import end_if_unreadable

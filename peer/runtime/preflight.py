@@ -7,12 +7,12 @@ import logging
 import socket
 from urllib.parse import urlsplit
 
-from peer.accounts.mail.smtp import url_problem
-from peer.alerts.receivers import addresses_in
+from atoll.base.addresses import is_loopback
+from atoll.errors import StartupError
 from peer.base.accepting import resolve, unusable_port
-from peer.base.addresses import is_loopback
-from peer.errors import StartupError
-from peer.http.accesslog import check_target
+from peer.gateway.http.accesslog import check_target
+from peer.health.alerts.receivers import addresses_in
+from peer.identity.accounts.mail.smtp import url_problem
 from peer.runtime.settings import SMTP_LOG, PeerConfig, remembered
 from peer.storage.datadir import DataDir
 

@@ -13,14 +13,14 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
+from atoll.errors import AtollError, Unavailable
 from peer.base.buffers import Buffer
 from peer.base.failures import caught, in_short
+from peer.base.jobs.awake import AwakeClock
+from peer.base.jobs.clocks import Clocks
+from peer.base.jobs.loops import supervised
 from peer.base.tasks import cancel_all
 from peer.base.ticks import until_tick_s
-from peer.errors import AtollError, Unavailable
-from peer.jobs.awake import AwakeClock
-from peer.jobs.clocks import Clocks
-from peer.jobs.loops import supervised
 from peer.replication.env import Awaited
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.records import Extent, payload_name

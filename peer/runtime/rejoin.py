@@ -33,17 +33,17 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, NoReturn
 
+from atoll.errors import AtollError, StartupError, Unavailable
 from peer.base.system import exists
-from peer.errors import AtollError, StartupError, Unavailable
-from peer.membership.addressbook import Address, AddressBook
-from peer.recovery.override import write_ring
+from peer.network.membership.addressbook import Address, AddressBook
+from peer.network.rpc.hello import WIRE_LEVEL, Hello
+from peer.network.rpc.peers import Peers
 from peer.replication import meta
 from peer.replication.healing.departure import Removed
-from peer.rpc.hello import WIRE_LEVEL, Hello
-from peer.rpc.peers import Peers
 from peer.runtime import divergence
 from peer.runtime.cluster_file import known_cluster, note_cluster
 from peer.runtime.join import join, member_of, seeds_of
+from peer.runtime.recovery.override import write_ring
 from peer.runtime.settings import PEER_FILE, PeerConfig, damaged_message
 from peer.storage.datadir import PID_FILE, RETURN_FILE, DataDir, read_json
 from peer.storage.durable import sync_directory

@@ -9,12 +9,12 @@ import asyncio
 from contextlib import suppress
 from typing import NoReturn
 
+from peer.base.jobs.loops import every
 from peer.base.machine import Shared
-from peer.jobs.loops import every
+from peer.health.status.local.vitals import READ_ONLY
 from peer.replication.healing.release import Need
 from peer.runtime.assembly import Assembly
 from peer.runtime.twin import EVERY_S, HANGS_S, READ_ONLY_S, Twin
-from peer.status.local.vitals import READ_ONLY
 from peer.storage.durable import end_process
 from ring.eviction import is_changing
 

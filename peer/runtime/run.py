@@ -17,18 +17,19 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
+from atoll.base.addresses import address_text
+from atoll.errors import AtollError, Corrupt, Full, StartupError
 from peer.base import logs
-from peer.base.addresses import address_text
 from peer.base.failures import FAILURES
+from peer.base.jobs.loops import supervised
 from peer.base.machine import Shared
+from peer.base.reports.disk_fault import DATABASE_IS_OLDER
 from peer.base.system import exists
 from peer.base.tasks import cancel_all
-from peer.errors import AtollError, Corrupt, Full, StartupError
-from peer.http.accesslog import ACCESS_LOG
-from peer.jobs.loops import supervised
+from peer.gateway.http.accesslog import ACCESS_LOG
+from peer.network.tls.certificates import ignore_hangup
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.healing.departure import Evicted, Overruled, Removed
-from peer.reports.disk_fault import DATABASE_IS_OLDER
 from peer.runtime import (
     advertise,
     cluster_file,
@@ -49,7 +50,6 @@ from peer.runtime.settings import PEER_FILE, PeerConfig
 from peer.storage.datadir import USE_FILE, DataDir
 from peer.storage.rows import UNREADABLE
 from peer.storage.syscalls import used_inodes
-from peer.tls.certificates import ignore_hangup
 
 log = logging.getLogger("atoll.peer")
 

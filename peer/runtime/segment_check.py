@@ -15,13 +15,13 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import NamedTuple
 
-from peer.errors import Full, ReadOnly
-from peer.recovery.watermark import may_be_copy
+from atoll.errors import Full, ReadOnly
 from peer.replication.chunks.rows import BOTH, KEYS_END, ROWS_PER_PAGE, named_extents
 from peer.replication.env import RowStore, durable
 from peer.replication.healing.adoption import begin_adoption, is_adopting
 from peer.runtime import summary
 from peer.runtime.assembly import Assembly
+from peer.runtime.recovery.watermark import may_be_copy
 from peer.storage.records import Extent, described
 
 log = logging.getLogger(__name__)

@@ -17,9 +17,9 @@ import xxhash
 from blake3 import blake3
 from sortedcontainers import SortedDict
 
-from peer.errors import StartupError
-from peer.http.trial import serves_http
-from peer.rpc.noise import TAG_BYTES, Handshake, SealError
+from atoll.errors import StartupError
+from peer.gateway.http.trial import serves_http
+from peer.network.rpc.noise import TAG_BYTES, Handshake, SealError
 
 SQLITE_LEAST = (3, 24, 0)  # `on conflict ... do update`
 

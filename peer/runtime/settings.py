@@ -21,14 +21,14 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from atoll.base.addresses import Network, address_text, redacted
+from atoll.base.etag import DEFAULT_CHUNK_BYTES
+from atoll.errors import Invalid, StartupError, invalid_argument
 from gossip.record import HOST_BYTES, NAME_BYTES
-from peer.base.addresses import Network, address_text, redacted
-from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.rootkey import SECRET_URLS
 from peer.base.system import is_file
-from peer.errors import Invalid, StartupError, invalid_argument
-from peer.http.limits import HttpLimits
-from peer.http.sites import DEFAULT_DOMAIN, Sites, name_in
+from peer.gateway.http.limits import HttpLimits
+from peer.gateway.http.sites import DEFAULT_DOMAIN, Sites, name_in
 from peer.runtime import option
 from peer.runtime.option import Option
 from ring.hashing import DEFAULT_PARTITION_POWER, MAX_PARTITION_POWER, MIN_PARTITION_POWER

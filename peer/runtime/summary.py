@@ -18,9 +18,9 @@ from typing import Any, NamedTuple
 
 import msgpack
 
-from peer.backup.journal import SavedJournal
 from peer.base.system import is_file
 from peer.runtime.assembly import Assembly
+from peer.services.backup.journal import SavedJournal
 from peer.storage.durable import write_file
 
 log = logging.getLogger(__name__)

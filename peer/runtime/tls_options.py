@@ -10,13 +10,13 @@ from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from peer.base.addresses import is_address, is_loopback, named_url
+from atoll.base.addresses import is_address, is_loopback, named_url
 from peer.base.system import exists
+from peer.health.status.local.vpn import lan_addresses
+from peer.network.tls.certificates import Certificates, Files, Issued, Pair
 from peer.runtime.settings import PeerConfig, is_wildcard
-from peer.status.local.vpn import lan_addresses
 from peer.storage.datadir import CA_FILE
 from peer.storage.durable import write_file
-from peer.tls.certificates import Certificates, Files, Issued, Pair
 
 log = logging.getLogger(__name__)
 
@@ -63,7 +63,10 @@ def issued(
 ) -> Issued:  # fmt: skip
     """The certificates of the first key's authority. DIR/ca.pem gets the authorities of all keys, so that clients can
     trust a new one before it is in use."""
-    from peer.tls.authority import RENEWAL, Authority  # X.509 takes 2 MiB, which a peer without TLS saves
+    from peer.network.tls.authority import (  # X.509 takes 2 MiB, which a peer without TLS saves
+        RENEWAL,
+        Authority,
+    )
 
     authority, *coming = (Authority(key, cluster_id) for key in cluster_keys)
     every_s = RENEWAL.total_seconds()

@@ -11,13 +11,13 @@ import logging
 from contextlib import suppress
 from typing import NoReturn
 
+from peer.base.jobs.loops import every
 from peer.base.machine import Shared, Standing, is_service
-from peer.jobs.loops import every
+from peer.health.status.local.vitals import READ_ONLY
+from peer.health.status.timeline.journal import ERROR
+from peer.health.status.verdict.peer_remedies import remedy_to_continue_alone
 from peer.runtime.assembly import Assembly
 from peer.runtime.cluster_file import note_cluster
-from peer.status.local.vitals import READ_ONLY
-from peer.status.timeline.journal import ERROR
-from peer.status.verdict.peer_remedies import remedy_to_continue_alone
 from peer.storage.datadir import DataDir
 from ring.members import Member
 

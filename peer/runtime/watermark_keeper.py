@@ -1,4 +1,4 @@
-"""Writes the disk's watermark (`peer.recovery.watermark`) at the start, after data has changed, and at the stop.
+"""Writes the disk's watermark (`peer.runtime.recovery.watermark`) at the start, after data has changed, and at the stop.
 
 No put waits for it, so after a crash it lacks the last seconds. It follows registers and chunks, whose writes wake the disk
 anyway (SPIN-1). It ignores the peer's own bookkeeping, so that an idle disk keeps sleeping.
@@ -15,11 +15,11 @@ from typing import NoReturn
 
 from msgspec.structs import replace
 
-from peer.jobs.loops import every
-from peer.recovery import watermark
+from peer.base.jobs.loops import every
 from peer.replication.registers.acceptor import Stored
 from peer.runtime import rejoin
 from peer.runtime.assembly import Assembly
+from peer.runtime.recovery import watermark
 from peer.runtime.segment_check import in_thread
 from peer.storage.datadir import DataDir
 

@@ -23,9 +23,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
+from atoll.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, StartupError, Unavailable
 from peer.base import system
 from peer.base.buffers import HEADER_BYTES, Buffer
-from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, StartupError, Unavailable
 from peer.storage.blocks import BLOCK_BYTES, blocks_of
 from peer.storage.durable import end_process
 from peer.storage.monitor import SEEK_BYTES, DiskMonitor

@@ -17,9 +17,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from atoll.base.textfile import read_text
+from atoll.errors import Invalid, StartupError
 from peer.base.system import exists, is_dir
-from peer.base.textfile import read_text
-from peer.errors import Invalid, StartupError
 from peer.storage.ballast import Ballast
 from peer.storage.durable import write_file
 from peer.storage.relocation import BALLAST, DATABASE, SPARE, discard_spare
@@ -85,7 +85,7 @@ class Concern(NamedTuple):
 
 
 class SealedKey(NamedTuple):
-    """A line of a key file that only a master key opens (`peer.clusterkey.sealed`)."""
+    """A line of a key file that only a master key opens (`peer.services.clusterkey.sealed`)."""
 
     fingerprint: bytes
     boxes: tuple[tuple[bytes, bytes], ...]

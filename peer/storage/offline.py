@@ -16,9 +16,9 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
+from atoll.errors import Corrupt, NotFound, Unavailable
 from peer.base.buffers import HEADER_BYTES, Buffer
 from peer.base.system import exists
-from peer.errors import Corrupt, NotFound, Unavailable
 from peer.storage.records import Extent, verified_name
 from peer.storage.rows import Key
 from peer.storage.segmentdir import records_in

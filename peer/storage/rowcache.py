@@ -24,9 +24,9 @@ from contextlib import suppress
 from pathlib import Path
 from time import monotonic, process_time, thread_time
 
+from atoll.errors import AtollError, Unavailable
 from peer.base.lanes import Cold, Lane
 from peer.base.memory import memory_bytes
-from peer.errors import AtollError, Unavailable
 from peer.storage.monitor import bytes_read, counts_cached_reads
 from peer.storage.sqlite_connections import PAGE_BYTES
 

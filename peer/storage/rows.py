@@ -27,7 +27,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from ring.levels import CODES_LEVEL, NEEDS, SEEKS_LEVEL
 
 Key = bytes | int

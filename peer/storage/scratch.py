@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO
 
-from peer.errors import Full, Unavailable
+from atoll.errors import Full, Unavailable
 
 
 class ScratchFile:

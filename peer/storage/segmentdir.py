@@ -20,11 +20,11 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from atoll.base.etag import DEFAULT_CHUNK_BYTES
+from atoll.errors import StartupError
 from peer.base import system
 from peer.base.buffers import HEADER_BYTES, PAGE_BYTES, Buffer
-from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.system import exists
-from peer.errors import StartupError
 from peer.storage import leftovers
 from peer.storage.durable import sync_directory
 from peer.storage.records import Extent, extent_of, found_name, record_bytes

@@ -38,8 +38,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
 
+from atoll.errors import Full
 from peer.base.buffers import PAGE_BYTES
-from peer.errors import Full
 from peer.storage.records import Extent, record_bytes
 
 MIB = 1 << 20

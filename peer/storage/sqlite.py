@@ -22,7 +22,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 
-from peer.errors import AtollError, Full, ReadOnly, Unavailable
+from atoll.errors import AtollError, Full, ReadOnly, Unavailable
 from peer.storage import sqlite_connections as connections
 from peer.storage.ballast import Space, Unlimited
 from peer.storage.durable import end_process

@@ -16,9 +16,9 @@ from functools import cache
 from pathlib import Path
 from time import monotonic
 
+from atoll.errors import Corrupt, StartupError
 from peer.base.lanes import EVERY_KEY
 from peer.base.system import exists
-from peer.errors import Corrupt, StartupError
 from peer.storage.durable import sync_directory
 from peer.storage.rows import BYTES_TABLES, INT_TABLES, LATER_TABLES, TABLES, Key, Write
 from peer.storage.syscalls import COPY_ON_WRITE, file_system

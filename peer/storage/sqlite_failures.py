@@ -7,7 +7,7 @@ import sqlite3
 from collections.abc import Callable
 from pathlib import Path
 
-from peer.errors import Corrupt, Full, ReadOnly, StartupError
+from atoll.errors import Corrupt, Full, ReadOnly, StartupError
 from peer.storage import sqlite_connections as connections
 from peer.storage.ballast import Space
 from peer.storage.datadir import AVOID_FUSE

@@ -1,4 +1,4 @@
-"""Reading from the database, on the event loop and in threads; SQLite's errors become those of `peer.errors`.
+"""Reading from the database, on the event loop and in threads; SQLite's errors become those of `atoll.errors`.
 
 To begin a read transaction SQLite locks a file and writes to it. That blocks while the disk does not answer, for example
 while its file system is frozen for a snapshot. A thread may block: it begins a transaction for each query, on a spare
@@ -19,7 +19,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from peer.errors import Corrupt, Unavailable
+from atoll.errors import Corrupt, Unavailable
 from peer.storage import sqlite_connections as connections
 from peer.storage.monitor import DiskMonitor
 from peer.storage.rowcache import WAITED_S, PageCache

@@ -18,7 +18,7 @@ def test_the_page_derives_the_same_recipient_as_age() -> None:
     chance = random.Random(1)
     secrets = [bytes(32), b"\xff" * 32, *(chance.randbytes(32) for _ in range(50))]
     script = f"""
-        import {{ ageKey }} from "{(ROOT / "peer/console/web/core/age.js").as_uri()}";
+        import {{ ageKey }} from "{(ROOT / "peer/gateway/console/web/core/age.js").as_uri()}";
         const given = {[list(one) for one in secrets]}.map((one) => ageKey(Uint8Array.from(one)));
         console.log(JSON.stringify([...given, ageKey(), ageKey()]));
     """

@@ -13,7 +13,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 from pyrage import x25519
 
-from peer.client import Client
+from atoll.client import Client
 from tests.support.backup.drills import backed_up, site, succeed
 from tests.support.cluster.steps import command
 from tests.support.cluster.tools import MIB, content

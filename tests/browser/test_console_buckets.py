@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Locator, Page
 
-from peer.bucketsettings.table import SETTINGS
+from peer.services.bucketsettings.table import SETTINGS
 from tests.support.api.webhook_world import Hook
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld

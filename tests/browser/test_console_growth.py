@@ -12,8 +12,8 @@ from pathlib import Path
 import msgpack
 import pytest
 
+from peer.health.status.timeline import growth
 from peer.replication import meta
-from peer.status.timeline import growth
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import browsers, page_of, until, violations
 from tests.support.console.steps import PASSWORD, enter

@@ -14,7 +14,7 @@ from aiosmtpd.handlers import Message
 from playwright.sync_api import Browser, Page
 from pyrage import x25519
 
-from peer.client import Client
+from atoll.client import Client
 from tests.support.api.webhook_world import Hook
 from tests.support.cluster.machine_world import Machine, MachineWorld
 from tests.support.console.browser import browsers, page_of, until, violations

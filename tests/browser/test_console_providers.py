@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Page
 
-from peer.oidc.remote import AGAIN_S
+from peer.identity.oidc.remote import AGAIN_S
 from tests.support.accounts.provider import Provider, mock_provider
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import page_of, until, violations

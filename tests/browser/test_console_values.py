@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from peer.errors import Invalid
+from atoll.errors import Invalid
 from peer.runtime.option import parse_size
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld

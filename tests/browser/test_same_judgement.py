@@ -16,9 +16,9 @@ import pytest
 from playwright.sync_api import Page
 from textual.pilot import Pilot
 
-from peer.client import Event
-from peer.status.summary.todo import PAUSED
-from peer.status.verdict import answers, opinions, work
+from atoll.client import Event
+from peer.base.reports import answers, opinions, work
+from peer.base.reports.summary.todo import PAUSED
 from tests.support.api.fake_api import fake_cluster
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.machine_world import ACCESS, SECRET, MachineWorld

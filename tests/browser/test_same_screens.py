@@ -15,9 +15,9 @@ import pytest
 from playwright.sync_api import Page
 from textual.pilot import Pilot
 
-from peer.client import Event
-from peer.status.placement.partitions import MOVED, MOVING
-from peer.status.self_healing import mechanisms
+from atoll.client import Event
+from peer.base.reports.partitions import MOVED, MOVING
+from peer.health.status.self_healing import mechanisms
 from tests.support.api.fake_api import fake_cluster
 from tests.support.cli.runner import Atoll
 from tests.support.console.browser import browsers, page_without_peer

@@ -7,7 +7,7 @@ from statistics import median
 
 import pytest
 
-from peer.console.pages import pages
+from peer.gateway.console.pages import pages
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import browsers, violations
 from tests.support.effort import FULL, few

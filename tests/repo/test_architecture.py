@@ -8,10 +8,10 @@ from collections import Counter
 from functools import cache
 from pathlib import Path
 
+from peer.health.status import members
+from peer.health.status.local import vitals
+from peer.network.rpc import hello
 from peer.replication import meta
-from peer.rpc import hello
-from peer.status import members
-from peer.status.local import vitals
 from peer.storage import records, sqlite_connections
 from ring import levels
 from tests import ROOT

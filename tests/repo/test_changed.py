@@ -29,15 +29,15 @@ def test_the_table_names_only_what_exists():
 @pytest.mark.parametrize(
     ("changed", "test"),
     [
-        ("peer/console/web/drive/new.js", "tests/browser/test_console.py"),
-        ("peer/backup/configurator.py", "tests/cluster/backup/test_backup_commands.py"),
+        ("peer/gateway/console/web/drive/new.js", "tests/browser/test_console.py"),
+        ("peer/services/backup/configurator.py", "tests/cluster/services/backup/test_backup_commands.py"),
         ("tools/clikit/audience.py", "tests/cluster/model/test_model.py"),  # by its import
         ("tests/support/model/laws.py", "tests/cluster/model/test_model.py"),  # through another helper
         (
             "tests/support/model/routes.py",
             "tests/cluster/model/test_model.py",
         ),  # `from package import module`
-        ("tests/data/level-9.tar.xz", "tests/cluster/machine/test_serve_formats.py"),
+        ("tests/data/level-9.tar.xz", "tests/cluster/runtime/machine/test_serve_formats.py"),
         ("tests/sim/test_sim_backup.py", "tests/sim/test_sim_backup.py"),
     ],
 )

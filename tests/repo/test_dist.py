@@ -25,7 +25,7 @@ from packaging.requirements import Requirement
 
 from deploy.release import PROGRAMS, build
 from peer import __version__
-from peer.console.pages import pages
+from peer.gateway.console.pages import pages
 from tests import ROOT
 from tests.support.console.photos import photo
 from tests.support.deploy.neighbours import (
@@ -132,7 +132,7 @@ def test_the_wheel_stores_a_file_and_serves_the_page(
 ) -> None:
     """NEIGHBOUR-2: it does so in a program's folder, which is also on PYTHONPATH. A child process makes the preview."""
     packages = [f"{name}.__init__" for name in NAMES if with_init]
-    write(tmp_path, *TWINS, "peer.errors", *packages, text="raise SystemExit('not of Atoll')")
+    write(tmp_path, *TWINS, "atoll.errors", *packages, text="raise SystemExit('not of Atoll')")
     (tmp_path / "data").mkdir()
     port, atoll = free_base(2), python.with_name("atoll")
     api = f"http://127.0.0.1:{port + 1}"

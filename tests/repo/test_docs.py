@@ -13,8 +13,8 @@ from pathlib import Path
 import click
 import pytest
 
+from peer.base.reports.health_texts import CODES, REMEDIES
 from peer.replication import messages
-from peer.status.health_texts import CODES, REMEDIES
 from tests import ROOT
 from tests.support.documents import anchor, anchors, every_option, fences, health_codes, parse, prose
 from tests.support.sources import assert_none, sources
@@ -208,7 +208,7 @@ def test_no_rule_words_its_own_reason() -> None:
     literals = {
         code
         for file, text in sources().items()
-        if file.startswith("peer/status/")
+        if file.startswith("peer/health/status/")
         for code in re.findall(r'"code": "(\w+)"', text)
     }
     assert literals.isdisjoint(CODES)

@@ -14,8 +14,8 @@ from typing import NamedTuple
 import click
 import pytest
 
-from peer.errors import Invalid
-from peer.machine.settings import MachineConfig
+from atoll.errors import Invalid
+from peer.runtime.machine.settings import MachineConfig
 from peer.runtime.option import parse_size, parse_time
 from peer.runtime.settings import OPTIONS, PeerConfig
 from tests import ROOT

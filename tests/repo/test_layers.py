@@ -13,30 +13,30 @@ from graphlib import TopologicalSorter
 from tests.support.sources import PACKAGES, assert_none, sources
 from tools.cli.root import COMMANDS, LINUX_ONLY
 
-BASE = ("peer.errors", "peer.base", "peer.reports")
+BASE = ("atoll.errors", "peer.base", "peer.base.reports")
 """Every package may import these, and they import no others."""
 
 JUDGES = (
-    "peer.status.node_status",
-    "peer.status.verdict.answers",
-    "peer.status.health_texts",
-    "peer.status.summary",
-    "peer.status.verdict.opinions",
-    "peer.status.verdict.work",
-    "peer.status.capacity.plans",
-    "peer.status.placement.partitions",
+    "peer.base.reports.node_status",
+    "peer.base.reports.answers",
+    "peer.base.reports.health_texts",
+    "peer.base.reports.summary",
+    "peer.base.reports.opinions",
+    "peer.base.reports.work",
+    "peer.base.reports.plans",
+    "peer.base.reports.partitions",
 )
 """Pure judgements of the cluster's state, which clients also apply to the answers of older peers."""
 FOR_CLIENTS = (
-    "peer.reports",
+    "peer.base.reports",
     "peer.base.words",
-    "peer.base.uncoded",
+    "atoll.base.uncoded",
     "peer.base.rootkey",
     "peer.base.bandwidths",
     *JUDGES,
 )
 
-BELOW_REPLICATION = ("ring", *BASE, "peer.jobs", "peer.storage.records")
+BELOW_REPLICATION = ("ring", *BASE, "peer.base.jobs", "peer.storage.records")
 REPLICATION_BASE = tuple(
     f"peer.replication.{module}"
     for module in (
@@ -64,7 +64,7 @@ def replication(*packages: str) -> tuple[str, ...]:
 
 def peer_layer(*packages: str) -> tuple[str, ...]:
     """What a package of `peer/` may import: the base, the format levels, `jobs` and these packages."""
-    return (*BASE, "ring.levels", "peer.jobs", *(f"peer.{package}" for package in packages))
+    return (*BASE, "ring.levels", "peer.base.jobs", *(f"peer.{package}" for package in packages))
 
 
 # The project's modules that each package may import. The longest matching prefix counts.
@@ -72,23 +72,23 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "ring": ("ring",),
     "gossip": ("gossip",),
     **dict.fromkeys(BASE, BASE),
-    "peer.client": (
-        "peer.client",
-        "peer.errors",
-        "peer.base.addresses",
-        "peer.base.backoff",
-        "peer.base.batches",
-        "peer.base.documents",
-        "peer.base.etag",
-        "peer.base.textfile",
-        "peer.base.uncoded",
+    "atoll.client": (
+        "atoll.client",
+        "atoll.errors",
+        "atoll.base.addresses",
+        "atoll.base.backoff",
+        "atoll.base.batches",
+        "atoll.base.documents",
+        "atoll.base.etag",
+        "atoll.base.textfile",
+        "atoll.base.uncoded",
     ),
-    "peer.jobs": peer_layer(),
+    "peer.base.jobs": peer_layer(),
     "peer.storage": peer_layer("storage"),
-    "peer.rpc": peer_layer("rpc"),
-    "peer.outgoing": peer_layer("outgoing", "rpc.resolver"),
-    "peer.tls": peer_layer("tls"),
-    "peer.membership": (*peer_layer("membership", "rpc.resolver"), "gossip"),
+    "peer.network.rpc": peer_layer("rpc"),
+    "peer.network.outgoing": peer_layer("outgoing", "rpc.resolver"),
+    "peer.network.tls": peer_layer("tls"),
+    "peer.network.membership": (*peer_layer("membership", "rpc.resolver"), "gossip"),
     "peer.replication": replication(),
     "peer.replication.agreement": replication("agreement"),
     "peer.replication.registers": replication("registers"),
@@ -101,16 +101,18 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.replication.ownrows": (*BELOW_REPLICATION, "peer.replication"),
     "peer.replication.healing": (*BELOW_REPLICATION, "peer.replication"),
     "peer.objects": peer_layer("objects", "replication"),
-    "peer.accounts": (*peer_layer("accounts", "objects", "replication"), "ring"),
-    "peer.notifications": peer_layer("notifications", "objects", "accounts", "replication", "outgoing"),
-    "peer.oidc": peer_layer("oidc", "outgoing", "accounts", "objects", "replication"),
-    "peer.recovery": (*peer_layer("recovery", "storage", "replication", "objects"), "ring"),
-    "peer.access": peer_layer("access", "accounts", "objects", "replication"),
-    "peer.bucketsettings": peer_layer(
+    "peer.identity.accounts": (*peer_layer("accounts", "objects", "replication"), "ring"),
+    "peer.services.notifications": peer_layer(
+        "notifications", "objects", "accounts", "replication", "outgoing"
+    ),
+    "peer.identity.oidc": peer_layer("oidc", "outgoing", "accounts", "objects", "replication"),
+    "peer.runtime.recovery": (*peer_layer("recovery", "storage", "replication", "objects"), "ring"),
+    "peer.identity.access": peer_layer("access", "accounts", "objects", "replication"),
+    "peer.services.bucketsettings": peer_layer(
         "bucketsettings", "access", "notifications", "accounts", "objects", "replication"
     ),
-    "peer.backup.target": peer_layer("backup.target", "storage.scratch"),
-    "peer.backup": (
+    "peer.services.backup.target": peer_layer("backup.target", "storage.scratch"),
+    "peer.services.backup": (
         *peer_layer(
             "backup",
             "bucketsettings",
@@ -123,23 +125,25 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         ),
         "ring",
     ),
-    "peer.http": peer_layer("http", "tls", "access", "oidc", "objects", "accounts", "replication.replica"),
-    "peer.status": (
+    "peer.gateway.http": peer_layer(
+        "http", "tls", "access", "oidc", "objects", "accounts", "replication.replica"
+    ),
+    "peer.health.status": (
         *peer_layer("status", "membership", "objects", "replication", "storage", "tls"),
         "ring",
     ),
     **dict.fromkeys(JUDGES, (*FOR_CLIENTS, "peer.base.remedies", "peer.base.times")),
-    "peer.alerts": peer_layer("alerts", "status", "accounts", "outgoing", "replication"),
-    "peer.rewind": peer_layer(
+    "peer.health.alerts": peer_layer("alerts", "status", "accounts", "outgoing", "replication"),
+    "peer.services.rewind": peer_layer(
         "rewind", "http.accesslog", "http.context", "access", "objects", "replication.replica"
     ),
-    "peer.moves": peer_layer("moves", "access", "accounts", "objects", "replication"),
-    "peer.clusterkey": (
+    "peer.services.moves": peer_layer("moves", "access", "accounts", "objects", "replication"),
+    "peer.services.clusterkey": (
         *peer_layer("clusterkey", "backup", "accounts", "objects", "replication", "storage"),
         "ring",
     ),
-    "peer.console": peer_layer("console"),
-    "peer.api": (
+    "peer.gateway.console": peer_layer("console"),
+    "peer.gateway.api": (
         *peer_layer(
             "api",
             "alerts",
@@ -160,23 +164,23 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         ),
         "ring",
     ),
-    "peer.s3": (
+    "peer.gateway.s3": (
         *peer_layer(
             "s3", "http", "bucketsettings", "access", "objects", "replication", "accounts", "notifications"
         ),
         "ring",
     ),
-    "peer.metrics": ("peer", "ring"),
+    "peer.gateway.metrics": ("peer", "ring"),
     "peer.runtime": ("peer", "ring", "gossip"),
-    "peer.machine": ("peer", "ring", "gossip"),
-    "atoll": ("peer.client",),
+    "peer.runtime.machine": ("peer", "ring", "gossip"),
+    "atoll": ("atoll.client",),
     "atoll.__main__": ("tools.cli", "tools.dev.supervisor", "peer.base.imports"),
     "atoll.testing": ("atoll.__main__",),
     **dict.fromkeys(("tools.dev.founding", "tools.dev.supervisor"), ("tools", "peer", "ring.hashing")),
     "tui": (
         "tui",
-        "peer.client",
-        "peer.errors",
+        "atoll.client",
+        "atoll.errors",
         "peer.base.remedies",
         "peer.base.system",
         *FOR_CLIENTS,
@@ -198,81 +202,81 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     "tools.lab.sim.ring_table": ("ring", "tools.lab.sim.space_table", "tools.clikit.rules"),
     "tools.lab.sim.space_table": ("ring",),
-    "tools.lab.chaos": ("tools", "peer.client", "peer.recovery", "peer.errors", "peer.base.words"),
+    "tools.lab.chaos": ("tools", "atoll.client", "peer.runtime.recovery", "atoll.errors", "peer.base.words"),
     "tools.cli.machine.recover": (
         "tools.cli",
         "tools.clikit",
-        "peer.recovery",
-        "peer.errors",
+        "peer.runtime.recovery",
+        "atoll.errors",
         "peer.base.system",
         "peer.base.filetimes",
     ),
     "tools.cli.machine.peer_command": (
         "tools",
         "peer.base.rootkey",
-        "peer.base.addresses",
+        "atoll.base.addresses",
         "peer.base.imports",
         "peer.base.system",
         "peer.runtime.founding",
         "peer.runtime.local_keys",
         "peer.runtime.option",
         "peer.runtime.settings",
-        "peer.errors",
+        "atoll.errors",
         "peer.runtime.run",
     ),
     **dict.fromkeys(
         ("tools.cli.cluster.doctor", "tools.cli.cluster.checkup", "tools.cli.cluster.probes"),
         (
             "peer.base.sigv4",
-            *("tools", "tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.runtime.settings"),
+            *("tools", "tui", "atoll.client", "atoll.errors", "peer.base.remedies", "peer.runtime.settings"),
             "peer.runtime.examine",
             *FOR_CLIENTS,
         ),
     ),
-    "tools.clikit.folders": ("peer.client", "peer.machine.mounts"),
+    "tools.clikit.folders": ("atoll.client", "peer.runtime.machine.mounts"),
     "tools.clikit.local_peer": (
         *(
-            "peer.client",
-            "peer.errors",
-            "peer.base.addresses",
+            "atoll.client",
+            "atoll.errors",
+            "atoll.base.addresses",
             "peer.base.remedies",
             "peer.runtime.settings",
             "peer.storage.datadir",
         ),
-        *("peer.accounts.machine", "peer.accounts.sealing", "peer.runtime.local_keys"),
+        *("peer.identity.accounts.machine", "peer.identity.accounts.sealing", "peer.runtime.local_keys"),
     ),
     "tools.cli.machine.serve_command": (
-        *("tools", "peer.errors", "peer.base.imports"),
-        *("peer.runtime.settings", "peer.machine.settings", "peer.machine.supervisor"),
+        *("tools", "atoll.errors", "peer.base.imports"),
+        *("peer.runtime.settings", "peer.runtime.machine.settings", "peer.runtime.machine.supervisor"),
     ),
     "tools.cli.machine.move_databases": (
         "tools",
-        "peer.errors",
-        "peer.machine",
+        "atoll.errors",
+        "peer.runtime.machine",
         "peer.runtime.summary",
         "peer.storage",
     ),
     # They check a file by the peers' own rules, before a peer runs.
     **{
-        f"tools.cli.apply.{name}": ("tools", "peer", "ring.levels")
+        f"tools.apply.{name}": ("tools", "peer", "ring.levels")
         for name in ("wishes", "settings", "changes", "rights")
     },
-    "tools.cli.setup": ("tools", "peer", "ring"),
-    "tools.cli.setup.kit": (
-        "peer.errors",
-        "peer.base.textfile",
-        "peer.backup.target",
-        "tools.cli.setup.unwrap",
+    "tools.setup": ("tools", "peer", "ring"),
+    "tools.setup.kit": (
+        "atoll.errors",
+        "atoll.base.textfile",
+        "peer.services.backup.target",
+        "tools.setup.unwrap",
     ),
-    "tools.cli.admin.keys": ("tools", "peer.client", "peer.errors", "peer.access.actions"),
+    "tools.cli.admin.keys": ("tools", "atoll.client", "atoll.errors", "peer.identity.access.actions"),
     "tools.cli.cluster.ringchange": (
-        *("tools", "peer.client", "peer.errors", "peer.base.words", "peer.runtime.option", "ring.levels"),
+        *("tools", "atoll.client", "atoll.errors", "peer.base.words", "peer.runtime.option", "ring.levels"),
     ),
     "tools.container": ("tools.container",),  # probes run often, so they import nothing large
     "tools.container.keys": (
         "tools.cli",
         "tools.clikit",
-        "peer.errors",
+        "atoll.errors",
         "peer.base",
         "peer.storage",
         "peer.runtime.local_keys",
@@ -281,34 +285,34 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         ("tools.restoring", "tools.cli.backup.restore"),
         (
             "tools",
-            "peer.client",
-            "peer.backup.takeover",
-            "peer.backup.takeover_text",
-            "peer.backup.target",
-            "peer.errors",
-            "peer.base.batches",
+            "atoll.client",
+            "peer.services.backup.takeover",
+            "peer.services.backup.takeover_text",
+            "peer.services.backup.target",
+            "atoll.errors",
+            "atoll.base.batches",
             "peer.base.filetimes",
-            "peer.base.textfile",
+            "atoll.base.textfile",
             "ring.levels",
         ),
     ),
     **dict.fromkeys(  # a dry run says which names and policies the peers would refuse
         ("tools.importing.users", "tools.importing.minio_accounts", "tools.importing.minio_policies"),
-        ("tools.importing", "peer.client", "peer.errors", "peer.access", "peer.accounts"),
+        ("tools.importing", "atoll.client", "atoll.errors", "peer.identity.access", "peer.identity.accounts"),
     ),
-    "tools.cli.root": ("tools", "peer.errors", "peer.base.imports"),
+    "tools.cli.root": ("tools", "atoll.errors", "peer.base.imports"),
     "tools.cli.machine.init_command": ("tools", "peer.runtime.bootstrap"),
     "tools": (
         "tools",
         "tui",
-        "peer.client",
-        "peer.errors",
-        "peer.base.addresses",
-        "peer.base.backoff",
-        "peer.base.batches",
+        "atoll.client",
+        "atoll.errors",
+        "atoll.base.addresses",
+        "atoll.base.backoff",
+        "atoll.base.batches",
         "peer.base.denials",
-        "peer.base.documents",
-        "peer.base.etag",
+        "atoll.base.documents",
+        "atoll.base.etag",
         "peer.base.filetimes",
         "peer.base.labels",
         "peer.base.lifecycle_names",
@@ -318,13 +322,13 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.runtime.option",
         "peer.runtime.settings",
         "peer.base.system",
-        "peer.base.textfile",
+        "atoll.base.textfile",
         *FOR_CLIENTS,
     ),
 }
 
 # Packages that get clock, random numbers, network and disk from their callers.
-PURE = ("ring", "gossip", "peer.jobs", "peer.replication")
+PURE = ("ring", "gossip", "peer.base.jobs", "peer.replication")
 IMPURE_MODULES = {"time", "random", "socket", "threading", "os", "select", "subprocess", "secrets", "uuid"}
 LOOPLESS = ("ring", "gossip")
 """These packages have only functions and state machines, without even an event loop."""
@@ -410,7 +414,7 @@ def test_commands_that_only_ask_a_cluster_import_no_server() -> None:
     modules = {target.partition(":")[0] for name, target in COMMANDS.items() if name not in LINUX_ONLY}
     script = f"import sys, {', '.join(modules)}; print(*sys.modules)"
     loaded = set(subprocess.check_output([sys.executable, "-c", script], text=True, timeout=120).split())
-    light = (*BASE, *JUDGES, "peer.client", "peer.runtime.option", "peer.access.actions", "ring")
+    light = (*BASE, *JUDGES, "atoll.client", "peer.runtime.option", "peer.identity.access.actions", "ring")
     heavy = ("peer", "gossip", "aiohttp", "botocore", "cryptography", "sqlite3", "textual")
 
     def is_heavy(name: str) -> bool:
@@ -423,7 +427,7 @@ def test_commands_that_only_ask_a_cluster_import_no_server() -> None:
     assert late == {
         "tools.cli.admin.root_key",
         "tools.cli.backup.restore",
-        "tools.cli.setup.kit",
+        "tools.setup.kit",
         "tools.clikit.folders",
     }
 
@@ -467,7 +471,7 @@ def test_handlers_reach_objects_only_through_the_gate() -> None:
 
 
 def test_handlers_parse_json_only_through_the_strict_reader() -> None:
-    """Goal: no request bypasses `peer.base.documents`. The two exceptions parse what Atoll has written."""
+    """Goal: no request bypasses `atoll.base.documents`. The two exceptions parse what Atoll has written."""
     parser = r"json\.(loads?|decode|Decoder|JSONDecoder)\b|request\.json\(|from (msgspec\.)?json import"
     files = users_of(parser, besides=("api/description.py", "s3/subresources/lifecycle.py"))
     assert_none(file for file in files if file.startswith(("api/", "http/", "s3/")))

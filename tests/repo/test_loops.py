@@ -12,7 +12,7 @@ from tests import ROOT
 SPAWNS = {"create_task", "ensure_future", "spawn", "_spawn"}
 NAMESAKES = {"peer/replication/env.py run", "peer/runtime/peer.py join"}
 """These are no loops, but have the name of one."""
-BOUNDED = {"peer/replication/spinup.py _follow", "peer/http/inflow.py _hold_entrance"}
+BOUNDED = {"peer/replication/spinup.py _follow", "peer/gateway/http/inflow.py _hold_entrance"}
 """These end at a deadline, and requests wait for their end. So they must not begin anew."""
 
 

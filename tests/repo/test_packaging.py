@@ -19,7 +19,7 @@ from peer.runtime.option import parse_time
 from peer.runtime.settings import DEFAULT_PORT, PeerConfig
 from tests import ROOT
 from tests.support.documents import every_option
-from tools.cli.apply.wishes import KINDS
+from tools.apply.wishes import KINDS
 from tools.cli.root import cli
 from tools.clikit.exits import USAGE
 

@@ -1,4 +1,4 @@
-"""Peers still write the messages that released clients know by their words (`peer/base/uncoded.py`, `link/uncoded.js`)."""
+"""Peers still write the messages that released clients know by their words (`atoll/base/uncoded.py`, `link/uncoded.js`)."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ import re
 
 import pytest
 
-from peer.base import uncoded
+from atoll.base import uncoded
 from tests import ROOT
 
 
 def of_page(name: str) -> re.Pattern[str]:
-    text = (ROOT / "peer/console/web/link/uncoded.js").read_text()
+    text = (ROOT / "peer/gateway/console/web/link/uncoded.js").read_text()
     return re.compile(re.findall(rf"{name} = /(.*)/\w*;", text)[0])
 
 
@@ -20,12 +20,12 @@ def of_page(name: str) -> re.Pattern[str]:
     ("pattern", "writer"),
     [
         (uncoded.MISSING_BUCKET, "peer/objects/buckets.py"),
-        (uncoded.POLICY_LINE, "peer/access/identity.py"),
-        (of_page("POLICY_LINE"), "peer/access/identity.py"),
+        (uncoded.POLICY_LINE, "peer/identity/access/identity.py"),
+        (of_page("POLICY_LINE"), "peer/identity/access/identity.py"),
         (re.compile(f"^{uncoded.CODER_WAITS.pattern}"), "peer/replication/healing/coder/turns.py"),
         (of_page("NO_MAJORITY"), "peer/replication/registers/refusals.py"),
         (of_page("NO_MAJORITY"), "peer/replication/chunks/put.py"),
-        (of_page("STORED_BEFORE"), "peer/api/data/forms.py"),
+        (of_page("STORED_BEFORE"), "peer/gateway/api/data/forms.py"),
     ],
 )
 def test_peers_still_write_the_words_that_clients_look_for(pattern: re.Pattern[str], writer: str) -> None:

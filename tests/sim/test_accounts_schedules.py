@@ -10,12 +10,12 @@ from dataclasses import dataclass
 
 import pytest
 
-from peer.accounts.fresh import TTL_S
-from peer.accounts.networks import Origin
-from peer.accounts.records import ACTIVE, DISABLED, NEW, User
-from peer.accounts.service import Accounts
-from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser
-from peer.errors import AtollError
+from atoll.errors import AtollError
+from peer.identity.accounts.fresh import TTL_S
+from peer.identity.accounts.networks import Origin
+from peer.identity.accounts.records import ACTIVE, DISABLED, NEW, User
+from peer.identity.accounts.service import Accounts
+from peer.identity.accounts.users import NEW_FOR_S, SLACK_S, NewUser
 from tests.support.accounts.world import accounts_of
 from tests.support.effort import only
 from tests.support.replication.world import Peer, SimPeers, simulate

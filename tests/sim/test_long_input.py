@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
-from peer.access.layers import Layers
-from peer.access.policy import Pattern, Policy, RequestedAction, Statement
-from peer.api.routes import DECLARED
-from peer.bucketsettings import cors
+from peer.gateway.api.routes import DECLARED
+from peer.identity.access.layers import Layers
+from peer.identity.access.policy import Pattern, Policy, RequestedAction, Statement
+from peer.services.bucketsettings import cors
 from tests.support.dav.drives import api
 from tests.support.dav.inside import InsideDav
 from tests.support.odd_values import LONG, ODD, of_api, of_dav, of_s3

@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import FRAGMENTS, copy_key
 from peer.replication.copying.reconcile import Pulled

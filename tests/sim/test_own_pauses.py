@@ -10,7 +10,7 @@ from itertools import count
 
 import pytest
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from peer.objects.events import WRITE_S, Announcement, place_in_row
 from peer.objects.notifications import RULES, stored
 from peer.replication.ballot import counter_of

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from peer.access.rules import owner_of
+from peer.identity.access.rules import owner_of
 from peer.objects.buckets import Buckets
 from peer.objects.encryption.masters import Masters
 from peer.objects.heads import LIMITS, Bucket

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.jobs.bandwidth import Bandwidth
+from peer.base.jobs.bandwidth import Bandwidth
 from peer.replication import messages
 from peer.replication.healing.chunksync import AT_ONCE
 from ring.changes import drained

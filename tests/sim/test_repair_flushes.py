@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from peer.errors import Lost
+from atoll.errors import Lost
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.chunks.unsynced import MAX_WAIT_S, Ended
 from peer.replication.fragments.coordinator import Fragments

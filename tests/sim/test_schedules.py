@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from peer.errors import AtollError, Conflict, Refused, Unavailable
+from atoll.errors import AtollError, Conflict, Refused, Unavailable
 from peer.replication.agreement.epochs import tag_of
 from peer.replication.chunks.rows import chunk_key
 from peer.replication.keys import partition_in

@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 from click.testing import CliRunner
 
-from peer.backup.service import Backups
+from peer.services.backup.service import Backups
 from tests.support.backup.windows import tiny_windows
 from tests.support.effort import seeds
 from tests.support.replication.sim_repeats import digests_elsewhere
@@ -40,7 +40,7 @@ def test_a_short_run_under_faults(encrypting: float, folder_bytes: int) -> None:
 def test_runs_with_tiny_pages_and_windows(seed: int, tmp_path: Path) -> None:
     """Goal (WINDOW-1): as above, if every key counts as one with very many versions."""
     spooling = patch("tools.lab.sim.backup.world.Backups", partial(Backups, spool=tmp_path))
-    with tiny_windows(), spooling, patch("peer.backup.target.listings.delete_leftovers"):
+    with tiny_windows(), spooling, patch("peer.services.backup.target.listings.delete_leftovers"):
         assert run_backup_seed(seed).problems == []
 
 

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Sequence
 from unittest.mock import AsyncMock, patch
 
-from peer.backup.target.batches import CURRENT_WRITER, Batches
-from peer.backup.target.folder_store import FolderStore
+from peer.services.backup.target.batches import CURRENT_WRITER, Batches
+from peer.services.backup.target.folder_store import FolderStore
 from tests.support.backup.schedules import contents, put, run
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import BackupWorld

@@ -10,15 +10,15 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.backup.items import VersionChanged
-from peer.backup.objects import BucketArea
-from peer.backup.options import DEFAULT
-from peer.backup.target.ciphers import PLAIN
-from peer.backup.target.creation import take_over
-from peer.backup.target.folders import read_folder
-from peer.backup.target.marks import MARKER
-from peer.backup.target.store import TargetError
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
+from peer.services.backup.items import VersionChanged
+from peer.services.backup.objects import BucketArea
+from peer.services.backup.options import DEFAULT
+from peer.services.backup.target.ciphers import PLAIN
+from peer.services.backup.target.creation import take_over
+from peer.services.backup.target.folders import read_folder
+from peer.services.backup.target.marks import MARKER
+from peer.services.backup.target.store import TargetError
 from tests.support.backup.schedules import BUCKETS, ask, contents, put, report, run
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import CLAIMS, NAME, SALT, BackupWorld

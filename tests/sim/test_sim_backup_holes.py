@@ -11,15 +11,15 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.backup.leader.comparison import Comparison
-from peer.backup.leader.coverage import Coverage
-from peer.backup.objects import BucketArea
-from peer.backup.target.claims import Cover
-from peer.backup.target.folders import Folder
-from peer.backup.target.listings import Listing
-from peer.backup.target.names import key_of
-from peer.backup.target.store import Entry, TargetError
 from peer.objects.heads import ENABLED
+from peer.services.backup.leader.comparison import Comparison
+from peer.services.backup.leader.coverage import Coverage
+from peer.services.backup.objects import BucketArea
+from peer.services.backup.target.claims import Cover
+from peer.services.backup.target.folders import Folder
+from peer.services.backup.target.listings import Listing
+from peer.services.backup.target.names import key_of
+from peer.services.backup.target.store import Entry, TargetError
 from tests.support.backup.schedules import BUCKETS, ask, contents, put, report, run
 from tests.support.effort import seeds
 from tools.lab.sim.backup.target import MemoryStore
@@ -135,7 +135,7 @@ def problems_of(seed: int) -> list[str]:
             await ask(world, partial(purge, place))
 
     with patch.multiple(
-        "peer.backup.leader.claim_schedule", CLAIM_INTERVAL_S=0.5, QUIET_CLAIM_INTERVAL_S=0.5
+        "peer.services.backup.leader.claim_schedule", CLAIM_INTERVAL_S=0.5, QUIET_CLAIM_INTERVAL_S=0.5
     ):
         run(schedule, round_s=0.5, lanes=((1 << 20, 1), (1 << 62, 1)))
     return problems

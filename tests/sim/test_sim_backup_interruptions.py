@@ -7,10 +7,10 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.backup.leader.rounds import JournalReader
-from peer.backup.target.folders import read_folder
-from peer.backup.target.interruptions import Interruption, interruption_at, prune_interruptions
-from peer.backup.target.store import TargetError
+from peer.services.backup.leader.rounds import JournalReader
+from peer.services.backup.target.folders import read_folder
+from peer.services.backup.target.interruptions import Interruption, interruption_at, prune_interruptions
+from peer.services.backup.target.store import TargetError
 from tests.support.backup.schedules import ask, put, report, run
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import BackupWorld

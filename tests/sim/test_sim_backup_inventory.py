@@ -9,12 +9,12 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.backup.records import LISTING_KEY
-from peer.backup.target.store import TargetError, retried
-from peer.errors import Unavailable
-from peer.jobs.clocks import Clocks
+from atoll.errors import Unavailable
+from peer.base.jobs.clocks import Clocks
+from peer.base.reports.backups import CheckReport
 from peer.objects.versions.listing import VersionLister
-from peer.reports.backups import CheckReport
+from peer.services.backup.records import LISTING_KEY
+from peer.services.backup.target.store import TargetError, retried
 from tests.support.backup.schedules import ask, contents, put, report, run
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import NAME, BackupWorld

@@ -8,11 +8,11 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
-from peer.backup.lineage import MAX_RECORDED, Lineage
-from peer.backup.options import DEFAULT
-from peer.backup.target.folders import folders_in, read_folder
-from peer.backup.target.serials import SERIALS, Serial, read_serials
-from peer.errors import Conflict
+from atoll.errors import Conflict
+from peer.services.backup.lineage import MAX_RECORDED, Lineage
+from peer.services.backup.options import DEFAULT
+from peer.services.backup.target.folders import folders_in, read_folder
+from peer.services.backup.target.serials import SERIALS, Serial, read_serials
 from tests.support.backup.schedules import ask, contents, put, report, run
 from tools.lab.sim.backup.target import Change
 from tools.lab.sim.backup.world import CLAIMS, NAME, BackupWorld
@@ -55,7 +55,7 @@ def test_no_peer_writes_after_a_clone_has_whatever_its_clock_said(claims: int, l
         folder = await read_folder(world.target, "extra-a/0@/")
         assert folder.at() and not folder.at(held_us - 5_000_000)
 
-    with patch("peer.backup.target.serials.SERIALS_PER_FOLDER", 1):
+    with patch("peer.services.backup.target.serials.SERIALS_PER_FOLDER", 1):
         run(schedule)
 
 
@@ -161,7 +161,7 @@ def test_files_whose_claim_is_overdue_get_a_serial() -> None:
     async def schedule(world: BackupWorld) -> None:
         await asyncio.sleep(10)
         before = await read_serials(world.target, world.cluster.epoch.cluster_id)
-        with patch("peer.backup.leader.claim_task.ClaimTask._claim_finished_rounds", AsyncMock()):
+        with patch("peer.services.backup.leader.claim_task.ClaimTask._claim_finished_rounds", AsyncMock()):
             await put(world, 0)
             await asyncio.sleep(100)
             assert await read_serials(world.target, world.cluster.epoch.cluster_id) > before

@@ -7,10 +7,10 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
-from peer.backup.leader.claim_task import ClaimTask
-from peer.backup.leader.target_monitor import TargetMonitor
-from peer.backup.target.folders import read_folder
-from peer.backup.target.serials import read_serials
+from peer.services.backup.leader.claim_task import ClaimTask
+from peer.services.backup.leader.target_monitor import TargetMonitor
+from peer.services.backup.target.folders import read_folder
+from peer.services.backup.target.serials import read_serials
 from tests.support.backup.schedules import BUCKETS, contents, put, report, run
 from tools.lab.sim.backup.world import BackupWorld
 

@@ -9,13 +9,13 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
-from peer.backup import journal
-from peer.backup.leader import events
-from peer.backup.leader.claims import ClaimPhase
-from peer.backup.leader.coverage import Coverage
-from peer.backup.leader.rounds import JournalReader
-from peer.backup.records import Progress
-from peer.backup.target.claims import Cover
+from peer.services.backup import journal
+from peer.services.backup.leader import events
+from peer.services.backup.leader.claims import ClaimPhase
+from peer.services.backup.leader.coverage import Coverage
+from peer.services.backup.leader.rounds import JournalReader
+from peer.services.backup.records import Progress
+from peer.services.backup.target.claims import Cover
 from tests.support.backup.schedules import put, run
 from tools.lab.sim.backup.world import CLAIMS, NAME, BackupWorld
 

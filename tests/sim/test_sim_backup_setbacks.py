@@ -12,21 +12,21 @@ from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
-from peer.api.operators.cluster import overview
-from peer.backup.leader.backlog import Backlog
-from peer.backup.leader.comparison import Comparison
-from peer.backup.leader.comparison_tasks import ComparisonTasks
-from peer.backup.objects import BucketArea
-from peer.backup.records import IDENTITY, Progress
-from peer.backup.target.claims import thin_claims
-from peer.backup.target.control import TRIAL
-from peer.backup.target.interruptions import INTERRUPTIONS, interruption_at, list_interruptions
-from peer.backup.target.marks import MARKER
-from peer.backup.target.names import time_to_name
-from peer.backup.target.store import Entry, TargetError
-from peer.backup.worker import Order
-from peer.errors import Corrupt, UnknownOutcome
-from peer.status.backups import BackupHealth
+from atoll.errors import Corrupt, UnknownOutcome
+from peer.gateway.api.operators.cluster import overview
+from peer.health.status.backups import BackupHealth
+from peer.services.backup.leader.backlog import Backlog
+from peer.services.backup.leader.comparison import Comparison
+from peer.services.backup.leader.comparison_tasks import ComparisonTasks
+from peer.services.backup.objects import BucketArea
+from peer.services.backup.records import IDENTITY, Progress
+from peer.services.backup.target.claims import thin_claims
+from peer.services.backup.target.control import TRIAL
+from peer.services.backup.target.interruptions import INTERRUPTIONS, interruption_at, list_interruptions
+from peer.services.backup.target.marks import MARKER
+from peer.services.backup.target.names import time_to_name
+from peer.services.backup.target.store import Entry, TargetError
+from peer.services.backup.worker import Order
 from tests.support.backup.schedules import BUCKETS, ask, contents, put, report, run
 from tools.lab.sim.backup.target import Change, File, MemoryStore
 from tools.lab.sim.backup.world import CLAIMS, NAME, BackupWorld
@@ -81,7 +81,7 @@ def test_a_target_that_went_back_gets_no_claim_until_it_has_everything(claimed: 
     async def schedule(world: BackupWorld) -> None:
         await waited_for(world)
         snapshot, before = dict(world.target.files), claims(world)
-        with patch("peer.backup.leader.claim_schedule.QUIET_CLAIM_INTERVAL_S", 60.0):
+        with patch("peer.services.backup.leader.claim_schedule.QUIET_CLAIM_INTERVAL_S", 60.0):
             await put(world, 0)
             await (waited_for(world) if claimed else world.until_complete())
             assert contents(world, 0) and (claims(world) != before) == claimed
@@ -316,7 +316,7 @@ def test_a_copy_keeps_the_warnings_of_old_interruptions(lacks_one: bool, remembe
         assert (report(world)["unverified_us"][0] <= span.after_us) == lacks_one
 
     with patch.multiple(
-        "peer.backup.leader.target_monitor", MAX_NORMAL_LAG_US=0, MAX_INTERRUPTIONS=remembered
+        "peer.services.backup.leader.target_monitor", MAX_NORMAL_LAG_US=0, MAX_INTERRUPTIONS=remembered
     ):
         run(schedule, compare_s=40.0)
 
@@ -370,7 +370,8 @@ def test_no_claim_is_written_while_the_witnesses_cannot_be_read() -> None:
         await waited_for(world)
         before = claims(world)
         with patch(
-            "peer.backup.leader.target_monitor.file_exists", side_effect=TargetError("no answer", "slow")
+            "peer.services.backup.leader.target_monitor.file_exists",
+            side_effect=TargetError("no answer", "slow"),
         ):
             await put(world, 0)
             leader(world).want_claim()
@@ -414,7 +415,7 @@ def test_a_witness_is_not_pruned() -> None:
         await asyncio.sleep(12)
         assert world.counts["pruned"] and world.counts["comparisons: gap"] == gaps
 
-    with patch("peer.backup.leader.claim_schedule.QUIET_CLAIM_INTERVAL_S", 60.0):
+    with patch("peer.services.backup.leader.claim_schedule.QUIET_CLAIM_INTERVAL_S", 60.0):
         run(schedule, keep_s=12, check_s=8.0, sample=0)
 
 

@@ -10,15 +10,15 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.backup.takeover import TakeoverDecision
-from peer.backup.target.ciphers import PLAIN
-from peer.backup.target.claims import read_claims
-from peer.backup.target.creation import create_backup
-from peer.backup.target.folders import read_folder
-from peer.backup.target.pruning import read_pruned_us
-from peer.backup.target.serials import read_serials
-from peer.backup.target.store import Address
 from peer.base.times import DAY_US
+from peer.services.backup.takeover import TakeoverDecision
+from peer.services.backup.target.ciphers import PLAIN
+from peer.services.backup.target.claims import read_claims
+from peer.services.backup.target.creation import create_backup
+from peer.services.backup.target.folders import read_folder
+from peer.services.backup.target.pruning import read_pruned_us
+from peer.services.backup.target.serials import read_serials
+from peer.services.backup.target.store import Address
 from tests.support.backup.schedules import ask, put, run
 from tests.support.effort import seeds
 from tools.lab.sim.backup.controls import SCHEDULED

@@ -9,11 +9,11 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
-from peer.backup.leader.events import ChangesMissed
-from peer.backup.leader.pruner import Pruner
-from peer.backup.service import Backups
-from peer.backup.target.pruning import RESERVE
-from peer.backup.target.store import TargetError
+from peer.services.backup.leader.events import ChangesMissed
+from peer.services.backup.leader.pruner import Pruner
+from peer.services.backup.service import Backups
+from peer.services.backup.target.pruning import RESERVE
+from peer.services.backup.target.store import TargetError
 from tests.support.backup.schedules import BUCKETS, ask, contents, put, report, run
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import NAME, BackupWorld
@@ -67,10 +67,10 @@ def test_a_target_that_fills_before_its_first_pruning_prunes_and_resumes(kind: s
 
     with ExitStack() as stack:
         for module in ("claims", "pruning"):
-            stack.enter_context(patch(f"peer.backup.target.{module}.DAY_US", 4_000_000))
+            stack.enter_context(patch(f"peer.services.backup.target.{module}.DAY_US", 4_000_000))
         stack.enter_context(patch.object(Backups, "_check_same_disk", AsyncMock()))
         if "reserve" in kind:
-            stack.enter_context(patch("peer.backup.leader.pruner.ensure_reserve", AsyncMock()))
+            stack.enter_context(patch("peer.services.backup.leader.pruner.ensure_reserve", AsyncMock()))
         run(schedule, keep_s=KEEP_S, compare_s=1000.0 if "bucket" in kind else 4.0, max_retry_s=1.0)
 
 

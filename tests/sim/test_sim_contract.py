@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from peer.errors import Full
+from atoll.errors import Full
 from peer.storage.records import Extent
 from tests.support.storage.contract import CHUNKS_CONTRACT, ROWS_CONTRACT, ChunksBench, RowsBench
 from tools.lab.sim.chunks.chunkfiles import SimChunkFiles, file_name

@@ -9,7 +9,8 @@ import pytest
 from click.testing import CliRunner
 
 from peer.replication.copying import reconcile
-from peer.replication.healing import antientropy, recovery, transition
+from peer.replication.healing import antientropy, transition
+from peer.replication.healing import override_merge as recovery
 from peer.replication.registers import scan
 from tools.lab.sim.command import sim
 from tools.lab.sim.limits import MERGED_PAGES, Limit, shrunk

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import pytest
 
-from peer.errors import AtollError, Unavailable
+from atoll.errors import AtollError, Unavailable
 from peer.replication.copying.reconcile import Pulled
 from peer.replication.healing.antientropy import AntiEntropy
 from peer.replication.healing.mirror import Mirror

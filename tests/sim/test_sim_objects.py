@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock
 import pytest
 from click.testing import CliRunner
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.replication.healing.departure import Removed
 from peer.replication.healing.transition import Transition
 from ring.changes import drained

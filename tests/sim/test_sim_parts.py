@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from peer.errors import AtollError, Full, Unavailable
+from atoll.errors import AtollError, Full, Unavailable
 from tests.support.waiting import wait_until
 from tools.lab.sim.chunks.files import BLOCK_BYTES, SimFiles
 from tools.lab.sim.hours import VirtualHours

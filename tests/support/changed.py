@@ -16,7 +16,7 @@ from tests import ROOT
 from tests.support.sources import sources
 
 SOURCE = ("atoll", "deploy", "gossip", "peer", "ring", "tools", "tui")
-EVERYTHING = ("pyproject.toml", "requirements", "peer/base/", "peer/errors.py", "peer/__init__.py")
+EVERYTHING = ("pyproject.toml", "requirements", "peer/base/", "atoll/errors.py", "peer/__init__.py")
 """Changes of these concern all tests."""
 ALSO = {
     "browser": "console api",

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from peer.api.declare import Route
-from peer.s3.routes import Operation
+from peer.gateway.api.declare import Route
+from peer.gateway.s3.routes import Operation
 from tests.support.s3.valid import Request
 
 LONG = "a" * 5000

@@ -16,10 +16,10 @@ from typing import Any
 
 import atoll
 from atoll import testing
-from peer.api.description import _field_texts
-from peer.api.routes import document
-from peer.base.batches import MSGPACK
-from peer.client.content import bodies
+from atoll.base.batches import MSGPACK
+from atoll.client.content import bodies
+from peer.gateway.api.description import _field_texts
+from peer.gateway.api.routes import document
 from tests.support.documents import anchor
 from tests.support.reference_examples import EXAMPLES, FAILURE, SETUP, Example
 
@@ -185,7 +185,7 @@ def _unexported_types(blocks: list[str]) -> dict[str, list[str]]:
     classes = {
         name: value
         for module in list(sys.modules)
-        if module.startswith("peer.client.methods.")
+        if module.startswith("atoll.client.methods.")
         for name, value in vars(sys.modules[module]).items()
         if dataclasses.is_dataclass(value) and value.__module__ == module and name not in atoll.__all__
     }

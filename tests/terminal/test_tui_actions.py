@@ -9,8 +9,8 @@ from unittest.mock import Mock
 import pytest
 from textual.pilot import Pilot
 
-from peer.client import Event
-from peer.errors import Conflict, Unavailable
+from atoll.client import Event
+from atoll.errors import Conflict, Unavailable
 from tests.support.terminal.canned import cluster, degraded, healthy_events, node, play, screen, tell, until
 from tests.support.terminal.obeying import MOVES, Obeying
 from tui.app import TopApp

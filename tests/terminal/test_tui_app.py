@@ -12,8 +12,8 @@ from textual.app import SystemCommand
 from textual.binding import Binding, BindingType
 from textual.pilot import Pilot
 
-from peer.client import Event
-from peer.errors import Denied
+from atoll.client import Event
+from atoll.errors import Denied
 from tests.support.effort import only
 from tests.support.terminal.canned import (
     PEERS,

@@ -9,7 +9,7 @@ from rich.text import Text
 from textual.pilot import Pilot
 from textual.widgets import Static
 
-from peer.client import Event
+from atoll.client import Event
 from tests.support.terminal.canned import cluster, healthy_events, node, play, screen, tell
 from tui.app import TopApp
 from tui.clean import clean, clean_name

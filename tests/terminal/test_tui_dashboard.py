@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from textual.pilot import Pilot
 
-from peer.client import Event
-from peer.status.self_healing import mechanisms
+from atoll.client import Event
+from peer.health.status.self_healing import mechanisms
 from tests.support.status.machines import Machines
 from tests.support.terminal import canned
 from tests.support.terminal.canned import (

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from textual.pilot import Pilot
 
-from peer.client import Event
+from atoll.client import Event
 from tests.support.terminal.canned import TERMINALS, Clock, healthy_events, play, screen, tell
 from tui.app import TopApp
 from tui.journal import KEPT, entry_of

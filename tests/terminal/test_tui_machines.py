@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 from textual.pilot import Pilot
 
-from peer.client import Event
+from atoll.client import Event
 from tests.support.status.machines import Machines
 from tests.support.terminal.canned import finished, play, screen, tell, until
 from tests.support.terminal.obeying import Obeying

@@ -17,8 +17,8 @@ from hypothesis import strategies as st
 from textual.pilot import Pilot
 from textual.widgets import Input
 
-from peer.base.etag import etag_of
-from peer.client import AsyncClient, ObjectInfo
+from atoll.base.etag import etag_of
+from atoll.client import AsyncClient, ObjectInfo
 from tests.support.api.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, ApiError, FakeCluster, Stored
 from tests.support.effort import only
 from tests.support.terminal.canned import (
@@ -142,7 +142,7 @@ def test_download_progress_shows_bytes_share_rate_and_time_left() -> None:
 
 
 def test_keys_are_shown_relative_to_the_open_prefix() -> None:
-    from peer.client import Page, Prefix
+    from atoll.client import Page, Prefix
 
     moment = datetime(2026, 11, 20, tzinfo=UTC)
     place = Listing("b", "a/")

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 from textual.geometry import Size
 from textual.pilot import Pilot
 
-from peer.client import Event
-from peer.status.health_texts import REMEDIES
-from peer.status.summary.todo import BY_ITSELF, PAUSED
+from atoll.client import Event
+from peer.base.reports.health_texts import REMEDIES
+from peer.base.reports.summary.todo import BY_ITSELF, PAUSED
 from tests.support.documents import health_codes
 from tests.support.terminal.canned import PEERS, cluster, degraded, healthy_events, node, play, screen, tell
 from tui import reading

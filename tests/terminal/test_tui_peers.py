@@ -9,9 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from textual.pilot import Pilot
 
-from peer.client import Event
-from peer.client.model import NodeInfo
-from peer.errors import NotFound, Unavailable
+from atoll.client import Event
+from atoll.client.model import NodeInfo
+from atoll.errors import NotFound, Unavailable
 from tests.support.status.machines import Machines
 from tests.support.terminal.canned import (
     JSON,

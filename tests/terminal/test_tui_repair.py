@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from textual.pilot import Pilot
 
-from peer.client import Event
-from peer.errors import AtollError, Unavailable
-from peer.status.verdict.work import left_s
+from atoll.client import Event
+from atoll.errors import AtollError, Unavailable
+from peer.base.reports.work import left_s
 from tests.support.effort import only
 from tests.support.terminal.canned import (
     JSON,

@@ -20,8 +20,8 @@ from textual.pilot import Pilot
 from textual.widgets import Static
 
 import tui
-from peer.client import Event
-from peer.errors import NotFound, Unavailable
+from atoll.client import Event
+from atoll.errors import NotFound, Unavailable
 from tests.support.status.busy_join import busy_join
 from tests.support.terminal.canned import (
     JSON,
@@ -642,7 +642,7 @@ def test_an_unchanged_map_is_neither_computed_nor_drawn_again() -> None:
         await shown(app, pilot, "3")
         told, ring = nodes(300), wide_ring(65_536, 300)
         with (
-            mock.patch("peer.status.placement.partitions.ranks_of", side_effect=AssertionError),
+            mock.patch("peer.base.reports.partitions.ranks_of", side_effect=AssertionError),
             mock.patch.object(MapView, "lay_out") as drawn,
         ):
             await tell(app, pilot, Event("cluster", told), Event("ring", ring), Event("requests", {}))

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from textual.pilot import Pilot
 from textual.widgets import Static
 
+from atoll.client import Event
 from peer.base.words import names
-from peer.client import Event
 from tests.support.terminal.canned import (
     JSON,
     PEERS,

@@ -1,7 +1,7 @@
 """The command line `atoll`.
 
 `main` is the console script. root.py lists every command and imports only the one that is called, so `atoll version`
-answers in under 150 ms. Commands reach a cluster through `peer.client`. A few also use `peer.runtime` and `peer.recovery`,
+answers in under 150 ms. Commands reach a cluster through `atoll.client`. A few also use `peer.runtime` and `peer.runtime.recovery`,
 for peers and disks on this machine.
 
 The commands are in the packages `setup`, `data`, `backup`, `admin`, `apply`, `cluster` and `machine`, and in

@@ -13,10 +13,10 @@ from pathlib import Path
 
 import click
 
-from peer.client.model import NodeInfo
-from peer.client.profile import Profile
-from peer.client.protocol.peers import normal_url
-from peer.errors import Denied, Invalid, Unavailable
+from atoll.client.model import NodeInfo
+from atoll.client.profile import Profile
+from atoll.client.protocol.peers import normal_url
+from atoll.errors import Denied, Invalid, Unavailable
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.output import write
 from tools.clikit.rules import COMMAND, excludes, output

@@ -9,10 +9,10 @@ from typing import Any
 
 import click
 
-from peer.client.profile import Profile, config_path, read_profiles
-from peer.client.protocol.peers import normal_url
-from peer.client.sync import Client
-from peer.errors import AtollError, Invalid
+from atoll.client.profile import Profile, config_path, read_profiles
+from atoll.client.protocol.peers import normal_url
+from atoll.client.sync import Client
+from atoll.errors import AtollError, Invalid
 from tools.clikit import fallback, profiles
 from tools.clikit.common_options import connects, current, lists, profile_names
 from tools.clikit.output import Column, emit
@@ -154,7 +154,7 @@ def _authority(name: str, url: str, file: str | None, fingerprint: str | None) -
     """The absolute path of the CA certificates for the profile `name`; None without `file` and `fingerprint`. With
     `fingerprint`, fetch the authority from `url`, verify it, and store it beside the profiles. Raises Invalid if the
     file cannot be read or has no certificate."""
-    from peer.client.trust import fetch_authority, trust
+    from atoll.client.trust import fetch_authority, trust
 
     if fingerprint is not None:
         file = str(profiles.keep_file(f"{name}.ca.pem", fetch_authority(url, fingerprint)))

@@ -20,8 +20,8 @@ from typing import Any, NoReturn
 import click
 from click.core import ParameterSource
 
+from atoll.errors import AtollError
 from peer.base.imports import collector_paused
-from peer.errors import AtollError
 from tools.clikit import common_options as shared
 from tools.clikit.config_file import defaults_for, read_config, refuse_mistakes
 from tools.clikit.exits import INTERRUPTED, OTHER, USAGE, code_of, need_linux, remedy, sentence
@@ -30,7 +30,7 @@ from tools.clikit.user_files import with_home
 
 # name -> module:attribute. The docstring of `cli` describes them.
 COMMANDS: dict[str, str] = {
-    "setup": "tools.cli.setup.command:setup",
+    "setup": "tools.setup.command:setup",
     "serve": "tools.cli.machine.serve_command:serve",
     "peer": "tools.cli.machine.peer_command:peer",
     "init": "tools.cli.machine.init_command:init",
@@ -49,7 +49,7 @@ COMMANDS: dict[str, str] = {
     "policy": "tools.cli.admin.policies:policy",
     "group": "tools.cli.admin.policies:group",
     "provider": "tools.cli.admin.providers:provider",
-    "apply": "tools.cli.apply.command:apply",
+    "apply": "tools.apply.command:apply",
     "target": "tools.cli.admin.targets:target",
     "ls": "tools.cli.data.buckets:ls",
     "put": "tools.cli.data.put:put",

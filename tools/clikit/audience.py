@@ -8,9 +8,9 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from typing import Any
 
-from peer.client.model import ShareInfo
-from peer.client.sync import Client
-from peer.errors import AtollError, Denied, Invalid, NotFound
+from atoll.client.model import ShareInfo
+from atoll.client.sync import Client
+from atoll.errors import AtollError, Denied, Invalid, NotFound
 from tools.clikit.output import clean
 from tools.clikit.session import note
 

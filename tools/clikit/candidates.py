@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.errors import AtollError, Denied
+from atoll.errors import AtollError, Denied
 from tools.clikit.common_options import of
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-    from peer.client.sync import Client
+    from atoll.client.sync import Client
 
 DEADLINE_S = 1.0
 MOST = 200

@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from peer.base.textfile import read_text, secret_warnings, text_of
-from peer.errors import Invalid
+from atoll.base.textfile import read_text, secret_warnings, text_of
+from atoll.errors import Invalid
 from tools.clikit.config_file import ConfigFile
 from tools.clikit.rules import excludes
 from tools.clikit.user_files import with_home
 
 if TYPE_CHECKING:
-    from peer.client.profile import Profile
+    from atoll.client.profile import Profile
 
 COMPLETE = "_ATOLL_COMPLETE"
 """The environment variable by which a shell's completion script asks for candidates."""
@@ -132,7 +132,7 @@ def remember(context: click.Context, param: click.Parameter, value: Any) -> Any:
 def profile_names(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     """Completion: the profile names that begin with `incomplete`; [] if the profile file is not valid. Broken profiles
     are included, as they can still be removed."""
-    from peer.client.profile import read_profiles
+    from atoll.client.profile import read_profiles
 
     try:
         found = read_profiles()

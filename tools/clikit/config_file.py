@@ -24,9 +24,9 @@ from typing import Any
 
 import click
 
-from peer.base.documents import parse_toml
-from peer.base.textfile import read_text
-from peer.errors import Invalid
+from atoll.base.documents import parse_toml
+from atoll.base.textfile import read_text
+from atoll.errors import Invalid
 
 COMMA_LISTS = ("alert", "buckets", "events", "registration_domains", "trusted_proxies", "types")
 """The options whose one value is a list with commas."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from peer.client.sync import Client
+from atoll.client.sync import Client
 
 
 def each_damaged(client: Client) -> Iterator[dict[str, Any]]:

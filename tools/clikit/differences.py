@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 
-from peer.client.model import ObjectInfo
+from atoll.client.model import ObjectInfo
 from tools.clikit.folders import folded
 from tools.clikit.localtree import LocalFile, Unmappable
 

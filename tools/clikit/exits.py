@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 
-from peer.errors import (
+from atoll.errors import (
     AtollError,
     Conflict,
     Denied,

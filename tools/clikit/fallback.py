@@ -17,14 +17,14 @@ from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from peer.base.documents import parse_json
-from peer.client.methods import cluster
-from peer.client.model import ClusterInfo
-from peer.client.profile import Profile, config_path
-from peer.client.protocol.core import CONNECT_S
-from peer.client.protocol.peers import normal_url
-from peer.client.sync import Client
-from peer.errors import AtollError
+from atoll.base.documents import parse_json
+from atoll.client.methods import cluster
+from atoll.client.model import ClusterInfo
+from atoll.client.profile import Profile, config_path
+from atoll.client.protocol.core import CONNECT_S
+from atoll.client.protocol.peers import normal_url
+from atoll.client.sync import Client
+from atoll.errors import AtollError
 from tools.clikit.output import note
 
 LEARN_EVERY_S = 60.0

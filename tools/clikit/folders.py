@@ -20,7 +20,7 @@ from functools import lru_cache
 from pathlib import Path
 from unicodedata import is_normalized, normalize
 
-from peer.client.content.filenames import RESERVED
+from atoll.client.content.filenames import RESERVED
 
 MAX_LISTINGS = 256
 LOCKS = 64
@@ -92,7 +92,7 @@ def file_system(path: str) -> str:
     """The type of the file system, as `mount` shows it; "" if that is unknown."""
     if sys.platform != "linux" or not (table := Path("/proc/self/mountinfo")).exists():
         return ""
-    from peer.machine.mounts import mount_of, parse_mounts  # needs Linux
+    from peer.runtime.machine.mounts import mount_of, parse_mounts  # needs Linux
 
     mount = mount_of(Path(os.path.realpath(path)), parse_mounts(table.read_bytes()))
     return mount.kind if mount else ""

@@ -8,7 +8,7 @@ import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from peer.errors import AtollError, NotFound
+from atoll.errors import AtollError, NotFound
 
 JOIN = (
     "a new peer joins when you start it: use `atoll peer --data DIR --join HOST:7402 --cluster-key-file FILE`."
@@ -130,7 +130,7 @@ def unknown_command(group: Sequence[str], words: Sequence[str], known: Sequence[
 
 def misread_name(error: AtollError) -> str | None:
     """Advice if the name that an error quotes has a wildcard, or begins with a profile as in `mc` and `rclone`."""
-    from peer.client.profile import read_profiles
+    from atoll.client.profile import read_profiles
 
     if error.code in ("NoSuchBucket", "InvalidBucketName"):
         with suppress(AtollError):

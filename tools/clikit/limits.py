@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from peer.errors import Invalid
+from atoll.errors import Invalid
 from tools.clikit.output import count_text, size_text
 
 NONE = "none"

@@ -1,4 +1,4 @@
-"""Reaches the peer of a data directory from its own machine, with the pass of that machine (`peer.accounts.machine`)."""
+"""Reaches the peer of a data directory from its own machine, with the pass of that machine (`peer.identity.accounts.machine`)."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any
 
-from peer.accounts.machine import MACHINE, machine_secret
-from peer.accounts.sealing import Sealer
-from peer.base.addresses import address_text
+from atoll.base.addresses import address_text
+from atoll.client.protocol.attempts import PATIENCE_S
+from atoll.client.sync import Client
+from atoll.errors import Conflict, Invalid, StartupError
 from peer.base.remedies import FROM_OLDER_VERSION
-from peer.client.protocol.attempts import PATIENCE_S
-from peer.client.sync import Client
-from peer.errors import Conflict, Invalid, StartupError
+from peer.identity.accounts.machine import MACHINE, machine_secret
+from peer.identity.accounts.sealing import Sealer
 from peer.runtime import settings
 from peer.runtime.local_keys import keys_of, root_document
 from peer.storage.datadir import KEY_FILE

@@ -23,8 +23,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Self
 
-from peer.client.content.filenames import RESERVED, is_reserved
-from peer.errors import Invalid
+from atoll.client.content.filenames import RESERVED, is_reserved
+from atoll.errors import Invalid
 from tools.clikit.filetimes import set_modified
 from tools.clikit.folders import Folder, Spellings, folded, is_link, refusal, temporary_name
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import click
 
+from atoll.errors import Invalid
 from peer.base.words import seconds_text
-from peer.errors import Invalid
 
 FORMS = (
     "'2026-12-24 18:00', 2026-12-24T17:00Z, 2026-12-24, 'yesterday 18:00', 'monday 9am', 18:00 or '2h ago'"

@@ -15,9 +15,9 @@ from functools import partial
 from itertools import batched, chain
 from typing import Any, Protocol
 
-from peer.base.batches import in_batches
+from atoll.base.batches import in_batches
+from atoll.errors import AtollError, Unavailable
 from peer.base.system import HANG_UP
-from peer.errors import AtollError, Unavailable
 from tools.clikit.exits import OTHER, PARTLY, code_of, remedy, sentence
 
 _stopped: ContextVar[threading.Event] = ContextVar("stopped")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from peer.client.sync import Client
-from peer.errors import Denied, Invalid, NotFound
+from atoll.client.sync import Client
+from atoll.errors import Denied, Invalid, NotFound
 from tools.clikit.session import split_target
 
 

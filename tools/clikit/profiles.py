@@ -17,10 +17,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from peer.base.documents import BadDocument, parse_toml
-from peer.client.profile import config_path, parse_config, text_of_config
-from peer.client.protocol.peers import normal_url
-from peer.errors import Invalid, NotFound
+from atoll.base.documents import BadDocument, parse_toml
+from atoll.client.profile import config_path, parse_config, text_of_config
+from atoll.client.protocol.peers import normal_url
+from atoll.errors import Invalid, NotFound
 
 _BARE = re.compile(r"[A-Za-z0-9_-]+")
 _HEADER = re.compile(r"\s*\[")

@@ -13,15 +13,15 @@ from urllib.parse import urlsplit
 
 import click
 
-from peer.base.documents import BadDocument, parse_json
+from atoll.base.documents import BadDocument, parse_json
+from atoll.base.textfile import read_text
+from atoll.base.uncoded import MISSING_BUCKET
+from atoll.client.profile import Profile, config_path, load_profile, read_profiles
+from atoll.client.protocol.attempts import PATIENCE_S
+from atoll.client.protocol.peers import normal_url
+from atoll.client.sync import Client
+from atoll.errors import AtollError, Invalid, NotFound
 from peer.base.rootkey import SEALED
-from peer.base.textfile import read_text
-from peer.base.uncoded import MISSING_BUCKET
-from peer.client.profile import Profile, config_path, load_profile, read_profiles
-from peer.client.protocol.attempts import PATIENCE_S
-from peer.client.protocol.peers import normal_url
-from peer.client.sync import Client
-from peer.errors import AtollError, Invalid, NotFound
 from tools.clikit.common_options import Settings, current
 from tools.clikit.common_options import read_secret as read_secret
 from tools.clikit.exits import OfOtherTenant, UnsafeRefusal
@@ -29,7 +29,7 @@ from tools.clikit.fallback import with_fallback
 from tools.clikit.output import note as note
 
 if TYPE_CHECKING:
-    from peer.client.aio import AsyncClient
+    from atoll.client.aio import AsyncClient
 
 
 SCHEMES = ("atoll://", "s3://")
@@ -91,7 +91,7 @@ def client_of(profile: Profile, settings: Settings) -> Client:
 def connect_async(settings: Settings) -> AsyncClient:
     """An asynchronous client for the cluster that the options name, for commands that follow events. It ignores
     --patience. Raises NotFound (code NoSuchProfile) without a cluster, Invalid for options that are not valid."""
-    from peer.client.aio import AsyncClient  # imported here, as aiohttp is slow to import
+    from atoll.client.aio import AsyncClient  # imported here, as aiohttp is slow to import
 
     return AsyncClient.from_profile(resolve(settings), pin=settings.endpoint is not None)
 

@@ -1,4 +1,4 @@
-"""Reads the policies and bucket settings that a user gives to a command. `peer.base.documents` parses them."""
+"""Reads the policies and bucket settings that a user gives to a command. `atoll.base.documents` parses them."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from peer.base.textfile import MAX_BYTES, text_of
-from peer.errors import Invalid
+from atoll.base.textfile import MAX_BYTES, text_of
+from atoll.errors import Invalid
 
 
 def name_of(source: str) -> str:

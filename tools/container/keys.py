@@ -3,7 +3,7 @@ there, and then becomes `atoll ARGUMENT...` with these keys.
 
     python -m tools.container.keys DIR ARGUMENT...
 
-Keys alone found nothing: that takes the consent of all machines (peer/machine/enrollment.py).
+Keys alone found nothing: that takes the consent of all machines (peer/runtime/machine/enrollment.py).
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
+from atoll.errors import AtollError, Invalid
 from peer.base.rootkey import new_root_key
 from peer.base.system import exists
-from peer.errors import AtollError, Invalid
 from peer.runtime.local_keys import plain_file
 from peer.storage.datadir import KEY_FILE, PEER_FILE, ROOT_FILE
 from peer.storage.durable import write_file

@@ -20,7 +20,7 @@ from typing import NamedTuple, cast
 
 import aiohttp
 
-from peer.client.trust import Trust
+from atoll.client.trust import Trust
 from tools.clikit.exits import UNAVAILABLE
 from tools.dev.layout import (
     DevError,

@@ -20,8 +20,8 @@ from typing import Any
 
 import click
 
+from atoll.client import AsyncClient, AtollError, ClusterInfo
 from peer.base.words import counted, listed, seconds_text
-from peer.client import AsyncClient, AtollError, ClusterInfo
 from tools.clikit.exits import sentence
 from tools.clikit.output import size_text, write
 from tools.dev.cluster import DevCluster, Peer

@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from peer.errors import AtollError, Denied, NotFound
+from atoll.errors import AtollError, Denied, NotFound
 from tools.dev.layout import DevError, Layout, first_awake
 
 if TYPE_CHECKING:
-    from peer.client import SignInLink
+    from atoll.client import SignInLink
 
 ADMIN = "admin"
 """The first operator of a dev cluster."""
@@ -22,7 +22,7 @@ AGAIN_S = 0.2
 def make_link(layout: Layout, wait_s: float = 0.0) -> SignInLink:
     """Create a one-time sign-in link for ADMIN, at the first peer that runs and is not frozen. `wait_s`: how long to
     wait for an operator that does not exist yet. Raises DevError."""
-    from peer.client import Client
+    from atoll.client import Client
 
     access, secret = layout.operator()
     end_s = time.monotonic() + wait_s

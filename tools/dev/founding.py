@@ -13,10 +13,10 @@ from pathlib import Path
 import click
 import uvloop
 
-from peer.errors import AtollError
-from peer.machine.enrollment import enroll
-from peer.machine.settings import MachineConfig
+from atoll.errors import AtollError
 from peer.runtime import preflight
+from peer.runtime.machine.enrollment import enroll
+from peer.runtime.machine.settings import MachineConfig
 from peer.runtime.settings import PeerConfig
 from tools.dev.layout import Layout, Place, load
 

@@ -21,13 +21,13 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
+from atoll.base.textfile import read_text
+from atoll.errors import Invalid
 from peer.base.rootkey import ROOT_OFF
-from peer.base.textfile import read_text
-from peer.errors import Invalid
 from tools.clikit.owner import owner_of, signal_owner
 
 if TYPE_CHECKING:
-    from peer.client.trust import Trust
+    from atoll.client.trust import Trust
 
 HOST = "127.0.0.1"
 PORTS_APART = 10
@@ -159,7 +159,7 @@ class Layout:
     def trust(self) -> Trust | None:
         """A context that trusts the peers' certificates; None without TLS, or while the first peer has not created them.
         Raises Invalid if the CA file is unusable."""
-        from peer.client.trust import trust
+        from atoll.client.trust import trust
 
         file = self.ca_file
         return trust(str(file)) if file is not None and file.exists() else None

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import click
 
-from peer.client import AsyncClient
+from atoll.client import AsyncClient
 from tools.dev.cluster import DevCluster
 from tools.dev.demo import observe
 from tools.dev.layout import Layout, Place, check_ports, peer_command

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from atoll.client.profile import config_path
+from atoll.errors import AtollError
 from peer.base.rootkey import new_root_key
-from peer.client.profile import config_path
-from peer.errors import AtollError
 from tools.dev.firstlink import ADMIN
 from tools.dev.layout import DevError, Layout, credentials_file, is_running, load
 

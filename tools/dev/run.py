@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from tools.dev.cluster import DevCluster, Peer
 from tools.dev.firstlink import FIRST_S, make_link
 from tools.dev.layout import (
@@ -37,7 +37,7 @@ from tools.dev.settings import notices, peer_settings
 from tools.dev.view import STARTING, MailView, PlainView, panel_lines
 
 if TYPE_CHECKING:
-    from peer.client import SignInLink
+    from atoll.client import SignInLink
     from tui.app import TopApp
 
 START_DEADLINE_S = 60.0
@@ -200,7 +200,7 @@ async def _watch(cluster: DevCluster, *beside: Coroutine[None, None, None]) -> N
 
 async def _follow_mails(layout: Layout, view: MailView, say: Callable[[str], None]) -> None:
     """Show each mail that a peer writes to its journal instead of sending it, until cancelled."""
-    from peer.client import AsyncClient
+    from atoll.client import AsyncClient
 
     try:
         access, secret = layout.operator()

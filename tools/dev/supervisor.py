@@ -21,10 +21,10 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
+from atoll.errors import AtollError
 from peer.base import logs
 from peer.base.machine import BACKLOG, Board, Fitness, Shared, listen
-from peer.errors import AtollError
-from peer.machine.children import Child, Children
+from peer.runtime.machine.children import Child, Children
 from peer.runtime.notify import Supervisor as ParentLink
 from peer.runtime.run import run_peer
 from peer.runtime.settings import PeerConfig

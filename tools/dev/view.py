@@ -21,7 +21,7 @@ from tools.dev.firstlink import ADMIN
 from tools.dev.layout import DevError, Layout, Place, credentials_file, first_awake, root_credentials
 
 if TYPE_CHECKING:
-    from peer.client import SignInLink
+    from atoll.client import SignInLink
 
 STARTING = (("starting", "addresses and commands appear here when the cluster is ready"),)
 

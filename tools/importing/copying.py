@@ -13,8 +13,8 @@ from urllib.parse import quote, urlencode
 
 from botocore.exceptions import BotoCoreError
 
-from peer.base.etag import etag_of_parts, shown_etag
-from peer.errors import AtollError, Corrupt, Invalid, Unavailable
+from atoll.base.etag import etag_of_parts, shown_etag
+from atoll.errors import AtollError, Corrupt, Invalid, Unavailable
 from tools.importing.descriptions import (
     CANNED,
     ENCRYPTION,

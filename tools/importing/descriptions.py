@@ -8,9 +8,9 @@ from contextlib import ExitStack
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from atoll.errors import AtollError, Denied
 from peer.base.filetimes import MTIME, with_entry
 from peer.base.labels import LABELS
-from peer.errors import AtollError, Denied
 from tools.importing.checkpoints import digest
 from tools.importing.histories import Version
 from tools.importing.places import UNSET, UNSUPPORTED, Json, Place

@@ -11,7 +11,7 @@ from itertools import groupby
 from typing import NamedTuple
 from xml.etree import ElementTree
 
-from peer.errors import Denied, Invalid, KeyNeeded, NotFound
+from atoll.errors import Denied, Invalid, KeyNeeded, NotFound
 from tools.importing.places import Json, Place
 
 NULL = "null"

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, suppress
 from datetime import datetime
 from typing import NamedTuple
 
-from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound, Unavailable
+from atoll.errors import AtollError, Conflict, Denied, Invalid, NotFound, Unavailable
 from tools.importing.checkpoints import NEVER
 from tools.importing.copying import Copier, Progress
 from tools.importing.descriptions import ETAG, META, Reader

@@ -6,7 +6,7 @@ import json
 from dataclasses import dataclass, field
 from hashlib import sha256
 
-from peer.errors import KeyNeeded
+from atoll.errors import KeyNeeded
 from tools.importing.descriptions import ETAG
 from tools.importing.histories import Version, histories
 from tools.importing.places import Place

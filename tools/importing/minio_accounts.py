@@ -9,11 +9,11 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Final
 
-from peer.accounts.builtin import BUILT_IN
-from peer.accounts.keys import ID, MAX_LABEL_LENGTH, check_given
-from peer.accounts.names import check_name, folded
-from peer.accounts.principal import ROOT as ROOT_KEY
-from peer.errors import Invalid
+from atoll.errors import Invalid
+from peer.identity.accounts.builtin import BUILT_IN
+from peer.identity.accounts.keys import ID, MAX_LABEL_LENGTH, check_given
+from peer.identity.accounts.names import check_name, folded
+from peer.identity.accounts.principal import ROOT as ROOT_KEY
 from tools.importing.minio_export import Export, ServiceAccount
 from tools.importing.minio_policies import DENY_ALL, depends_on_name, for_user, rewrite_policy
 

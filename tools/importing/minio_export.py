@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec import Struct
 
-from peer.errors import Invalid, invalid_argument
+from atoll.errors import Invalid, invalid_argument
 
 MAX_BYTES: Final = 64 << 20
 """The limit for the zip, and for each file in it."""

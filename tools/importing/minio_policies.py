@@ -14,8 +14,9 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from peer.access.identity import can_apply, check_policy
-from peer.access.policy import (
+from atoll.errors import Invalid
+from peer.identity.access.identity import can_apply, check_policy
+from peer.identity.access.policy import (
     ALLOW,
     ARN,
     DENY,
@@ -26,8 +27,7 @@ from peer.access.policy import (
     malformed,
     written_conditions,
 )
-from peer.access.vocabulary import ACTION, DENIABLE, TABLE
-from peer.errors import Invalid
+from peer.identity.access.vocabulary import ACTION, DENIABLE, TABLE
 
 Json = dict[str, Any]
 OnDifference = Callable[[str], None]

@@ -23,9 +23,9 @@ from botocore.exceptions import (
 from botocore.session import get_session
 from botocore.utils import parse_timestamp
 
-from peer.base.backoff import Backoff
+from atoll.base.backoff import Backoff
+from atoll.errors import AtollError, Denied, Invalid, KeyNeeded, NotFound, Unavailable
 from peer.base.s3_paging import BrokenListing, Pager
-from peer.errors import AtollError, Denied, Invalid, KeyNeeded, NotFound, Unavailable
 from tools.importing.shortcut import Shortcut
 
 Json = dict[str, Any]

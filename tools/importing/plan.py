@@ -8,7 +8,7 @@ from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
-from peer.errors import AtollError, Denied, Invalid, NotFound
+from atoll.errors import AtollError, Denied, Invalid, NotFound
 from tools.importing.places import Place
 
 MAX_PAGES = 10

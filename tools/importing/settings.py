@@ -9,8 +9,8 @@ from datetime import datetime
 from typing import Any, NamedTuple
 from xml.etree import ElementTree
 
-from peer.base.documents import as_list
-from peer.errors import Invalid
+from atoll.base.documents import as_list
+from atoll.errors import Invalid
 from tools.importing.descriptions import CANNED, canned, grants_in
 from tools.importing.marks import TAG
 from tools.importing.places import Json, Place

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from peer.errors import Denied, Invalid
+from atoll.errors import Denied, Invalid
 from tools.importing import settings
 from tools.importing.checkpoints import BEGUN, NEVER, Checkpoint, tag_name
 from tools.importing.histories import histories

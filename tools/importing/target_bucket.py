@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cached_property
 
-from peer.errors import AtollError, Conflict, Denied, Invalid, Unavailable
+from atoll.errors import AtollError, Conflict, Denied, Invalid, Unavailable
 from tools.importing import settings
 from tools.importing.checkpoints import BEGUN, TAG_PREFIX
 from tools.importing.marks import TAG, Mark

@@ -18,11 +18,11 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Final, NamedTuple
 
-from peer.accounts.keys import MAX_USER_KEYS
-from peer.accounts.named_records import MAX_ATTACHED
-from peer.client import Client, KeyInfo, UserInfo
-from peer.client.methods.people import GivenKey
-from peer.errors import Conflict, Invalid, NotFound
+from atoll.client import Client, KeyInfo, UserInfo
+from atoll.client.methods.people import GivenKey
+from atoll.errors import Conflict, Invalid, NotFound
+from peer.identity.accounts.keys import MAX_USER_KEYS
+from peer.identity.accounts.named_records import MAX_ATTACHED
 from tools.importing.minio_accounts import ON, Accounts, Key, UserSpec
 from tools.importing.minio_export import Export
 

@@ -4,8 +4,8 @@ They read the backup directly from its target (a folder or an S3 bucket). They r
 never reaches a peer. A restore keeps no state of its own: it asks the cluster which versions are missing, and reads only
 their contents. That is also how a second run resumes.
 
-Start reading at `command`, then `plan` and `sending/`. `peer.backup` defines claim, area, full restore, run and takeover.
-`peer.backup.target` defines the stored files, and its `claims.Cover` the covered and the exact time. Further terms:
+Start reading at `command`, then `plan` and `sending/`. `peer.services.backup` defines claim, area, full restore, run and takeover.
+`peer.services.backup.target` defines the stored files, and its `claims.Cover` the covered and the exact time. Further terms:
 
 - `at_us` (--at) is the **restored time**; None means the newest state. It cannot be before the first claim.
 - `target_at_us` (--target-at) reads the backup's own files as they were then, from a versioned S3 bucket, for example
@@ -16,7 +16,7 @@ Start reading at `command`, then `plan` and `sending/`. `peer.backup` defines cl
 - A full restore of the newest state **recovers** what was deleted or replaced after the covered time, even buckets,
   because it may only have been renamed (BACKUP-7). Other restores only warn of such files.
 - A bucket's name can be used again. A `bucket_id`, which is the creation time, tells such buckets apart.
-- A **step** is a request to the cluster's restore API (`peer.backup.restore.steps`), and is safe to repeat. Its
+- A **step** is a request to the cluster's restore API (`peer.services.backup.restore.steps`), and is safe to repeat. Its
   parameters are its `note`, and a `dry` step changes nothing.
 - `from_options` are the command line options that open the backup, for the commands that messages suggest.
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 
-from peer.backup.target.ciphers import Cipher
-from peer.backup.target.claims import BackupClaim, ClaimHistory
-from peer.errors import NotFound
+from atoll.errors import NotFound
+from peer.services.backup.target.ciphers import Cipher
+from peer.services.backup.target.claims import BackupClaim, ClaimHistory
 from tools.clikit.output import clean, count_text, size_text
 from tools.clikit.progress import Steps
 from tools.clikit.session import note

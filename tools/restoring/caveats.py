@@ -9,7 +9,12 @@ from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
-from peer.backup.target.claims import MAX_CLAIM_GAP_US, BackupClaim, ClaimHistory, encrypted_bucket_phrase
+from peer.services.backup.target.claims import (
+    MAX_CLAIM_GAP_US,
+    BackupClaim,
+    ClaimHistory,
+    encrypted_bucket_phrase,
+)
 from tools.restoring.undelete.deletion_groups import MINUTE_US
 
 

@@ -14,12 +14,12 @@ from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from urllib.parse import urlsplit
 
-from peer.backup.target.ciphers import Cipher
-from peer.backup.target.marks import Marks
-from peer.client.methods.backups import BackupInfo
-from peer.client.methods.restoring import EntryResult
-from peer.client.sync import Client
-from peer.errors import AtollError, Invalid, NotFound
+from atoll.client.methods.backups import BackupInfo
+from atoll.client.methods.restoring import EntryResult
+from atoll.client.sync import Client
+from atoll.errors import AtollError, Invalid, NotFound
+from peer.services.backup.target.ciphers import Cipher
+from peer.services.backup.target.marks import Marks
 from tools.clikit.common_options import current
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import Records, clean, count_text, size_text

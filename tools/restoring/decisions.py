@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import NamedTuple
 
-from peer.client.methods.restoring import EntryResult
+from atoll.client.methods.restoring import EntryResult
 from tools.clikit.exits import DONE, PARTLY
 
 MAX_NAMED = 5

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from itertools import batched
 from typing import Any
 
-from peer.client.sync import Client
+from atoll.client.sync import Client
 from tools.clikit.output import clean, count_text
 from tools.clikit.progress import Steps
 from tools.restoring.plan import MAX_NAMED, RestorePlan

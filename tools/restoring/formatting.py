@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
-from peer.client.model import format_time
+from atoll.client.model import format_time
 from tools.clikit.moments import moment_text
 
 _1970, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)

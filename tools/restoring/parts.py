@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from peer.backup.target.names import Names, Record
-from peer.backup.target.records import VersionDescription
-from peer.errors import AtollError
+from atoll.errors import AtollError
+from peer.services.backup.target.names import Names, Record
+from peer.services.backup.target.records import VersionDescription
 from tools.restoring.reading.key_versions import ListedVersion
 from tools.restoring.undelete.deletion_groups import DeletionGroup
 

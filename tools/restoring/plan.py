@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from peer.backup.target.claims import ClaimHistory, encrypted_bucket_phrase
-from peer.backup.target.names import ACCOUNTS, BUCKETS, Record, prefix_of
-from peer.errors import Invalid, NotFound
+from atoll.errors import Invalid, NotFound
+from peer.services.backup.target.claims import ClaimHistory, encrypted_bucket_phrase
+from peer.services.backup.target.names import ACCOUNTS, BUCKETS, Record, prefix_of
 from tools.restoring.formatting import join_names
 from tools.restoring.parts import Amount, Part, Scope
 from tools.restoring.reading.bucket_states import BucketState, read_bucket_states

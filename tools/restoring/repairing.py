@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from contextlib import closing
 from typing import Any
 
-from peer.backup.target.names import Record
-from peer.backup.target.records import VersionDescription
-from peer.client.sync import Client
-from peer.errors import Conflict, NotFound
+from atoll.client.sync import Client
+from atoll.errors import Conflict, NotFound
+from peer.services.backup.target.names import Record
+from peer.services.backup.target.records import VersionDescription
 from tools.clikit.damaged import damaged_name, each_damaged
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import Records, clean, count_text

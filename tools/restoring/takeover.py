@@ -1,4 +1,4 @@
-"""Gathers the facts for the checks before a takeover, and formats the warnings. `peer.backup.takeover` decides."""
+"""Gathers the facts for the checks before a takeover, and formats the warnings. `peer.services.backup.takeover` decides."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from peer.backup.takeover import RestoreState, TargetChange, change_between, is_restored
-from peer.backup.takeover_text import OLDER_ACCESS_WARNING, require_takeover
-from peer.backup.target.hidden_names import HiddenNames
-from peer.backup.target.marks import Marks
-from peer.backup.target.names import BUCKETS, Names, prefix_of
-from peer.backup.target.records import VersionDescription
-from peer.backup.target.snapshots import Snapshot, take_snapshot
-from peer.client.methods.backups import BackupInfo
-from peer.client.sync import Client
-from peer.errors import AtollError, NotFound
+from atoll.client.methods.backups import BackupInfo
+from atoll.client.sync import Client
+from atoll.errors import AtollError, NotFound
+from peer.services.backup.takeover import RestoreState, TargetChange, change_between, is_restored
+from peer.services.backup.takeover_text import OLDER_ACCESS_WARNING, require_takeover
+from peer.services.backup.target.hidden_names import HiddenNames
+from peer.services.backup.target.marks import Marks
+from peer.services.backup.target.names import BUCKETS, Names, prefix_of
+from peer.services.backup.target.records import VersionDescription
+from peer.services.backup.target.snapshots import Snapshot, take_snapshot
 from tools.clikit.output import count_text
 from tools.clikit.parallel import pages
 from tools.clikit.progress import Steps

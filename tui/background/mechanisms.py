@@ -12,7 +12,7 @@ from tui.model import colour_of
 from tui.state import State
 
 if TYPE_CHECKING:
-    from peer.reports.records import Mechanism
+    from peer.base.reports.records import Mechanism
 
 TITLES = ("hinted handoff", "read repair", "anti-entropy", "moving data")
 """Shown without figures until a peer has sent them."""

@@ -14,7 +14,7 @@ from textual.geometry import Size
 from textual.widget import Widget
 from textual.widgets import Static
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from tui import reading
 from tui.background.mechanisms import mechanism_lines
 from tui.background.workercommands import VERBS, Verb, outcome, question, rate_problem, where
@@ -27,7 +27,7 @@ from tui.widgets.newest import Newest
 from tui.widgets.rows import Rows, lines_text
 
 if TYPE_CHECKING:
-    from peer.reports.records import Workers
+    from peer.base.reports.records import Workers
 
 ROOMY_ROWS = 36
 """In a terminal of this height, the page also lists the idle workers and the latest repairs."""

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from tui.background.workers import Line, peers_in
 
 if TYPE_CHECKING:
-    from peer.reports.records import Workers
+    from peer.base.reports.records import Workers
 
 MAX_RATE = 1e9
 MAX_NAMED = 10

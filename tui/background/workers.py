@@ -13,15 +13,15 @@ from functools import cache
 from importlib.resources import files
 from typing import TYPE_CHECKING
 
+from peer.base.reports.work import SEVERITIES, kind_of, left_s
 from peer.base.words import counted, progress_text, rate_text
-from peer.status.verdict.work import SEVERITIES, kind_of, left_s
 from tui.clean import printable
 from tui.model import DASH, Look, age_words, colour_of, size_words
 from tui.page import matches
 from tui.widgets.rows import Cell, Column
 
 if TYPE_CHECKING:
-    from peer.reports.records import Work, Worker, Workers, WorkStanding
+    from peer.base.reports.records import Work, Worker, Workers, WorkStanding
 
 GLYPHS = {"failing": "✗x", "paused": "◒=", "busy": "●*", "waiting": "◐~", "idle": "○-"}
 SILENT = Look("no answer", "◌", "?", "yellow")

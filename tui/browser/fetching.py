@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from rich.text import Text
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from tui.browser.saving import Transfer, file_name, target_of, target_problem
 from tui.clean import clean, clean_name
 from tui.page import Page
@@ -19,7 +19,7 @@ from tui.widgets.dialog import Ask, Confirm
 if TYPE_CHECKING:
     from textual.worker import Worker
 
-    from peer.client import AsyncClient, ObjectInfo
+    from atoll.client import AsyncClient, ObjectInfo
 
 
 class Downloader:

@@ -16,7 +16,7 @@ from tui.model import DASH, size_words
 from tui.widgets.rows import Cell, Column
 
 if TYPE_CHECKING:
-    from peer.client import BucketInfo, ObjectInfo, Page, UsageInfo
+    from atoll.client import BucketInfo, ObjectInfo, Page, UsageInfo
 
 PAGE = 200
 KEPT = 10_000
@@ -83,7 +83,7 @@ class Listing:
             )
 
     def add_page(self, page: Page, *, unicode: bool) -> None:
-        from peer.client import ObjectInfo
+        from atoll.client import ObjectInfo
 
         for entry in page.entries():
             if isinstance(entry, ObjectInfo):

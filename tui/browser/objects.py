@@ -14,7 +14,7 @@ from textual.message import Message
 from textual.widgets import Input, Static
 from textual.worker import Worker
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from tui.browser.fetching import Downloader
 from tui.browser.listing import (
     BUCKET_COLUMNS,
@@ -35,7 +35,7 @@ from tui.widgets.dialog import Confirm
 from tui.widgets.rows import Rows, lines_text
 
 if TYPE_CHECKING:
-    from peer.client import AsyncClient, ObjectInfo, UsageInfo
+    from atoll.client import AsyncClient, ObjectInfo, UsageInfo
 
 AHEAD = 50
 """The next page is requested when this many rows or fewer are left below the visible ones."""

@@ -10,7 +10,7 @@ from tui.clean import clean, clean_name
 from tui.model import DASH, LOOKS, size_words
 
 if TYPE_CHECKING:
-    from peer.client import ObjectInfo
+    from atoll.client import ObjectInfo
 
 Line = tuple[str, str]
 LABEL = 9

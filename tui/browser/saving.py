@@ -6,8 +6,8 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
+from atoll.client.content.filenames import RESERVED, is_reserved
 from peer.base.system import is_dir
-from peer.client.content.filenames import RESERVED, is_reserved
 from tui.clean import clean
 from tui.model import age_words, size_words
 

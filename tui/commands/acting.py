@@ -10,7 +10,7 @@ from textual.app import SystemCommand
 from textual.binding import Binding, BindingType
 from textual.widgets import Button
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from tui.commands.actions import ACTIONS, Action, ask, impact, outcome, refusal, title
 from tui.model import Peer
 from tui.page import Page
@@ -19,7 +19,7 @@ from tui.troubles import ReportsWorkerErrors
 from tui.widgets.dialog import Confirm
 
 if TYPE_CHECKING:
-    from peer.client import AsyncClient
+    from atoll.client import AsyncClient
 
 NO_CLUSTER = "there is no cluster to change: this is a recording, or the cluster is not founded yet"
 REQUESTED = "Requested. You may close this with Escape: the log will show the result."

@@ -9,15 +9,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from peer.status.capacity import plans
+from peer.base.reports import plans
 from tui import reading
 from tui.background.workers import of_peer
 from tui.clean import clean
 from tui.model import DASH, Cluster, Peer, size_words
 
 if TYPE_CHECKING:
-    from peer.client import AsyncClient, AtollError
-    from peer.reports.records import Gain, RingChange, Workers
+    from atoll.client import AsyncClient, AtollError
+    from peer.base.reports.records import Gain, RingChange, Workers
 
 MAX_LISTED = 8
 """How many peers are listed with what they would receive, or with why the action failed there."""

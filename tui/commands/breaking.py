@@ -6,14 +6,14 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from tui.clean import clean
 from tui.top import Top
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from peer.client import AsyncClient
+    from atoll.client import AsyncClient
 
 FAULTS: Final = {
     "kill": ("Kill", "its process ends at once, as in a power cut"),

@@ -11,7 +11,7 @@ from tui.clean import one_line
 from tui.model import colour_of
 
 if TYPE_CHECKING:
-    from peer.reports.records import Answer
+    from peer.base.reports.records import Answer
 
 GAP = 3
 

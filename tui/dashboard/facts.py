@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING
 
 from rich.text import Text
 
+from peer.base.reports.node_status import free_bytes, space_severity
 from peer.base.words import used_text
-from peer.status.node_status import free_bytes, space_severity
 from tui.clean import clean
 from tui.model import DASH, Cluster, colour_of, partition_words, size_words
 from tui.state import State
 from tui.widgets.spark import bar
 
 if TYPE_CHECKING:
-    from peer.reports.records import Coding
+    from peer.base.reports.records import Coding
 
 LABEL_WIDTH = 11
 MAX_BAR_WIDTH = 24

@@ -11,7 +11,7 @@ from tui.model import Cluster, colour_of
 from tui.state import State
 
 if TYPE_CHECKING:
-    from peer.reports.records import Reason
+    from peer.base.reports.records import Reason
 
 MAX_REASONS = 4
 MAX_REMEDIES = 2

@@ -7,7 +7,7 @@ from itertools import groupby, pairwise
 from rich.text import Text
 from textual.widget import Widget
 
-from peer.status.placement.partitions import CLASSES, class_of
+from peer.base.reports.partitions import CLASSES, class_of
 from tui.clean import clean
 from tui.dashboard.circle import Arc, Drawing, draw, texture_of
 from tui.model import shares

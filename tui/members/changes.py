@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 
-from peer.status.node_status import DOWN_WORDS
+from peer.base.reports.node_status import DOWN_WORDS
 from tui.journal import LOCAL, Entry
 from tui.members.peers import PeerRow, last_seen
 from tui.model import DASH, LOOKS

@@ -9,11 +9,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
-from peer.status.node_status import free_bytes
+from peer.base.reports.node_status import free_bytes
 from tui.model import Cluster, Peer, natural
 
 if TYPE_CHECKING:
-    from peer.reports.records import Disk, Machine, Node
+    from peer.base.reports.records import Disk, Machine, Node
 
 
 def grouped(cluster: Cluster, *, brief: bool = False) -> list[Peer]:

@@ -21,14 +21,14 @@ from textual.message import Message
 from textual.scroll_view import ScrollView
 from textual.strip import Strip
 
-from peer.status.verdict.opinions import belief
+from peer.base.reports.opinions import belief
 from tui.clean import clean
 from tui.members.changes import COLUMNS, Observed
 from tui.model import DASH, LABELS, LOOKS, labels_of
 from tui.widgets.rows import Cell, Column, fitting
 
 if TYPE_CHECKING:
-    from peer.reports.records import View, Views
+    from peer.base.reports.records import View, Views
 
 MAX_NAME_WIDTH = 16
 MIN_GRID_WIDTH = 18

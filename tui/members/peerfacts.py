@@ -17,7 +17,7 @@ from tui.members.summary import ADDRESSES
 from tui.model import DASH, age_words, share_words, size_words
 
 if TYPE_CHECKING:
-    from peer.reports.records import Worker
+    from peer.base.reports.records import Worker
 
 CELL = 38
 """The width of one fact. As many as fit are shown side by side."""

@@ -12,8 +12,8 @@ from textual.app import ComposeResult, SystemCommand
 from textual.binding import Binding, BindingType
 from textual.containers import Container
 
+from peer.base.reports.node_status import free_bytes
 from peer.base.words import used_text
-from peer.status.node_status import free_bytes
 from tui.commands.acting import ActsOnPeers
 from tui.members.machines import grouped
 from tui.members.peerview import PeerView

@@ -10,7 +10,7 @@ from textual.app import ComposeResult
 from textual.containers import Container, VerticalScroll
 from textual.widgets import Static
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from tui.background.workers import of_peer
 from tui.clean import clean
 from tui.members.peerfacts import Fields, page_of

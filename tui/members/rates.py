@@ -14,7 +14,7 @@ from tui.clean import clean
 from tui.model import Peer, age_words
 
 if TYPE_CHECKING:
-    from peer.reports.records import NodeRates
+    from peer.base.reports.records import NodeRates
 
 Rates = Sequence["NodeRates"]
 Figure = Literal[

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 from rich.text import Text
 
+from peer.base.reports.node_status import DOWN_WORDS, free_bytes
+from peer.base.reports.opinions import sides
 from peer.base.words import names, rate_text, used_text
-from peer.status.node_status import DOWN_WORDS, free_bytes
-from peer.status.verdict.opinions import sides
 from tui.clean import clean
 from tui.journal import Entry
 from tui.members.rates import Rates, operations_text, rates_of, total
@@ -18,7 +18,7 @@ from tui.state import State
 from tui.widgets.spark import bar
 
 if TYPE_CHECKING:
-    from peer.reports.records import Views
+    from peer.base.reports.records import Views
 
 LABEL = 11
 BAR = 10

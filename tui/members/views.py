@@ -10,8 +10,8 @@ from textual.app import ComposeResult, SystemCommand
 from textual.binding import Binding, BindingType
 from textual.widgets import Static
 
+from peer.base.reports.opinions import belief, sides
 from peer.base.words import names
-from peer.status.verdict.opinions import belief, sides
 from tui import reading
 from tui.clean import clean
 from tui.journal import Entry
@@ -24,7 +24,7 @@ from tui.state import State
 from tui.widgets.newest import Newest
 
 if TYPE_CHECKING:
-    from peer.reports.records import View
+    from peer.base.reports.records import View
 
 SWIM = "SWIM: peers ping each other. One that stays silent is suspect, and then dead."
 MEANING = (

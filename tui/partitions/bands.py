@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping, Sequence
 from operator import ne
 from typing import NamedTuple
 
-from peer.status.placement.partitions import Ownership
+from peer.base.reports.partitions import Ownership
 from tui.partitions.owners import Moves
 
 NOBODY = ""

@@ -9,14 +9,14 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from peer.status.node_status import fragments_to_show
+from peer.base.reports.node_status import fragments_to_show
 from tui.clean import clean_name
 from tui.model import DASH, LOOKS, Peer, colour_of, size_words
 from tui.partitions.heatmap import CHUNK, KEY
 from tui.widgets.rows import Cell, Column
 
 if TYPE_CHECKING:
-    from peer.reports.records import Chunk, ChunkCopy, Lookup, Owner
+    from peer.base.reports.records import Chunk, ChunkCopy, Lookup, Owner
 
 
 def chunks_of(lookup: Lookup) -> list[Chunk]:

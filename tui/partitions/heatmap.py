@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from rich.cells import cell_len
 
-from peer.status.node_status import CATCHING_UP
-from peer.status.placement.partitions import (
+from peer.base.reports.node_status import CATCHING_UP
+from peer.base.reports.partitions import (
     CLASSES,
     DEGRADED,
     FULL,

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING
 
 from textual.worker import Worker
 
-from peer.errors import AtollError, NotFound
+from atoll.errors import AtollError, NotFound
 from tui import reading
 from tui.page import Page
 from tui.partitions.found import next_of
 
 if TYPE_CHECKING:
-    from peer.reports import records
+    from peer.base.reports import records
 
 REFRESH_S = 3.0
 

@@ -20,7 +20,7 @@ from textual.message import Message
 from textual.strip import Strip
 from textual.widget import Widget
 
-from peer.status.placement.partitions import UNKNOWN
+from peer.base.reports.partitions import UNKNOWN
 from tui.partitions.bands import NOBODY, Copy, Groups, Run, bands_of, bars_of, cells_of, runs_of
 from tui.partitions.heatmap import (
     COLOURS,
@@ -106,7 +106,7 @@ class MapView(Widget, can_focus=True):
     # --- what is shown
 
     def show(self, ranks: bytes, marks: Marks, *, dim: bool) -> None:
-        """`ranks` has each partition's rank (`peer.status.placement.partitions`)."""
+        """`ranks` has each partition's rank (`peer.base.reports.partitions`)."""
         if ranks == self._ranks and marks == self._marks and dim == self._dim:
             return
         self._ranks, self._marks, self._dim = ranks, marks, dim

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from rich.text import Text
 
-from peer.status.placement.partitions import UNAVAILABLE, Ownership, Standing
+from peer.base.reports.partitions import UNAVAILABLE, Ownership, Standing
 from tui.clean import clean
 from tui.model import Cluster, Peer, share_words
 from tui.partitions.heatmap import COLOURS, INK, Tile, arriving_tile, copy_tile

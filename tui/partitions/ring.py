@@ -11,7 +11,7 @@ from textual.binding import Binding, BindingType
 from textual.containers import Container
 from textual.widgets import Static
 
-from peer.status.placement.partitions import (
+from peer.base.reports.partitions import (
     MOVING,
     Ownership,
     Ranking,
@@ -23,7 +23,7 @@ from peer.status.placement.partitions import (
     standing_of,
     with_pending,
 )
-from peer.status.summary.facts import is_only_moving
+from peer.base.reports.summary.facts import is_only_moving
 from tui.clean import clean, clean_name
 from tui.model import Peer, age_words
 from tui.page import Page

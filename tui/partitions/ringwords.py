@@ -6,8 +6,8 @@ from collections.abc import Collection, Mapping, Sequence
 
 from rich.text import Text
 
-from peer.status.node_status import CATCHING_UP
-from peer.status.placement.partitions import (
+from peer.base.reports.node_status import CATCHING_UP
+from peer.base.reports.partitions import (
     CLASSES,
     DEGRADED,
     FULL,

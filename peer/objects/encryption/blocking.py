@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from peer.errors import Denied
+from atoll.errors import Denied
 from peer.objects.heads import Bucket
 
 BLOCKED: Final = "sse-c blocked"

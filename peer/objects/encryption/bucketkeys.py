@@ -29,10 +29,11 @@ from typing import Any, Final, NamedTuple, NoReturn
 
 import msgpack
 
+from atoll.errors import AtollError, NotFound, Unavailable
 from peer.base.buffers import BufferPool
 from peer.base.caches import remember
-from peer.errors import AtollError, NotFound, Unavailable
-from peer.jobs.loops import every
+from peer.base.jobs.loops import every
+from peer.base.reports.report import MasterKeys
 from peer.objects.encryption.ciphers import KEY_BYTES, BucketCipher
 from peer.objects.encryption.masters import Masters, MissingMaster, missing_master, sealed_by
 from peer.objects.heads import BUCKET_ID_BYTES, Bucket, fields_in
@@ -46,7 +47,6 @@ from peer.replication.ownrows import OwnRows
 from peer.replication.registers import judges
 from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.replica import Replica
-from peer.reports.report import MasterKeys
 
 log = logging.getLogger(__name__)
 

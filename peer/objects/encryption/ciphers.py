@@ -38,7 +38,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.ciphers.algorithms import AES256
 from cryptography.hazmat.primitives.ciphers.modes import CTR
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 
 KEY_BYTES: Final = 32
 SALT_BYTES: Final = 16

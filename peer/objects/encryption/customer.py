@@ -28,7 +28,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.ciphers.algorithms import AES256
 from cryptography.hazmat.primitives.ciphers.modes import CTR
 
-from peer.errors import Invalid, KeyNeeded, invalid_argument
+from atoll.errors import Invalid, KeyNeeded, invalid_argument
 from peer.objects.encryption.ciphers import KEY_BYTES, apply
 
 NONCE_BYTES: Final = 16

@@ -22,8 +22,8 @@ from blake3 import blake3
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from peer.base.textfile import plain_bytes
-from peer.errors import AtollError, Corrupt, Invalid, Unavailable, invalid_argument
+from atoll.base.textfile import plain_bytes
+from atoll.errors import AtollError, Corrupt, Invalid, Unavailable, invalid_argument
 
 FINGERPRINT_BYTES: Final = 8
 MAX_KEYS: Final = 16

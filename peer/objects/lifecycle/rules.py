@@ -32,7 +32,7 @@ from typing import Any, Final
 
 import msgpack
 
-from peer.errors import Corrupt, Invalid
+from atoll.errors import Corrupt, Invalid
 from peer.objects import fields
 from peer.objects.heads import Head
 from peer.objects.names import MAX_KEY_BYTES
@@ -101,7 +101,7 @@ def _without_none(given: Mapping[str, Any]) -> dict[str, Any] | None:
 
 class Lifecycle:
     """The rules of one bucket. `source` records their original form, so that S3 returns them as it got them
-    (`peer.s3.subresources.lifecycle`). Tests shorten `day_s`."""
+    (`peer.gateway.s3.subresources.lifecycle`). Tests shorten `day_s`."""
 
     def __init__(self, rules: Sequence[Rule], source: str = "", day_s: float = DAY_S) -> None:
         self.rules = tuple(rules)

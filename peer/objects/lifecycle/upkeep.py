@@ -35,9 +35,9 @@ from typing import Any, Final, NamedTuple, assert_never
 import msgpack
 from blake3 import blake3
 
+from atoll.errors import AtollError, Corrupt, Unavailable
+from peer.base.jobs.workers import NOTE_EVERY_S, Job, PassWorker
 from peer.base.times import SECOND_US
-from peer.errors import AtollError, Corrupt, Unavailable
-from peer.jobs.workers import NOTE_EVERY_S, Job, PassWorker
 from peer.objects.buckets import is_changing
 from peer.objects.conditions import Conditions
 from peer.objects.encryption.backfill import checked_mark, is_plain
@@ -92,7 +92,7 @@ from peer.replication.messages import NO_GATE
 from peer.replication.ownrows import OwnRows, intact_payload
 from peer.replication.registers import judges
 from peer.replication.registers.acceptor import Stored
-from peer.replication.registers.gates import gate_passed
+from peer.replication.registers.shard_gates import gate_passed
 from peer.replication.replica import Replica
 
 PASS_EVERY_S: Final = 3600.0

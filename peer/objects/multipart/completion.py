@@ -24,8 +24,8 @@ from typing import Final, NamedTuple
 
 from blake3 import blake3
 
-from peer.base.etag import etag_of_parts
-from peer.errors import AtollError, Corrupt, Invalid, NotFound, Unavailable, UnknownOutcome
+from atoll.base.etag import etag_of_parts
+from atoll.errors import AtollError, Corrupt, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.objects import fields
 from peer.objects.callers import as_system
 from peer.objects.commit import Cancelled, CommitResult, HeadChange

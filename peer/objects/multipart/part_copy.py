@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from blake3 import blake3
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.objects.encryption.bucketkeys import KeyId
 from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.heads import INLINE, Found

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 import msgpack
 
-from peer.errors import Corrupt, NotFound
+from atoll.errors import Corrupt, NotFound
 from peer.objects import fields
 from peer.objects.encryption.customer import CustomerKey
 from peer.objects.fields import More

@@ -17,7 +17,7 @@ from typing import Final
 
 from blake3 import blake3
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.objects.multipart.parts import OPEN, UploadRecord, UploadRows
 from peer.replication.ballot import NONE, counter_of
 from peer.replication.env import Env

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from peer.errors import AtollError, Conflict, Invalid, invalid_argument
+from atoll.errors import AtollError, Conflict, Invalid, invalid_argument
 from peer.objects import callers, fields
 from peer.objects.allowance import Allowance, metered
 from peer.objects.conditions import Conditions, try_again
@@ -64,8 +64,8 @@ from peer.objects.writes import Writes
 from peer.replication.ballot import counter_of
 from peer.replication.chunks.rows import split_names
 from peer.replication.keys import escaped, first_column, unescaped
-from peer.replication.registers.gates import GateRefused
 from peer.replication.registers.seek import FOLDER
+from peer.replication.registers.shard_gates import GateRefused
 
 log = logging.getLogger(__name__)
 

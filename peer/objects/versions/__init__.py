@@ -4,6 +4,6 @@ history       noncurrent versions
 listing       the versions of a bucket, in pages
 locks         object lock: retention and legal holds
 past          what a key held at an earlier time
-rewind        the writes with which `peer.rewind` returns a key to an earlier state
+rewind        the writes with which `peer.services.rewind` returns a key to an earlier state
 from_backup   restores a version from a backup to its position in the history
 """

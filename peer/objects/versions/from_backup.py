@@ -27,8 +27,8 @@ from typing import Any, Final, NamedTuple
 
 from blake3 import blake3
 
+from atoll.errors import Abstained, AtollError, Conflict, Invalid, Lost, NotFound, destination_changed
 from peer.base.times import DAY_US
-from peer.errors import Abstained, AtollError, Conflict, Invalid, Lost, NotFound, destination_changed
 from peer.objects import fields
 from peer.objects.commit import HeadChange
 from peer.objects.conditions import Conditions

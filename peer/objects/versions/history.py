@@ -40,7 +40,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple, Protocol
 
-from peer.errors import AtollError, Conflict, Denied, Full, Unavailable
+from atoll.errors import AtollError, Conflict, Denied, Full, Unavailable
 from peer.objects.conditions import Conditions
 from peer.objects.heads import (
     INLINE,

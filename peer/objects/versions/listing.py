@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from operator import attrgetter
 
-from peer.errors import invalid_argument
+from atoll.errors import invalid_argument
 from peer.objects.heads import NEVER, NULL, Bucket, Head, place_in, version_at
 from peer.objects.pages import Current, PageBuilder, Position, first_key, settle_heads
 from peer.objects.versions.history import column_of

@@ -14,8 +14,8 @@ from __future__ import annotations
 from datetime import UTC, date, datetime, timedelta
 from typing import Final, NamedTuple
 
+from atoll.errors import Denied, Invalid, invalid_argument
 from peer.base.times import DAY_US, SECOND_US, iso_time
-from peer.errors import Denied, Invalid, invalid_argument
 from peer.objects import fields
 from peer.objects.fields import More
 from peer.objects.heads import Bucket, Head

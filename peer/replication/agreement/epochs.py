@@ -34,14 +34,14 @@ from typing import Any, cast
 
 import msgpack
 
-from peer.errors import AtollError, Refused
+from atoll.errors import AtollError, Refused
+from peer.base.reports.records import PastEpoch
 from peer.replication import messages, meta
 from peer.replication.agreement.earlier import Earlier
 from peer.replication.ballot import NONE
 from peer.replication.env import Env, Reply, RowStore, Write, durable
 from peer.replication.messages import ACK, Ack, Conflict, EpochOk, EpochPrepareOk, Failed, NoRoom, status_of
 from peer.replication.quorum import Round, Send
-from peer.reports.records import PastEpoch
 from ring import levels
 from ring.epoch import Epoch
 from ring.members import DRAINING, LEAVING

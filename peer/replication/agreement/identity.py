@@ -40,7 +40,7 @@ from typing import NamedTuple
 
 import msgpack
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.replication import messages, meta
 from peer.replication.agreement import lineages
 from peer.replication.env import Env, Reply, RowStore, durable

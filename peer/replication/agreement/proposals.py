@@ -34,7 +34,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from peer.errors import AtollError, Conflict, Unavailable, UnknownOutcome
+from atoll.errors import AtollError, Conflict, Unavailable, UnknownOutcome
 from peer.replication import messages
 from peer.replication.agreement.epochs import Epochs, tag_of
 from peer.replication.ballot import NONE, BallotClock

@@ -17,13 +17,13 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
+from peer.base.reports.report import Report
 from peer.replication.agreement.epochs import Epochs
 from peer.replication.agreement.identity import Identity
 from peer.replication.agreement.sizes import reports_of
 from peer.replication.env import Cluster, Env, Network
 from peer.replication.meta import Notes
-from peer.reports.report import Report
 from ring.changes import upgraded
 from ring.epoch import Epoch
 from ring.levels import FLOOR, READS

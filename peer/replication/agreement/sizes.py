@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from peer.base.reports.report import Report
 from peer.replication import messages
 from peer.replication.env import Env
 from peer.replication.quorum import Poll, Send
-from peer.reports.report import Report
 from ring.epoch import Epoch
 from ring.room import bytes_of_a_copy, bytes_of_a_fragment
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from peer.errors import AtollError, Full, NotFound, ProtocolError, Refused, Unavailable
+from atoll.errors import AtollError, Full, NotFound, ProtocolError, Refused, Unavailable
 from peer.replication.chunks.shared import Shared, failure_of
 from peer.replication.chunks.store import FULL_MESSAGE, OtherEpoch
 from peer.replication.chunks.timings import BUSY_AFTER_S, MAX_ASKS

@@ -18,10 +18,10 @@ import contextlib
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 
+from atoll.errors import AtollError, Corrupt, Unavailable
 from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.base.lanes import Lane
 from peer.base.memory import PLENTY, Budget
-from peer.errors import AtollError, Corrupt, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.confirm import on_confirm
 from peer.replication.chunks.get import HEDGE_READ_S, Get

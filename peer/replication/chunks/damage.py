@@ -10,8 +10,8 @@ import logging
 from collections.abc import Callable, Iterable
 from functools import partial
 
+from atoll.errors import AtollError, Corrupt, Unavailable
 from peer.base.buffers import Lease
-from peer.errors import AtollError, Corrupt, Unavailable
 from peer.replication.chunks.index import ChunkIndex, Disk
 from peer.replication.chunks.rows import COPIES, FRAGMENTS, LIVE, LOST, QUARANTINED, encode_chunk_row
 from peer.replication.chunks.unsynced import Ended

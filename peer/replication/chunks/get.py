@@ -13,8 +13,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from atoll.errors import AtollError, Corrupt, Lost, NotFound, Unavailable
 from peer.base.buffers import BufferPool, Lease
-from peer.errors import AtollError, Corrupt, Lost, NotFound, Unavailable
 from peer.replication.chunks.headers import GetChunk, LendChunk
 from peer.replication.chunks.ranges import fetch_range
 from peer.replication.chunks.shared import Shared, Transferred, error_of, lacks_data, summary_of, timeouts_of

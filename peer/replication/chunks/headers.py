@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Annotated, Any, Self
 
-from peer.errors import ProtocolError
+from atoll.errors import ProtocolError
 from peer.replication import fields as f
 from peer.replication.fragments.names import fragment_name
 from peer.replication.record import Record

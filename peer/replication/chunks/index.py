@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+from atoll.errors import AtollError, Corrupt
 from peer.base.buffers import Buffer
-from peer.errors import AtollError, Corrupt
 from peer.replication.chunks.rows import LIVE, LOST, Tables, chunk_key, decode_chunk_row
 from peer.replication.chunks.unsynced import Ended
 from peer.replication.env import Ring, RowStore, Write

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from atoll.errors import AtollError, Unavailable
 from peer.base.buffers import Lease
-from peer.errors import AtollError, Unavailable
 from peer.replication.chunks.unsynced import Ended
 
 Start = Callable[[Lease, Ended], None]

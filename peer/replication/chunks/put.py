@@ -19,8 +19,8 @@ from collections.abc import Collection
 from contextlib import nullcontext
 from functools import partial
 
+from atoll.errors import AtollError, Full, NotFound, Unavailable
 from peer.base.buffers import Lease
-from peer.errors import AtollError, Full, NotFound, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.headers import PutChunk, WriteChunk
 from peer.replication.chunks.patience import Lingering, Patience

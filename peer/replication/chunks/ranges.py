@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from atoll.errors import AtollError, Corrupt, NotFound, Unavailable
 from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.base.erasure import fragment_bytes
-from peer.errors import AtollError, Corrupt, NotFound, Unavailable
 from peer.replication.chunks import headers
 from peer.replication.chunks.shared import Shared, Transferred, error_of, failure_of
 from peer.replication.chunks.store import ChunkStore

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from peer.errors import Full, Unavailable
+from atoll.errors import Full, Unavailable
 from peer.replication.chunks.confirm import Written, confirm_page
 from peer.replication.chunks.shared import Shared
 from peer.replication.chunks.timings import GATHER_S, LATE_S

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 from typing import NamedTuple
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.replication.env import RowStore, all_rows
 from peer.storage.records import FRAGMENT_NAME_BYTES, NAME_BYTES, Extent
 from ring.hashing import partition_of

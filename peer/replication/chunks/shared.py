@@ -6,11 +6,11 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
+from atoll.base.etag import DEFAULT_CHUNK_BYTES
+from atoll.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
 from peer.base.buffers import Buffer, BufferPool
-from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.lanes import Lane
 from peer.base.memory import PLENTY, Budget
-from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.headers import Header
 from peer.replication.chunks.ownwrites import OwnWrites
@@ -68,7 +68,7 @@ class ChunkRing(Cluster, Protocol):
 
 
 class Bulk(Protocol):
-    """Transfers of chunk bytes, each on a connection and in a thread of its own (`peer.rpc.bulkclient.BulkClient`)."""
+    """Transfers of chunk bytes, each on a connection and in a thread of its own (`peer.network.rpc.bulkclient.BulkClient`)."""
 
     on_progress: Callable[[str], None]
     """Called with a member's id several times a second while bytes move to or from it. `Shared` sets it."""

@@ -33,9 +33,9 @@ from typing import Any
 
 from blake3 import blake3
 
+from atoll.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
 from peer.base.buffers import BufferPool, Lease
 from peer.base.lanes import Lane
-from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.damage import Damage
 from peer.replication.chunks.index import ChunkIndex

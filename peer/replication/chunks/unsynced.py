@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.replication.chunks.timings import FLUSH_AFTER_S as MAX_WAIT_S
 from peer.replication.env import Cancellable, Env, RowStore
 from peer.storage.records import Extent

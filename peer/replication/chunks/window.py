@@ -16,8 +16,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
+from atoll.errors import Corrupt, Full, Unavailable
 from peer.base.buffers import Lease
-from peer.errors import Corrupt, Full, Unavailable
 from peer.replication.chunks.receipts import Confirmation, Receipt
 from peer.replication.chunks.shared import Shared
 

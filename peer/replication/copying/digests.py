@@ -21,7 +21,7 @@ from functools import partial
 
 from blake3 import blake3
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.replication.env import Env, RowStore, read_rows
 from peer.replication.keys import scan_ranges
 

@@ -22,8 +22,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Literal, Protocol
 
-from peer.errors import ProtocolError, Unavailable
-from peer.jobs.throttle import Throttle
+from atoll.errors import ProtocolError, Unavailable
+from peer.base.jobs.throttle import Throttle
 from peer.replication import messages
 from peer.replication.copying.digests import LEAVES, Digests, leaf_of
 from peer.replication.copying.unconfirmed import Unconfirmed

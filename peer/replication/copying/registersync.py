@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
-from peer.errors import Corrupt, Full, ReadOnly, Unavailable
+from atoll.errors import Corrupt, Full, ReadOnly, Unavailable
 from peer.replication.ballot import NONE
 from peer.replication.copying.digests import Digests
 from peer.replication.copying.reconcile import Pulled

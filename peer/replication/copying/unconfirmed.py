@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from peer.errors import AtollError, Full, ReadOnly
+from atoll.errors import AtollError, Full, ReadOnly
 
 MAX_WRITES = 512
 

@@ -11,9 +11,9 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from functools import partial
 
+from atoll.errors import AtollError
 from peer.base.buffers import BufferPool, Lease
 from peer.base.caches import remember
-from peer.errors import AtollError
 from peer.replication.chunks.confirm import Written, confirm_writes
 from peer.replication.chunks.get import HEDGE_READ_S, TAKE_S
 from peer.replication.chunks.headers import PutChunk, PutFragment, WriteChunk, WriteFragment

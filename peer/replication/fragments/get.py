@@ -17,9 +17,9 @@ from typing import NamedTuple
 
 from blake3 import blake3
 
+from atoll.errors import AtollError, Corrupt, NotFound
 from peer.base.buffers import PAGE_BYTES, TAGS_BYTES, Lease
 from peer.base.erasure import PLAIN, combine, fragment_bytes, loaded
-from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication.chunks.get import READ_S, TAKE_S
 from peer.replication.chunks.headers import GetFragment, LendFragment
 from peer.replication.chunks.shared import Shared, Transferred, error_of, timeouts_of

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from atoll.errors import AtollError, Corrupt, ProtocolError
 from peer.base.buffers import TAGS_BYTES, Lease
 from peer.base.erasure import fragment_bytes
-from peer.errors import AtollError, Corrupt, ProtocolError
 from peer.replication import messages
 from peer.replication.chunks import headers
 from peer.replication.chunks.store import ChunkStore, refusal_for

@@ -11,9 +11,9 @@ from collections.abc import Callable, Collection
 from contextlib import ExitStack
 from functools import partial
 
+from atoll.errors import AtollError, Full, ReadOnly, Unavailable
 from peer.base.buffers import Lease
 from peer.base.erasure import combine, fragment_bytes
-from peer.errors import AtollError, Full, ReadOnly, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.get import TAKE_S
 from peer.replication.chunks.headers import Header, PutFragment, WriteFragment

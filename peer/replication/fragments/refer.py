@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
-from peer.errors import AtollError, Refused, Unavailable
+from atoll.errors import AtollError, Refused, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.shared import Shared, error_of
 from peer.replication.chunks.timings import BEHIND_S, CALL_S

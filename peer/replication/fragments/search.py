@@ -16,8 +16,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
+from atoll.errors import AtollError, Corrupt, Lost, NotFound, Unavailable
 from peer.base.buffers import BufferPool, Lease
-from peer.errors import AtollError, Corrupt, Lost, NotFound, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.get import HEDGE_READ_S, TAKE_S, Get
 from peer.replication.chunks.ranges import partial_range

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
+from atoll.errors import AtollError, NotFound
 from peer.base.buffers import Lease
 from peer.base.erasure import fragment_bytes
-from peer.errors import AtollError, NotFound
 from peer.replication.chunks.get import HEDGE_READ_S, READ_S, TAKE_S
 from peer.replication.chunks.ranges import cut, fetch_range
 from peer.replication.chunks.shared import Shared

@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from peer.errors import AtollError, Corrupt, Unavailable
+from atoll.errors import AtollError, Corrupt, Unavailable
 from peer.replication import messages
 from peer.replication.env import Cluster, Env, Reply
 from peer.replication.garbage.attempts import MAX_ASKED, OVER, coordinator_of
@@ -32,7 +32,7 @@ from peer.replication.keys import OBJECT, gate_key_of, partition_in
 from peer.replication.messages import NO_GATE, Items, Request, T
 from peer.replication.quorum import Send, ask
 from peer.replication.registers.coordinator import Current, Registers
-from peer.replication.registers.gates import gate_passed
+from peer.replication.registers.shard_gates import gate_passed
 from peer.replication.value import Accepted, payload_of
 
 ASK_S = 3.0

@@ -32,7 +32,7 @@ import struct
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from peer.errors import AtollError, Unavailable
+from atoll.errors import AtollError, Unavailable
 from peer.replication import messages
 from peer.replication.ballot import NONE, BallotClock, counter_of
 from peer.replication.env import Reply

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 from blake3 import blake3
 
-from peer.errors import Corrupt, Unavailable
+from atoll.errors import Corrupt, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.rows import NAME_END, chunk_key
 from peer.replication.chunks.store import ChunkStore

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
-from peer.jobs.env import Env
+from peer.base.jobs.env import Env
 
 MIN_ITEMS = 16
 MAX_TIMEOUTS = 3  # in a row

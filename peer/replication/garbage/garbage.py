@@ -51,9 +51,9 @@ from dataclasses import dataclass
 from itertools import islice, takewhile
 from typing import Any
 
-from peer.errors import AtollError
-from peer.jobs.sorting import Scratch
-from peer.jobs.workers import Worker
+from atoll.errors import AtollError
+from peer.base.jobs.sorting import Scratch
+from peer.base.jobs.workers import Worker
 from peer.replication import messages
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import BOTH, NAME_END, chunk_key, copy_key, split_names

@@ -18,7 +18,7 @@ from functools import partial
 from itertools import chain
 from typing import Any
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.replication import messages
 from peer.replication.chunks.rows import COPIES, chunk_partition, copy_key
 from peer.replication.chunks.store import ChunkStore

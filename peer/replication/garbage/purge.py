@@ -23,8 +23,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from peer.errors import AtollError, Corrupt
-from peer.jobs.workers import Worker
+from atoll.errors import AtollError, Corrupt
+from peer.base.jobs.workers import Worker
 from peer.replication import messages
 from peer.replication.ballot import NONE, ceiling
 from peer.replication.copying.digests import Digests

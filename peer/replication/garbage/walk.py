@@ -18,8 +18,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from peer.errors import AtollError, Corrupt
-from peer.jobs.sorting import RUN_BYTES, Scratch, Sorter
+from atoll.errors import AtollError, Corrupt
+from peer.base.jobs.sorting import RUN_BYTES, Scratch, Sorter
 from peer.replication import meta
 from peer.replication.chunks.rows import END, KEYS_END, RowKey, decode_reference
 from peer.replication.chunks.store import ChunkStore

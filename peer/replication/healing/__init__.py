@@ -1,4 +1,4 @@
-"""Background workers that restore every missing copy. Each works in small steps (`peer.jobs.workers`).
+"""Background workers that restore every missing copy. Each works in small steps (`peer.base.jobs.workers`).
 
 Start at `antientropy`. It alone makes the owners converge eventually. The other workers get there sooner, or
 handle what a comparison of owners does not show.

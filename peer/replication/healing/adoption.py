@@ -16,9 +16,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from atoll.errors import AtollError
 from peer.base.buffers import Lease
-from peer.errors import AtollError
-from peer.jobs.workers import Worker
+from peer.base.jobs.workers import Worker
 from peer.replication import meta
 from peer.replication.chunks.rows import BOTH
 from peer.replication.chunks.store import ChunkStore

@@ -27,10 +27,10 @@ from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain, product
 
-from peer.base.backoff import Backoff
+from atoll.base.backoff import Backoff
+from atoll.errors import AtollError
+from peer.base.jobs.workers import Worker
 from peer.base.pace import Pace
-from peer.errors import AtollError
-from peer.jobs.workers import Worker
 from peer.replication.copying.reconcile import Copies, Occasion, Pulled
 from peer.replication.env import Env
 from peer.replication.healing.countdown import Countdown

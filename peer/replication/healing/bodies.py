@@ -5,7 +5,7 @@ SCRUB-3  While bodies wait in a batch, the stored position stays at the batch's 
 
 from __future__ import annotations
 
-from peer.jobs.sorting import Scratch, Sorter
+from peer.base.jobs.sorting import Scratch, Sorter
 
 COLLECT_S = 900.0
 """How long rows are added to one batch. A restart repeats the batch, and each batch sweeps the database file once."""

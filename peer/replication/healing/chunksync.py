@@ -22,10 +22,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any
 
+from atoll.errors import AtollError, Corrupt, Full, ReadOnly, Unavailable
 from peer.base.buffers import Lease
+from peer.base.jobs.throttle import Throttle
 from peer.base.lanes import Lane
-from peer.errors import AtollError, Corrupt, Full, ReadOnly, Unavailable
-from peer.jobs.throttle import Throttle
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import KEYS_END, NAME_END, chunk_partition, copy_key
 from peer.replication.chunks.store import ChunkStore

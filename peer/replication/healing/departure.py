@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.replication.replica import Replica
 from ring.epoch import Epoch
 from ring.members import LEAVING

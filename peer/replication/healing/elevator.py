@@ -13,7 +13,7 @@ from __future__ import annotations
 import struct
 from typing import NamedTuple
 
-from peer.jobs.sorting import Scratch, Sorter
+from peer.base.jobs.sorting import Scratch, Sorter
 from peer.replication.chunks.rows import END, RowKey
 from peer.storage.records import Extent
 

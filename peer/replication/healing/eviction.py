@@ -20,9 +20,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from atoll.errors import AtollError
+from peer.base.jobs.workers import Worker
 from peer.base.roundtrips import FAR_S
-from peer.errors import AtollError
-from peer.jobs.workers import Worker
 from peer.replication import messages
 from peer.replication.agreement.removal import remove_dead
 from peer.replication.agreement.sizes import Sizes, reports_of, sizes

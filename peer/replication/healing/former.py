@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 import msgpack
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.messages import NO_GATE
 from peer.replication.registers.coordinator import Assign, Current, Keep

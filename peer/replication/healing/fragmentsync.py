@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Sequence
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.copying.digests import Digests
 from peer.replication.fragments.coordinator import Keep

@@ -16,9 +16,9 @@ from collections.abc import Sequence
 from functools import partial
 from math import inf
 
-from peer.base.backoff import Backoff
-from peer.errors import AtollError, Corrupt, Full, Unavailable
-from peer.jobs.workers import Worker
+from atoll.base.backoff import Backoff
+from atoll.errors import AtollError, Corrupt, Full, Unavailable
+from peer.base.jobs.workers import Worker
 from peer.replication import messages
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import FRAGMENTS, NAME_END, chunk_partition, copy_key

@@ -10,9 +10,9 @@ from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from functools import partial
 
+from atoll.errors import Corrupt
+from peer.base.jobs.workers import Worker
 from peer.base.lanes import EVERY_KEY
-from peer.errors import Corrupt
-from peer.jobs.workers import Worker
 from peer.replication.env import RowStore, Write, durable, read_rows
 from peer.replication.keys import OBJECT, PREFIX_BYTES, UPLOAD, prefix_end, shard_prefix
 from peer.replication.registers.index import (

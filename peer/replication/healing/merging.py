@@ -29,7 +29,7 @@ import asyncio
 from collections.abc import Sequence
 from functools import partial
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from peer.replication import messages
 from peer.replication.copying.reconcile import ASK_S, CopyFailed, Pulled, differing_leaves
 from peer.replication.env import Write, read_rows

@@ -1,4 +1,4 @@
-"""Distributes the cluster's bandwidth limit between machines (`peer.jobs.bandwidth`) to all peers.
+"""Distributes the cluster's bandwidth limit between machines (`peer.base.jobs.bandwidth`) to all peers.
 
 Each peer stores the limit with a version, and sends it to every member that starts, joins or returns. The highest version
 wins. It is not a register, because it must be known without a majority. Until a limit is first set, nothing is sent.
@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.replication import messages
 from peer.replication.env import Reply, answer_later
 from peer.replication.messages import Failed, RateOk

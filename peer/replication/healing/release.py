@@ -15,12 +15,12 @@ from __future__ import annotations
 from collections.abc import Collection
 from enum import Enum, auto
 
+from peer.base.reports.report import Report
 from peer.replication import messages
 from peer.replication.agreement.epochs import tag_of
 from peer.replication.agreement.sizes import ASK_S, Reports, reports_of
 from peer.replication.quorum import ask
 from peer.replication.replica import Replica
-from peer.reports.report import Report
 from ring.epoch import Epoch
 from ring.eviction import can_spare
 from ring.members import LEAVING

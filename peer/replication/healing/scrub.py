@@ -28,10 +28,10 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
-from peer.base.backoff import Backoff
+from atoll.base.backoff import Backoff
+from atoll.errors import AtollError, Corrupt, NotFound
 from peer.base.buffers import Buffer, Lease
-from peer.errors import AtollError, Corrupt, NotFound
-from peer.jobs.workers import Worker
+from peer.base.jobs.workers import Worker
 from peer.replication import messages, meta
 from peer.replication.chunks.rows import (
     COPIES,

@@ -6,10 +6,11 @@ import logging
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
-from peer.base.etag import DEFAULT_CHUNK_BYTES
+from atoll.base.etag import DEFAULT_CHUNK_BYTES
+from peer.base.jobs.workers import Workers
 from peer.base.lanes import Lane
 from peer.base.pace import longest
-from peer.jobs.workers import Workers
+from peer.base.reports.report import HealingReport
 from peer.replication import messages
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.store import ChunkStore
@@ -28,8 +29,8 @@ from peer.replication.healing.fragmentsync import FragmentDataset, fellow_holder
 from peer.replication.healing.handoff import Handoff
 from peer.replication.healing.indexing import Indexing
 from peer.replication.healing.mirror import Mirror
+from peer.replication.healing.override_merge import Recovery
 from peer.replication.healing.ratelimit import RateLimit
-from peer.replication.healing.recovery import Recovery
 from peer.replication.healing.release import Release
 from peer.replication.healing.scrub import EVERY_S, Scrub
 from peer.replication.healing.storage import Storage
@@ -38,7 +39,6 @@ from peer.replication.healing.witness import RingHistory
 from peer.replication.messages import CHUNKS, FRAGMENTS
 from peer.replication.replica import Replica
 from peer.replication.tally import report_of
-from peer.reports.report import HealingReport
 from ring.epoch import Epoch
 from ring.hashing import partition_of
 from ring.table import Table

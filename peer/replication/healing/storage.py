@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Protocol
 
+from atoll.errors import AtollError
 from peer.base.buffers import Buffer, BufferPool
-from peer.errors import AtollError
-from peer.jobs.sorting import Scratch
+from peer.base.jobs.sorting import Scratch
 from peer.replication.chunks import store
 from peer.replication.env import RowStore
 from peer.storage.records import Extent

@@ -28,8 +28,8 @@ from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
-from peer.errors import AtollError, Unavailable
-from peer.jobs.workers import Worker
+from atoll.errors import AtollError, Unavailable
+from peer.base.jobs.workers import Worker
 from peer.replication import messages
 from peer.replication.agreement.epochs import tag_of
 from peer.replication.agreement.progress import CLEAN

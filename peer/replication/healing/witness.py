@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from peer.reports.report import HealingReport
+from peer.base.reports.report import HealingReport
 from ring.epoch import Epoch
 from ring.members import LEAVING
 

@@ -25,16 +25,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from peer.errors import AtollError, Corrupt, Full, ProtocolError
+from atoll.errors import AtollError, Corrupt, Full, ProtocolError
 from peer.replication import messages
 from peer.replication.ballot import NONE, after
 from peer.replication.env import Reply, RowStore, Write
 from peer.replication.keys import GATE, OBJECT, partition_in
 from peer.replication.messages import ACK, BUSY, IS_FULL, OK, READ_ONLY, Ack, BallotOk, Conflict, NoRoom
 from peer.replication.registers.floors import Floors
-from peer.replication.registers.gates import Gates, is_gate
 from peer.replication.registers.index import Index
 from peer.replication.registers.promises import Entry, Promises
+from peer.replication.registers.shard_gates import Gates, is_gate
 from peer.replication.registers.sums import UNKNOWN, Sums, Weigh, Weight
 from peer.replication.value import (
     REMOVING,

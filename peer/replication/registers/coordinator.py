@@ -25,8 +25,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple
 
-from peer.base.backoff import Backoff
-from peer.errors import AtollError, Full, ReadOnly, Unavailable, UnknownOutcome
+from atoll.base.backoff import Backoff
+from atoll.errors import AtollError, Full, ReadOnly, Unavailable, UnknownOutcome
 from peer.replication import messages
 from peer.replication.ballot import NONE, BallotClock, counter_of
 from peer.replication.env import Done, Env
@@ -54,7 +54,6 @@ from peer.replication.quorum import (
 )
 from peer.replication.record import Array
 from peer.replication.registers.acceptor import FULL_FOR_S, needs_room
-from peer.replication.registers.gates import GateRefused
 from peer.replication.registers.refusals import (
     Ring,
     SomeFull,
@@ -63,6 +62,7 @@ from peer.replication.registers.refusals import (
     wait_for_floor,
     wait_to_retry,
 )
+from peer.replication.registers.shard_gates import GateRefused
 from peer.replication.registers.tickets import Ticket
 from peer.replication.registers.turns import Turn, busy_key
 from peer.replication.selection import DISK_ANSWER_S, SILENT_S

@@ -26,7 +26,7 @@ from collections.abc import Callable, Iterable
 
 import msgpack
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.replication import meta
 from peer.replication.ballot import NONE
 from peer.replication.env import RowStore, Write

@@ -19,7 +19,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.replication import meta
 from peer.replication.ballot import NONE, ceiling, counter_of
 from peer.replication.env import RowStore, Write

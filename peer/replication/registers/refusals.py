@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
-from peer.errors import Abstained, AtollError, Full, ReadOnly, Unavailable
+from atoll.errors import Abstained, AtollError, Full, ReadOnly, Unavailable
 from peer.replication import messages
 from peer.replication.env import Cluster, Env
 from peer.replication.messages import ABSTAIN, FENCED, IS_FULL, NOT_READY, READ_ONLY
 from peer.replication.quorum import Answers, Owners
-from peer.replication.registers.gates import GateRefused
+from peer.replication.registers.shard_gates import GateRefused
 from peer.replication.spinup import SpinUps
 
 PAUSE_S = 0.05

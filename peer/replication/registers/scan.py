@@ -40,7 +40,7 @@ from typing import Any, NamedTuple
 
 import blake3
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.replication import messages
 from peer.replication.env import Env, Reply, RowStore
 from peer.replication.keys import OBJECT, PREFIX_BYTES, Space, gate_key_of, prefix_end
@@ -48,9 +48,9 @@ from peer.replication.messages import EpochOk, Items, R, Refusal, ShardDigest, S
 from peer.replication.quorum import HEDGE_S, Owners, Round, Send
 from peer.replication.record import Array
 from peer.replication.registers.coordinator import BUDGET_S, Current, Registers
-from peer.replication.registers.gates import Gates
 from peer.replication.registers.refusals import Ring, error_of, wait_to_retry
 from peer.replication.registers.seek import READING_S, WALK_S, DigestsDiffer, Seek, View, is_proven
+from peer.replication.registers.shard_gates import Gates
 from peer.replication.value import (
     BALLOT_SLICE,
     KIND_SLICE,

@@ -35,8 +35,8 @@ from typing import NamedTuple
 import blake3
 import msgpack
 
+from atoll.errors import AtollError, Corrupt
 from peer.base.lanes import Cold, Lane
-from peer.errors import AtollError, Corrupt
 from peer.replication import messages
 from peer.replication.env import Env, Reply, RowStore
 from peer.replication.keys import OBJECT, Space, first_column, prefix_end, unescaped

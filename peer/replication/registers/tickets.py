@@ -16,8 +16,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
+from peer.base.jobs.env import Signal
 from peer.base.roundtrips import QUEUE_S
-from peer.jobs.env import Signal
 from peer.replication import messages
 from peer.replication.env import Cancellable, Env, Reply
 from peer.replication.messages import ACK, Ack, Answer, Queued

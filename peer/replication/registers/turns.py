@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from peer.replication.env import Cancellable, Env
 from peer.replication.registers.tickets import Ticket
 

@@ -8,7 +8,7 @@ import secrets
 
 import pytest
 
-from peer.client.profile import load_profile
+from atoll.client.profile import load_profile
 from tests.support.api.steps import PASSWORD, post
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld

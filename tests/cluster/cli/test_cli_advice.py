@@ -9,7 +9,7 @@ from typing import Any
 import click
 import pytest
 
-from peer.client.sync import Client
+from atoll.client.sync import Client
 from tests.support.cli.runner import Atoll, on_cluster
 from tests.support.cluster.world import ClusterWorld
 from tools.cli import root

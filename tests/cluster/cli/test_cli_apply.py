@@ -17,14 +17,14 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from peer.client import Client, Denied, NotFound, Unavailable
+from atoll.client import Client, Denied, NotFound, Unavailable
 from tests import ROOT
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 from tests.support.documents import fences
 from tests.support.s3.world import boto, code_of
-from tools.cli.apply import changes
-from tools.cli.apply.command import apply_at_start, startup_spec
+from tools.apply import changes
+from tools.apply.command import apply_at_start, startup_spec
 
 SECRET = "wJalr/K7MDENG+bPx:RfiCY=KEY"
 SMALL = """

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.client import Client
-from peer.errors import Unavailable
+from atoll.client import Client
+from atoll.errors import Unavailable
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
 

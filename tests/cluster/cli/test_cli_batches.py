@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.base.batches import MAX_BYTES, MAX_OBJECT_BYTES, MAX_OBJECTS, in_batches
-from peer.client.sync import Client
-from peer.client.transfers.batches import Batches, SmallPut
-from peer.errors import Denied, UnknownOutcome
+from atoll.base.batches import MAX_BYTES, MAX_OBJECT_BYTES, MAX_OBJECTS, in_batches
+from atoll.client.sync import Client
+from atoll.client.transfers.batches import Batches, SmallPut
+from atoll.errors import Denied, UnknownOutcome
 from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, fake_cluster
 from tools.cli.data import put
 

@@ -16,9 +16,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from atoll.client.sync import Client
+from atoll.errors import Invalid, NotFound, Unavailable
 from peer import __version__
-from peer.client.sync import Client
-from peer.errors import Invalid, NotFound, Unavailable
 from tests import ROOT
 from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, Upload, with_box
 from tests.support.cli.runner import Atoll, started_peers
@@ -61,7 +61,7 @@ import atexit, gc, sys
 from atoll.__main__ import main
 
 def note(event, arguments):
-    if event == "import" and arguments[0] in ("click", "peer.client.sync"):
+    if event == "import" and arguments[0] in ("click", "atoll.client.sync"):
         print("importing", gc.isenabled(), file=sys.stderr)
 
 class Output:
@@ -278,7 +278,7 @@ def test_common_options_act_alike_before_and_after_the_command_name(
 ) -> None:
     """Goal: common options work before and after the command's name. A command that cannot use one refuses it in both
     places."""
-    monkeypatch.setattr("peer.client.protocol.attempts.QUIET_PATIENCE_S", 0.0)
+    monkeypatch.setattr("atoll.client.protocol.attempts.QUIET_PATIENCE_S", 0.0)
     started = started_peers(monkeypatch)
     atoll.use(cluster)
     nobody = ("--endpoint", dead)

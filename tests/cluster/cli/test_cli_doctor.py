@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from peer.client.methods.people import KeyInfo
-from peer.client.model import format_time, parse_time
-from peer.reports.records import Node
+from atoll.client.methods.people import KeyInfo
+from atoll.client.model import format_time, parse_time
+from peer.base.reports import node_status
+from peer.base.reports.records import Node
 from peer.runtime import examine
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 from peer.runtime.settings import PeerConfig
-from peer.status import node_status
 from peer.storage.syscalls import FileSystem
 from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, fake_cluster
 from tests.support.cli.runner import Atoll, Ran

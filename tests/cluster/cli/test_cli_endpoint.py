@@ -12,8 +12,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from peer.client.profile import load_profile
-from peer.client.protocol.wire import SILENCE_S
+from atoll.client.profile import load_profile
+from atoll.client.protocol.wire import SILENCE_S
 from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, fake_cluster
 from tests.support.api.steps import PASSWORD, post
 from tests.support.cli.runner import Atoll

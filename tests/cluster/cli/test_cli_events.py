@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.client import Event
-from peer.status.verdict import answers, opinions, work
+from atoll.client import Event
+from peer.base.reports import answers, opinions, work
 from tests.support.api.listening import check
 from tests.support.cluster.world import ClusterWorld
 from tests.support.terminal.recordings import BYTES_MOST, DATA, STORIES

@@ -10,9 +10,9 @@ from pathlib import Path
 import click
 import pytest
 
-from peer.accounts.keys import check_key
-from peer.bucketsettings.table import checked_title
-from peer.errors import Denied, Invalid
+from atoll.errors import Denied, Invalid
+from peer.identity.accounts.keys import check_key
+from peer.services.bucketsettings.table import checked_title
 from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, with_box
 from tests.support.cli.option_world import commands
 from tests.support.cli.runner import Atoll

@@ -16,8 +16,8 @@ from urllib.parse import urlencode
 
 import pytest
 
-from peer.client import Client
-from peer.errors import Denied
+from atoll.client import Client
+from atoll.errors import Denied
 from tests.support.accounts.provider import Browser, Provider
 from tests.support.cluster.world import ClusterWorld
 from tools.dev.layout import peer_environment

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.client import Invalid
+from atoll.client import Invalid
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
 

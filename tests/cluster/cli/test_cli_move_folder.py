@@ -8,8 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.client import Client, MovePreview
-from peer.client.methods.moves import MoveStep
+from atoll.client import Client, MovePreview
+from atoll.client.methods.moves import MoveStep
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.held_moves import BATCH, held, world_with_held_moves
 from tests.support.cluster.world import ClusterWorld

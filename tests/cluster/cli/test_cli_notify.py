@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.client.sync import Client
+from atoll.client.sync import Client
 from tests.support.api.fake_api import fake_cluster
 from tests.support.cli.runner import Atoll
 

@@ -17,10 +17,10 @@ from typing import Any
 
 import pytest
 
+from atoll.client.content import bodies
+from atoll.client.content.mediatypes import type_of
+from atoll.client.model import META_PREFIX as META
 from peer.base.filetimes import mtime_text
-from peer.client.content import bodies
-from peer.client.content.mediatypes import type_of
-from peer.client.model import META_PREFIX as META
 from tests.support.api.fake_api import FakeCluster, fake_cluster
 from tests.support.cli.runner import Atoll
 from tools.clikit import progress

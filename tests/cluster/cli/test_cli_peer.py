@@ -13,9 +13,9 @@ from typing import Any
 import click
 import pytest
 
+from atoll.errors import Invalid, StartupError
 from gossip.record import Record
-from peer.errors import Invalid, StartupError
-from peer.http.limits import HttpLimits
+from peer.gateway.http.limits import HttpLimits
 from peer.runtime.option import parse_size, parse_time
 from peer.runtime.preflight import try_ports
 from peer.runtime.settings import LIMITS, PeerConfig, parse_address

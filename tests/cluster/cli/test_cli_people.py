@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.client import Client, Conflict, Denied, Grant, Invalid, NotFound
+from atoll.client import Client, Conflict, Denied, Grant, Invalid, NotFound
 from tests.support.cli.runner import Atoll
 from tests.support.client.adapter import BlockingAsyncClient
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld

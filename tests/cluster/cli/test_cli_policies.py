@@ -16,16 +16,16 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from peer.client import Client, NotFound
+from atoll.client import Client, NotFound
 from tests import ROOT
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 from tests.support.documents import FENCE
 from tests.support.s3.world import boto, code_of
 from tests.support.waiting import wait_until
+from tools.apply import changes
+from tools.apply.command import apply_at_start, startup_spec
 from tools.cli import completing, root
-from tools.cli.apply import changes
-from tools.cli.apply.command import apply_at_start, startup_spec
 from tools.clikit import candidates, exits
 from tools.clikit.common_options import COMPLETE
 
@@ -286,7 +286,7 @@ def test_a_limit_moves_without_a_moment_in_which_none_holds(
     made = desk.apply(store(key='["p"]'))
     assert made.code == 0 and made.lines == planned.lines and "policy p: created, tenant team" in made.lines
     monkeypatch.setattr(changes, "time", SimpleNamespace(sleep=pause))
-    monkeypatch.setattr("tools.cli.apply.command._log", lambda *_: look())
+    monkeypatch.setattr("tools.apply.command._log", lambda *_: look())
     for text in (
         store(user='["p"]'), store(groups='["a"]', a='["p"]'), store(groups='["b"]', b='["p"]'),
         store(key='["backup"]'), store(user='["readonly", "p"]'), store(key='["readonly", "p"]'),

@@ -12,10 +12,10 @@ from typing import Any
 import httpx
 import pytest
 
-from peer.client import Client
+from atoll.client import Client
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
-from tools.cli.apply.command import apply_at_start, startup_spec
+from tools.apply.command import apply_at_start, startup_spec
 
 KEYS = {"index", "index.bak", "site/a", "site/secret/b", "site-backup/db.sql"}
 

@@ -16,8 +16,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.client import Client, NotFound, ObjectInfo
-from peer.client.model import format_time
+from atoll.client import Client, NotFound, ObjectInfo
+from atoll.client.model import format_time
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cli.watching import interruptible
 from tests.support.cluster.world import ClusterWorld

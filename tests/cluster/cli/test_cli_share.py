@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from peer.client import AsyncClient, Client
-from peer.errors import Conflict, NotFound
+from atoll.client import AsyncClient, Client
+from atoll.errors import Conflict, NotFound
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
 

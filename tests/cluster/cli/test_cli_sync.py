@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from atoll.client.model import META_PREFIX
+from atoll.client.sync import Client
+from atoll.errors import Unavailable
 from peer.base.filetimes import METADATA_BYTES, MTIME, with_time
-from peer.client.model import META_PREFIX
-from peer.client.sync import Client
-from peer.errors import Unavailable
 from tests.support.api.fake_api import FakeCluster, with_box
 from tests.support.cli.foreign.disks import usual_umask
 from tests.support.cli.runner import Atoll

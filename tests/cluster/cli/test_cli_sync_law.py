@@ -18,8 +18,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from peer.client.model import META_PREFIX
-from peer.client.sync import Client
+from atoll.client.model import META_PREFIX
+from atoll.client.sync import Client
 from tests.support.api.fake_api import FakeCluster, with_box
 from tests.support.cli.foreign.disks import coarse, folding, usual_umask, without_modes
 from tests.support.cli.runner import Atoll

@@ -8,9 +8,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.client.model import Stored
-from peer.client.sync import Client
-from peer.errors import Conflict, Denied, NotFound, UnknownOutcome
+from atoll.client.model import Stored
+from atoll.client.sync import Client
+from atoll.errors import Conflict, Denied, NotFound, UnknownOutcome
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until

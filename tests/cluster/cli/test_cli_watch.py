@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from peer.client.events.following import CONNECTED, UNREACHABLE, Event
+from atoll.client.events.following import CONNECTED, UNREACHABLE, Event
 from tests.support.cli.watching import watching
 from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until

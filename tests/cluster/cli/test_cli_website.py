@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from peer.errors import Invalid
+from atoll.errors import Invalid
 from peer.runtime.settings import PeerConfig
 from tests.support.cli.runner import Atoll, on_cluster
 from tests.support.cluster.world import ClusterWorld

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 import atoll
+from atoll import client
 from atoll.__main__ import PACKAGES
-from peer import client
-from peer.client import AsyncClient, Client
+from atoll.client import AsyncClient, Client
 from tests import ROOT
 from tools.dev.layout import peer_environment
 
@@ -21,7 +21,7 @@ SCRIPT = Path(sys.executable).with_name("atoll")
 
 
 def test_every_public_name_of_the_client_can_be_imported_from_atoll() -> None:
-    """Goal: every name that peer.client offers can be imported from atoll."""
+    """Goal: every name that atoll.client offers can be imported from atoll."""
     from atoll import AsyncClient as Asynchronous
     from atoll import Client as Blocking
 

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from peer.base.etag import etag_of
-from peer.client import (
+from atoll.base.etag import etag_of
+from atoll.client import (
     Client,
     Conflict,
     Corrupt,
@@ -26,8 +26,8 @@ from peer.client import (
     UnknownOutcome,
     name_of,
 )
-from peer.client.methods.buckets import BucketOperations
-from peer.client.methods.operations import BlockingClient
+from atoll.client.methods.buckets import BucketOperations
+from atoll.client.methods.operations import BlockingClient
 from tests.support.api.fake_api import CHUNK_BYTES, FakeCluster, fake_cluster, with_box
 from tests.support.client.adapter import BlockingAsyncClient
 from tests.support.client.tools import BIG, open_client

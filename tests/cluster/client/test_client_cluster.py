@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from peer.client import Conflict, Denied, Grant, NotFound
-from peer.client.content import parts
+from atoll.client import Conflict, Denied, Grant, NotFound
+from atoll.client.content import parts
 from tests.support.client.adapter import open_client
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 

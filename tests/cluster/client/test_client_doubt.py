@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.client import (
+from atoll.client import (
     Client,
     Deleted,
     Denied,
@@ -18,15 +18,15 @@ from peer.client import (
     Unavailable,
     UnknownOutcome,
 )
-from peer.client.methods.cluster import ClusterOperations
-from peer.client.methods.deletions import Deletions
-from peer.client.methods.people import AccountOperations
-from peer.client.protocol import calls
-from peer.client.protocol.attempts import AttemptError, Fate
-from peer.client.protocol.calls import Call
-from peer.client.protocol.core import Core
-from peer.client.protocol.once import once
-from peer.client.protocol.wire import Repeat
+from atoll.client.methods.cluster import ClusterOperations
+from atoll.client.methods.deletions import Deletions
+from atoll.client.methods.people import AccountOperations
+from atoll.client.protocol import calls
+from atoll.client.protocol.attempts import AttemptError, Fate
+from atoll.client.protocol.calls import Call
+from atoll.client.protocol.core import Core
+from atoll.client.protocol.once import once
+from atoll.client.protocol.wire import Repeat
 from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, with_box
 
 cluster = pytest.fixture(with_box)

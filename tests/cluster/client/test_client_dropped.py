@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from peer.client import AsyncClient, Client
+from atoll.client import AsyncClient, Client
 from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
 from tests.support.waiting import wait_until
 

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.base.etag import etag_of
-from peer.client.network.connections import Connections
+from atoll.base.etag import etag_of
+from atoll.client.network.connections import Connections
 from tests.support.api.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, Stored, fake_cluster
 from tests.support.client.forking_child import PROCESSES, READS, content
 from tests.support.effort import only

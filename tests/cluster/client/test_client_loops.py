@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from peer.client import AsyncClient
+from atoll.client import AsyncClient
 from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, with_box
 
 cluster = pytest.fixture(with_box)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from peer.client import AsyncClient, AtollError, Denied, NotFound
+from atoll.client import AsyncClient, AtollError, Denied, NotFound
 from tests.support.api.fake_api import FakeCluster, FakePeer, fake_cluster
 from tests.support.client.tools import open_client
 
@@ -86,7 +86,7 @@ def test_events_wait_for_a_free_connection(cluster: FakeCluster, monkeypatch: py
             with pytest.raises(NotFound):  # the answer of a fake peer, which has no events
                 await anext(client.events())
 
-    monkeypatch.setattr("peer.client.aio.CONNECTIONS", 1)
+    monkeypatch.setattr("atoll.client.aio.CONNECTIONS", 1)
     asyncio.run(run())
 
 

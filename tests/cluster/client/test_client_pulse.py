@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from peer.client import AsyncClient, Client, UnknownOutcome
-from peer.client.protocol.attempts import AttemptError, Attempts, Fate
-from peer.client.protocol.peers import PeerBook
-from peer.client.protocol.pulse import AGAIN_S, PROBE, PROBE_S, SILENT_AGAIN, SILENT_S, Pulse, Waiting
-from peer.client.protocol.wire import Repeat, Request
+from atoll.client import AsyncClient, Client, UnknownOutcome
+from atoll.client.protocol.attempts import AttemptError, Attempts, Fate
+from atoll.client.protocol.peers import PeerBook
+from atoll.client.protocol.pulse import AGAIN_S, PROBE, PROBE_S, SILENT_AGAIN, SILENT_S, Pulse, Waiting
+from atoll.client.protocol.wire import Repeat, Request
 from tests.support.api.fake_api import FakeCluster, fake_cluster, with_box
 from tests.support.client.adapter import BlockingAsyncClient
 from tests.support.client.tools import BIG, Clock, open_client
@@ -257,7 +257,7 @@ def test_a_probe_is_sent_although_all_connections_are_busy(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: the asynchronous client can send a probe although requests occupy all its connections."""
-    monkeypatch.setattr("peer.client.aio.CONNECTIONS", 1)
+    monkeypatch.setattr("atoll.client.aio.CONNECTIONS", 1)
     with open_client(BlockingAsyncClient, cluster, patience_s=60.0) as client:
         client.put("box", "k", b"1")
         for peer in cluster.peers:
@@ -308,7 +308,7 @@ def test_the_watcher_thread_ends_when_the_client_is_idle(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: the thread that looks for silent peers ends when there are no requests, also after a later request."""
-    monkeypatch.setattr("peer.client.network.watching.IDLE_S", 0.05)
+    monkeypatch.setattr("atoll.client.network.watching.IDLE_S", 0.05)
     client = open_client(Client, cluster)
     for _ in range(2):
         client.put("box", "k", BIG)

@@ -17,11 +17,11 @@ from typing import Any
 
 import pytest
 
-from peer.accounts.sealing import fingerprint_of
-from peer.base.etag import etag_of
-from peer.client import AsyncClient, Client, NotFound, UnknownOutcome
-from peer.client.content import parts
-from peer.clusterkey.sealed import fingerprints
+from atoll.base.etag import etag_of
+from atoll.client import AsyncClient, Client, NotFound, UnknownOutcome
+from atoll.client.content import parts
+from peer.identity.accounts.sealing import fingerprint_of
+from peer.services.clusterkey.sealed import fingerprints
 from peer.storage.datadir import read_cluster_keys
 from tests.support.api.losing_relay import Relay, losing_relay
 from tests.support.api.webhook_world import Hook

@@ -12,8 +12,8 @@ from contextlib import ExitStack
 import pytest
 from aiohttp import web
 
-from peer.client import AsyncClient, Client
-from peer.errors import Unavailable
+from atoll.client import AsyncClient, Client
+from atoll.errors import Unavailable
 from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, FakePeer, fake_cluster
 
 FILES, MOST = 13, 4
@@ -80,7 +80,7 @@ def test_unread_downloads_do_not_block_other_requests_for_ever(
 ) -> None:
     """Goal: unread downloads do not block other requests for ever. A blocking client exceeds its bound, and an asynchronous
     one raises an error that says to close them."""
-    monkeypatch.setattr("peer.client.protocol.pulse.STUCK_S", 0.1)
+    monkeypatch.setattr("atoll.client.protocol.pulse.STUCK_S", 0.1)
     with Client(cluster.urls, access_key=ACCESS_KEY, secret_key=SECRET_KEY) as client, ExitStack() as held:
         client.put("box", "k", BIG)
         for _ in range(MOST + 1):

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from peer.client import Unavailable
-from peer.client.protocol import pulse, wire
+from atoll.client import Unavailable
+from atoll.client.protocol import pulse, wire
 
 
 @pytest.mark.parametrize("waking", [True, False])

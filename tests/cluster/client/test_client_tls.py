@@ -18,11 +18,11 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from peer.client.network.connections import _shut
-from peer.client.profile import Profile, load_profile
-from peer.client.trust import UNTRUSTED, Trust, fetch_authority, for_aiohttp, refusal, trust
-from peer.errors import Denied, Invalid
-from peer.tls.certificates import Certificates, Files, fingerprint_of
+from atoll.client.network.connections import _shut
+from atoll.client.profile import Profile, load_profile
+from atoll.client.trust import UNTRUSTED, Trust, fetch_authority, for_aiohttp, refusal, trust
+from atoll.errors import Denied, Invalid
+from peer.network.tls.certificates import Certificates, Files, fingerprint_of
 from tests.support.network.certificates import new_authority, put_pair
 
 

@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from peer.base.etag import etag_of, etag_of_parts
-from peer.client import Conflict, Denied, NotFound, Unavailable, UnknownOutcome
-from peer.client.content import parts
-from peer.client.content.parts import cuts_of
+from atoll.base.etag import etag_of, etag_of_parts
+from atoll.client import Conflict, Denied, NotFound, Unavailable, UnknownOutcome
+from atoll.client.content import parts
+from atoll.client.content.parts import cuts_of
 from tests.support.api.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, FakeCluster, fake_cluster
 
 KIB = 1024

@@ -32,7 +32,7 @@ def test_the_packages_load_in_a_deleted_directory(tmp_path: Path) -> None:
 
 def test_the_command_ignores_a_programs_folders(tmp_path: Path) -> None:
     """NEIGHBOUR-2."""
-    write(tmp_path, *TWINS, "peer.errors", text=REFUSE)
+    write(tmp_path, *TWINS, "atoll.errors", text=REFUSE)
     assert "Usage: atoll serve" in run(tmp_path, sys.executable, "-m", "atoll", "serve", "--help")
 
 

@@ -13,7 +13,7 @@ import yaml
 
 from tests.support.deploy.kubernetes import helm
 from tests.support.documents import every_option, parse
-from tools.cli.apply.wishes import KINDS, read_spec
+from tools.apply.wishes import KINDS, read_spec
 
 pytestmark = pytest.mark.outside
 

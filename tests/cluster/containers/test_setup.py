@@ -21,7 +21,7 @@ from tests.support.documents import fences
 from tests.support.network.certificates import new_authority, put_pair
 from tests.support.released.earlier import COMMIT
 from tests.support.waiting import wait_until
-from tools.cli.setup.kit import KEYS, parse
+from tools.setup.kit import KEYS, parse
 
 pytestmark = [pytest.mark.outside, pytest.mark.timeout(3600)]
 
@@ -34,7 +34,7 @@ FLAGS = f"--backup /mnt/usb/atoll --alert {HOOK} --yes"
 KILLER = """
 import os, sys
 from tools.cli.root import main
-from tools.cli.setup import steps, system, verify
+from tools.setup import steps, system, verify
 
 def fatal(step):
     def call(*arguments, **more):

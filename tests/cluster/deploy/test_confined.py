@@ -89,7 +89,7 @@ def confined(root: Path) -> list[str]:
 def test_the_unit_lets_a_password_thread_lower_its_priority_but_not_raise_it(tmp_path: Path) -> None:
     script = """
 import os
-from peer.accounts.signin.passwords import NICE, _lower_priority
+from peer.identity.accounts.signin.passwords import NICE, _lower_priority
 before = os.getpriority(os.PRIO_PROCESS, 0)
 _lower_priority()
 assert os.getpriority(os.PRIO_PROCESS, 0) == max(before, NICE)

@@ -12,7 +12,7 @@ import pytest
 from aiosmtpd.controller import Controller
 from aiosmtpd.handlers import Message
 
-from peer.status.local.installation import CHECK_INTERVAL_S, PROBE_CODE, RETRY_S, Installation
+from peer.health.status.local.installation import CHECK_INTERVAL_S, PROBE_CODE, RETRY_S, Installation
 from tests import ROOT
 from tests.support.api.webhook_world import Hook
 from tests.support.cluster.machine_world import MachineWorld

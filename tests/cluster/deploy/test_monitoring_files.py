@@ -16,10 +16,10 @@ from prometheus_client import Metric
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
-from peer.api.context import OPERATIONS
-from peer.metrics import backups
-from peer.metrics.cluster import FLAGS, PARTITIONS, STATES, VERDICTS
-from peer.metrics.healing import HINTS
+from peer.gateway.api.context import OPERATIONS
+from peer.gateway.metrics import backups
+from peer.gateway.metrics.cluster import FLAGS, PARTITIONS, STATES, VERDICTS
+from peer.gateway.metrics.healing import HINTS
 from tests import ROOT
 from tests.support.cluster.world import ClusterWorld
 from tests.support.deploy.containers import program

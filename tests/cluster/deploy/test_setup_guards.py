@@ -12,13 +12,13 @@ from types import SimpleNamespace
 import click
 import pytest
 
-from peer.errors import AtollError
-from peer.machine import mounts
+from atoll.errors import AtollError
+from peer.runtime.machine import mounts
 from tests.support.deploy.stand_in import LocalHosts
-from tools.cli.setup import checks, command, firewall, host, steps, system
-from tools.cli.setup import kit as kits
-from tools.cli.setup.kit import CLUSTER, MASTER
 from tools.clikit import session
+from tools.setup import checks, command, firewall, host, steps, system
+from tools.setup import kit as kits
+from tools.setup.kit import CLUSTER, MASTER
 
 
 @pytest.fixture

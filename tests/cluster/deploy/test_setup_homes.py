@@ -14,14 +14,14 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from peer.client.sync import Client
+from atoll.client.sync import Client
 from peer.runtime.local_keys import root_document
 from tests import ROOT
 from tests.support.deploy.households import Server, Street, inside
 from tests.support.documents import fences
 from tests.support.network.homes import internet
 from tests.support.waiting import wait_until
-from tools.cli.setup import steps
+from tools.setup import steps
 
 pytestmark = [pytest.mark.outside, pytest.mark.timeout(1800)]
 

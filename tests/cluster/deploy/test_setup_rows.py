@@ -11,11 +11,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.machine.database_moves import Move, MovePlan
+from peer.runtime.machine.database_moves import Move, MovePlan
 from peer.storage import relocation
 from tests.support.deploy.stand_in import LocalHosts
 from tests.support.storage.moves import reset
-from tools.cli.setup import steps, system
+from tools.setup import steps, system
 
 pytestmark = pytest.mark.slow
 

@@ -6,8 +6,8 @@ import os
 
 import pytest
 
-from peer.clusterkey.sealed import recipients_in, recipients_of
 from peer.runtime.local_keys import all_remembered
+from peer.services.clusterkey.sealed import recipients_in, recipients_of
 from peer.storage.datadir import KEY_FILE, read_cluster_keys
 from tests.support.deploy.stand_in import LocalHosts
 from tests.support.deploy.stories import found, names

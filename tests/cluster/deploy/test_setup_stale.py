@@ -10,9 +10,9 @@ import pytest
 
 from tests.support.deploy.stand_in import LocalHosts
 from tests.support.deploy.stories import found, names, store, take_kit
-from tools.cli.setup.messages import MOVE_FILES_ASIDE
 from tools.clikit.exits import DEGRADED, PARTLY
 from tools.restoring.command import RestoreCommand
+from tools.setup.messages import MOVE_FILES_ASIDE
 
 pytestmark = pytest.mark.slow
 END = ("--from", "-", "--no-drill", "--yes")

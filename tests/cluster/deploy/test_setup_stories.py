@@ -14,9 +14,9 @@ from tests.support.deploy.stand_in import LocalHosts
 from tests.support.deploy.stories import found, names, store, take_kit
 from tests.support.network.certificates import new_authority, put_pair
 from tests.support.waiting import wait_until
-from tools.cli.setup import steps
-from tools.cli.setup.kit import KEYS, parse
 from tools.clikit.exits import PARTLY
+from tools.setup import steps
+from tools.setup.kit import KEYS, parse
 
 
 @pytest.fixture

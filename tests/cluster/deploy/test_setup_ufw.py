@@ -42,7 +42,7 @@ TAILSCALE_UP = (
 ADVISE = """
 import sys, pathlib
 from peer.runtime.settings import PeerConfig
-from tools.cli.setup import firewall, host
+from tools.setup import firewall, host
 peer = PeerConfig(data=pathlib.Path("/d"), host="::", advertise=sys.argv[1], trusted_proxies="127.0.0.1")
 for warning in firewall.warnings(host.Host("nas", {peer.data: host.DiskScan()}), peer, has_other_machines=True):
     print(warning.rpartition(": ")[2])

@@ -14,25 +14,25 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.errors import Conflict
-from peer.recovery.disks import Disk
-from peer.recovery.override import ring_note, write_ring
+from atoll.errors import Conflict
+from peer.network.rpc.hello import WIRE_LEVEL, Hello
+from peer.network.rpc.listener import Listener
+from peer.network.rpc.peers import Peers
 from peer.replication.messages import Failed
-from peer.rpc.hello import WIRE_LEVEL, Hello
-from peer.rpc.listener import Listener
-from peer.rpc.peers import Peers
 from peer.runtime.local_keys import keys_of
+from peer.runtime.recovery.disks import Disk
+from peer.runtime.recovery.override import ring_note, write_ring
 from peer.storage.datadir import CLUSTER_FILE
 from ring.changes import joined, joint_of
 from ring.epoch import Epoch
 from ring.levels import FLOOR
 from ring.members import Member
 from tests.support.deploy.stand_in import LocalHost, LocalHosts
-from tools.cli.setup import steps
-from tools.cli.setup.host import Host, observe_host
-from tools.cli.setup.kit import CLUSTER
-from tools.cli.setup.versions import MIN_WIRE_LEVEL, Versions
 from tools.clikit import local_peer
+from tools.setup import steps
+from tools.setup.host import Host, observe_host
+from tools.setup.kit import CLUSTER
+from tools.setup.versions import MIN_WIRE_LEVEL, Versions
 
 pytestmark = pytest.mark.slow
 OLD, EARLIER, THIS = MIN_WIRE_LEVEL - 1, MIN_WIRE_LEVEL, WIRE_LEVEL

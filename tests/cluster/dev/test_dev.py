@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from peer.client.profile import Profile, load_profile
+from atoll.client.profile import Profile, load_profile
 from tests.support.cli.dev_world import cluster_of, command_of, is_gone, layout_in, start_by_hand
 from tests.support.effort import only
 from tests.support.waiting import DEADLINE_S, until, wait_until

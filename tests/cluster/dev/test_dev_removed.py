@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.client import AsyncClient
+from atoll.client import AsyncClient
 from tests.support.cli.dev_world import cluster_of, layout_in
 from tests.support.waiting import DEADLINE_S, until
 from tools.dev.cluster import REMOVED, DevCluster

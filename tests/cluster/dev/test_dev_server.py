@@ -15,8 +15,8 @@ import aiohttp
 import pytest
 from click.testing import CliRunner
 
-from peer.console.lab import Lab
-from peer.errors import Conflict, NotFound, Unavailable
+from atoll.errors import Conflict, NotFound, Unavailable
+from peer.gateway.console.lab import Lab
 from tests.support.cli.dev_world import cluster_of, command_of, layout_in
 from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import DEADLINE_S

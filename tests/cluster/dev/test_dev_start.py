@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.client import Client
+from atoll.client import Client
 from peer.runtime import masterkeys
 from tests.support.cli.dev_world import cluster_of, layout_in
 from tests.support.cluster import forked

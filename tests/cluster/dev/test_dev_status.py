@@ -7,8 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from peer.client import Client
-from peer.errors import AtollError
+from atoll.client import Client
+from atoll.errors import AtollError
 from tests.support.cli.dev_world import layout_in
 from tests.support.waiting import DEADLINE_S, wait_until
 from tools.dev.cluster import DevCluster

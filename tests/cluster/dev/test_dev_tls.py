@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.client import Client
-from peer.client.profile import load_profile
+from atoll.client import Client
+from atoll.client.profile import load_profile
 from tests.support.cluster import forked
 from tests.support.waiting import DEADLINE_S, wait_until
 from tools.dev.layout import free_port, load, peer_environment

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.skipif(shutil.which("make") is None, reason="needs make
 def make(folder: Path, *targets: str) -> list[str]:
     """The lines of make in a checkout where nothing is installed yet. Each program prints its name and arguments."""
     checkout = folder / "my atoll"
-    (checkout / "peer/console/web").mkdir(parents=True)
+    (checkout / "peer/gateway/console/web").mkdir(parents=True)
     (checkout / ".venv/bin").mkdir(parents=True)
     for name in (
         "Makefile",

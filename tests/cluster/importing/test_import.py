@@ -13,7 +13,7 @@ import boto3
 import pytest
 from moto.server import ThreadedMotoServer
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.tools import MIB
 from tests.support.cluster.world import ClusterWorld

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import ConnectionClosedError
 
-from peer.errors import NotFound
+from atoll.errors import NotFound
 from tests.support.backup.drills import ODD_KEYS
 from tests.support.cluster.world import ClusterWorld
 from tools.importing.descriptions import Description

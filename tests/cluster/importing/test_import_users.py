@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
-from peer.client import Client
-from peer.errors import NotFound, Unavailable
+from atoll.client import Client
+from atoll.errors import NotFound, Unavailable
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import ClusterWorld
 from tests.support.importing import minio_rights, other_stores

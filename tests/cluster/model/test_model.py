@@ -7,9 +7,9 @@ import time
 
 import pytest
 
-from peer.api.dav.server import HANDLERS
-from peer.api.routes import ROUTES
-from peer.s3.routes import BUCKET, OBJECT, READS
+from peer.gateway.api.routes import ROUTES
+from peer.gateway.dav.server import HANDLERS
+from peer.gateway.s3.routes import BUCKET, OBJECT, READS
 from tests import FIXTURES
 from tests.support.effort import SEED, only, seconds
 from tests.support.model import routes

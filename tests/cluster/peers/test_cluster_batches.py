@@ -12,7 +12,7 @@ from pathlib import Path
 import msgpack
 import pytest
 
-from peer.base.batches import MAX_OBJECTS
+from atoll.base.batches import MAX_OBJECTS
 from tests.support.cluster.world import FEW, ClusterWorld
 from tests.support.released.earlier import earlier_code
 from tests.support.waiting import wait_until

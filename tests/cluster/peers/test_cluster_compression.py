@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from peer.base.etag import etag_of
+from atoll.base.etag import etag_of
 from tests.support.backup.drills import Target, assert_equal, backed_up, s3_of, site, succeed, survey_bucket
 from tests.support.cluster.steps import command, storage
 from tests.support.cluster.tools import MIB, content

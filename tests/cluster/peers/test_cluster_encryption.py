@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.client import Client
+from atoll.client import Client
 from peer.objects.encryption.masters import fingerprint_of
 from tests.support.cluster.kill_loads import wait_same
 from tests.support.cluster.world import ClusterWorld

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 from pyrage import x25519
 
-from peer.errors import NotFound
+from atoll.errors import NotFound
+from peer.health.status.tolerance.seatmap import SeatMap
 from peer.replication.quorum import Owners
-from peer.status.tolerance.seatmap import SeatMap
 from tests.support.cluster.tools import content
 from tests.support.cluster.world import FEW, ClusterWorld
 from tests.support.replication.world import member, ring_of

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.client import NotFound
+from atoll.client import NotFound
 from tests.support.api.openapi_check import check
 from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until

@@ -156,4 +156,4 @@ def test_memory_stays_bounded_under_a_hundred_streams_and_one_of_4_gib(
 def test_a_peer_does_not_load_what_it_may_never_need() -> None:
     script = "import sys, tools.cli.machine.peer_command, peer.runtime.run; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", script], text=True, timeout=120).split()
-    assert not {"peer.client", "awscrt", "pyeclib", "rich", "argon2", "difflib"}.intersection(loaded)
+    assert not {"atoll.client", "awscrt", "pyeclib", "rich", "argon2", "difflib"}.intersection(loaded)

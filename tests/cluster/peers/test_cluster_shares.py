@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.client import Client
-from peer.errors import Denied, NotFound
+from atoll.client import Client
+from atoll.errors import Denied, NotFound
 from tests.support.cluster.ring_changes import wait_settled
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 

@@ -19,8 +19,8 @@ from typing import Any
 
 import pytest
 
-from peer.client import AsyncClient, Client, Invalid, NotFound, Unavailable
-from peer.client.trust import UNTRUSTED, fetch_authority, trust
+from atoll.client import AsyncClient, Client, Invalid, NotFound, Unavailable
+from atoll.client.trust import UNTRUSTED, fetch_authority, trust
 from tests.support.cluster import forked
 from tests.support.cluster.world import ClusterWorld
 from tests.support.network.certificates import TestAuthority, key_pem, new_authority, new_key, put_pair

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from peer.base.addresses import is_own
+from atoll.base.addresses import is_own
 from peer.runtime import advertise
 from peer.runtime.advertise import OWN, Moved, own_address_entry, watch, with_present_address
 from peer.runtime.settings import PeerConfig
@@ -27,7 +27,7 @@ def _names(monkeypatch: pytest.MonkeyPatch) -> None:
     def unknown(*_: object) -> Any:
         raise OSError("not known")
 
-    monkeypatch.setattr("peer.rpc.resolver.lookup", unknown)
+    monkeypatch.setattr("peer.network.rpc.resolver.lookup", unknown)
 
 
 def test_an_address_that_the_machine_lost_is_replaced_by_its_present_one() -> None:

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from peer.errors import StartupError
+from atoll.errors import StartupError
 from peer.runtime import bootstrap
 from peer.runtime.bootstrap import found_once
 from peer.runtime.settings import PeerConfig

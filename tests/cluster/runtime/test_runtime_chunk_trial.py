@@ -12,7 +12,7 @@ from typing import Any, NoReturn
 
 import pytest
 
-from peer.errors import StartupError
+from atoll.errors import StartupError
 from peer.runtime.chunk_trial import FOLDER, try_chunks
 from tests.support.ports import free_base
 from tools.dev.layout import peer_environment

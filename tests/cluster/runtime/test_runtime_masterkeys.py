@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.errors import StartupError
+from atoll.errors import StartupError
 from peer.objects.encryption.masters import fingerprint_of
 from peer.runtime.masterkeys import VARIABLE, check, masters_of
 from peer.runtime.settings import PEER_FILE, PeerConfig, merged

@@ -17,7 +17,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from packaging.requirements import Requirement
 
-from peer.errors import StartupError
+from atoll.errors import StartupError
 from peer.runtime.selftest import try_packages
 from tests import ROOT
 from tools.dev.layout import peer_environment
@@ -63,8 +63,8 @@ def test_the_installed_packages_pass_the_self_test() -> None:
 @pytest.mark.parametrize(
     ("package", "where", "name", "instead"),
     [
-        ("cryptography", "peer.rpc.noise", "AESGCM", RefusesBuffers),
-        ("cryptography", "peer.rpc.noise", "AESGCM", AcceptsChanges),
+        ("cryptography", "peer.network.rpc.noise", "AESGCM", RefusesBuffers),
+        ("cryptography", "peer.network.rpc.noise", "AESGCM", AcceptsChanges),
         ("blake3", "peer.runtime.selftest", "blake3", lambda data=b"": blake3.blake3(data + b"!")),
         (
             "mmh3",
@@ -75,8 +75,8 @@ def test_the_installed_packages_pass_the_self_test() -> None:
         ("msgpack", "peer.runtime.selftest.msgpack", "packb", refuses),
         ("SQLite", "peer.runtime.selftest.sqlite3", "sqlite_version_info", (3, 7, 17)),
         ("SQLite", "peer.runtime.selftest.sqlite3", "threadsafety", 0),
-        ("aiohttp", "peer.http.protocol.Connection", "handle_error", RequestHandler.handle_error),
-        ("aiohttp", "peer.http.protocol.Connection", "eof_received", lambda connection: None),
+        ("aiohttp", "peer.gateway.http.protocol.Connection", "handle_error", RequestHandler.handle_error),
+        ("aiohttp", "peer.gateway.http.protocol.Connection", "eof_received", lambda connection: None),
     ],
 )
 def test_a_failing_package_is_named_with_its_version_and_a_remedy(
@@ -85,7 +85,7 @@ def test_a_failing_package_is_named_with_its_version_and_a_remedy(
     """Goal: a package that raises, or gives another result, ends the start with its name, its version and what to do."""
     monkeypatch.setattr(f"{where}.{name}", instead)
     if package == "aiohttp":  # this replacement never ends, so the trial has to time out
-        monkeypatch.setattr("peer.http.trial.TRIAL_S", 1.0)
+        monkeypatch.setattr("peer.gateway.http.trial.TRIAL_S", 1.0)
     with pytest.raises(
         StartupError, match=rf"{package} \d+\.\d.* as Atoll needs it .*; (install|run)"
     ) as told:

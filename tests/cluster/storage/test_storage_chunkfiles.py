@@ -16,8 +16,8 @@ from blake3 import blake3
 from hypothesis import given
 from hypothesis import strategies as st
 
+from atoll.errors import Corrupt, Full, NotFound, StartupError, Unavailable
 from peer.base.buffers import HEADER_BYTES, Buffer
-from peer.errors import Corrupt, Full, NotFound, StartupError, Unavailable
 from peer.storage import segmentdir
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.records import FORMAT, Extent, any_header, pack_header, record_bytes

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from peer.errors import StartupError
+from atoll.errors import StartupError
 from peer.storage import datadir, durable
 from peer.storage.ballast import Ballast
 from peer.storage.datadir import DataDir, floor_bytes

@@ -11,9 +11,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from atoll.errors import AtollError
 from peer.base.buffers import Buffer
-from peer.errors import AtollError
-from peer.status.local.vitals import Vitals
+from peer.health.status.local.vitals import Vitals
 from peer.storage import monitor, rhythm
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.segments import Limits

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.errors import AtollError, Full
+from atoll.errors import AtollError, Full
 from peer.storage import datadir
 from peer.storage.ballast import Ballast
 from peer.storage.datadir import DataDir

@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 from blake3 import blake3
 
+from atoll.errors import AtollError, ReadOnly, StartupError
 from peer.base.buffers import Buffer
-from peer.errors import AtollError, ReadOnly, StartupError
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.datadir import DataDir
 from peer.storage.monitor import DiskMonitor

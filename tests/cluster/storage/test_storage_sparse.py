@@ -12,8 +12,8 @@ from typing import NoReturn
 import pytest
 from blake3 import blake3
 
+from atoll.errors import Full
 from peer.base.buffers import Buffer
-from peer.errors import Full
 from peer.storage import segmentdir
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.records import Extent

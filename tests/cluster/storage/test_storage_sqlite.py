@@ -17,7 +17,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.errors import AtollError, Corrupt, Full, StartupError, Unavailable
+from atoll.errors import AtollError, Corrupt, Full, StartupError, Unavailable
 from peer.storage.ballast import Unlimited
 from peer.storage.durable import EXIT_IO_ERROR
 from peer.storage.rows import BYTES_TABLES, INT_TABLES

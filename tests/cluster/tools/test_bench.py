@@ -23,8 +23,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.client.trust import trust
-from peer.s3.auth.signature import authenticate
+from atoll.client.trust import trust
+from peer.gateway.s3.auth.signature import authenticate
 from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
 from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import examples

@@ -16,8 +16,8 @@ from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 
-from peer.errors import Corrupt, NotFound
-from peer.recovery.audit import Audit, audit
+from atoll.errors import Corrupt, NotFound
+from peer.runtime.recovery.audit import Audit, audit
 from tests.support.cluster.steps import command
 from tests.support.cluster.tools import content
 from tests.support.cluster.world import FEW, ClusterWorld

@@ -9,13 +9,13 @@ from dataclasses import dataclass, field, replace
 from functools import wraps
 from typing import Any, ClassVar
 
-from peer.access.actions import Action
-from peer.access.facts import Params
-from peer.access.gate import Gate, Permit
-from peer.access.rules import BLOCK, OWNERSHIP, POLICY, PRINCIPALS, owner_of
-from peer.accounts.principal import Principal
-from peer.accounts.records import Grant
-from peer.errors import AtollError
+from atoll.errors import AtollError
+from peer.identity.access.actions import Action
+from peer.identity.access.facts import Params
+from peer.identity.access.gate import Gate, Permit
+from peer.identity.access.rules import BLOCK, OWNERSHIP, POLICY, PRINCIPALS, owner_of
+from peer.identity.accounts.principal import Principal
+from peer.identity.accounts.records import Grant
 from peer.objects.callers import CALLER, NOBODY, Caller, acting_for, as_system
 from peer.objects.heads import ACL
 from tests.support.objects.world import Body, objects_of

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from peer.accounts.quotas.counting import Counting
-from peer.accounts.quotas.usage import Amount, MissingRows, Usage
+from peer.identity.accounts.quotas.counting import Counting
+from peer.identity.accounts.quotas.usage import Amount, MissingRows, Usage
 from peer.objects.store import Objects
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import Store, simulate_stores

@@ -6,11 +6,11 @@ import asyncio
 import re
 from typing import Any
 
-from peer.accounts.mail.texts import Mail
-from peer.accounts.records import User
-from peer.accounts.sealing import Sealer
-from peer.accounts.service import AccountOptions, Accounts
-from peer.errors import AtollError
+from atoll.errors import AtollError
+from peer.identity.accounts.mail.texts import Mail
+from peer.identity.accounts.records import User
+from peer.identity.accounts.sealing import Sealer
+from peer.identity.accounts.service import AccountOptions, Accounts
 from tests.support.replication.world import Peer
 from tests.support.waiting import until
 

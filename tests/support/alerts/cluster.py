@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-from peer.alerts.faults import current_faults
-from peer.alerts.message import Message, compose_message
+from peer.health.alerts.faults import current_faults
+from peer.health.alerts.message import Message, compose_message
 from tests.support.status.machines import Machines
 
 NOW_US = 1_800_000_000_000_000

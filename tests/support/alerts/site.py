@@ -11,11 +11,11 @@ from typing import NamedTuple
 
 import msgpack
 
-from peer.alerts.notifier import AlertTimes
-from peer.alerts.service import Alerts
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
+from peer.health.alerts.notifier import AlertTimes
+from peer.health.alerts.service import Alerts
+from peer.health.status.cluster import ClusterView
 from peer.replication.messages import decode
-from peer.status.cluster import ClusterView
 from tests.support.status.machines import Machines
 from tools.lab.sim.machine.loop import VirtualLoop
 

@@ -24,9 +24,9 @@ from urllib.parse import unquote_to_bytes
 import msgpack
 from aiohttp import web
 
-from peer.base.batches import MSGPACK
-from peer.base.etag import etag_of, etag_of_parts
-from peer.status.verdict.opinions import with_opinion
+from atoll.base.batches import MSGPACK
+from atoll.base.etag import etag_of, etag_of_parts
+from peer.base.reports.opinions import with_opinion
 from tests.support.ports import Block
 from tools.dev.layout import Layout
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from jsonschema import Draft202012Validator
 
-from peer.api import routes
+from peer.gateway.api import routes
 from peer.objects.metadata import HEADERS as KEPT
 from tests.support.cluster.world import Answer
 

@@ -11,8 +11,8 @@ from typing import Any
 from unittest.mock import AsyncMock
 from urllib.parse import quote
 
-from peer.api.context import ApiContext
-from peer.http.limits import HttpLimits
+from peer.gateway.api.context import ApiContext
+from peer.gateway.http.limits import HttpLimits
 from tests.support.api.openapi_check import check
 from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.waiting import wait_until

@@ -7,7 +7,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, NamedTuple
 
-from peer.outgoing.webhook import signature
+from peer.network.outgoing.webhook import signature
 from tests.support.ports import free_port
 
 

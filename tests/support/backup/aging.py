@@ -8,10 +8,10 @@ import time
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from peer.backup.target.folder_store import FolderStore
-from peer.backup.target.folders import Horizon, folders_in
-from peer.backup.target.pruning import Pruning
-from peer.client import Client
+from atoll.client import Client
+from peer.services.backup.target.folder_store import FolderStore
+from peer.services.backup.target.folders import Horizon, folders_in
+from peer.services.backup.target.pruning import Pruning
 from tests.support.backup.copier_world import CopierWorld
 from tests.support.backup.drills import Target, succeed
 from tests.support.cluster.throughput import store_small, wait_for

@@ -7,9 +7,9 @@ import runpy
 from dataclasses import replace
 from functools import partial
 
-from peer.backup.options import DEFAULT
-from peer.backup.service import Backups
 from peer.runtime import assembly
+from peer.services.backup.options import DEFAULT
+from peer.services.backup.service import Backups
 
 BRISK = replace(DEFAULT, round_s=0.4, absent_s=2.0)
 

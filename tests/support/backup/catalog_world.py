@@ -13,30 +13,30 @@ from unittest.mock import AsyncMock, patch
 
 import pyotp
 
-from peer.accounts.keys import Given
-from peer.accounts.links import LinkTarget
-from peer.accounts.networks import Origin
-from peer.accounts.records import DISABLED, OPERATOR, UNNARROWED, Grant, Limits, Recipient
-from peer.accounts.sealing import Sealer
-from peer.accounts.service import Accounts
-from peer.accounts.signin.factors import TOTP
-from peer.accounts.users import NewUser
-from peer.api.arguments import decode
-from peer.backup.catalog.areas import Catalog
-from peer.backup.restore.catalog import CatalogRestore
-from peer.backup.restore.steps import Entry, Note, Outcome, Step
-from peer.backup.target.names import ACCOUNTS, BUCKETS
-from peer.bucketsettings import table
-from peer.bucketsettings.cors import Cors, CorsRule
-from peer.bucketsettings.policies import BucketPolicy
-from peer.bucketsettings.website import RoutingRule, Website
-from peer.notifications.targets import Targets
+from peer.gateway.api.arguments import decode
+from peer.identity.accounts.keys import Given
+from peer.identity.accounts.links import LinkTarget
+from peer.identity.accounts.networks import Origin
+from peer.identity.accounts.records import DISABLED, OPERATOR, UNNARROWED, Grant, Limits, Recipient
+from peer.identity.accounts.sealing import Sealer
+from peer.identity.accounts.service import Accounts
+from peer.identity.accounts.signin.factors import TOTP
+from peer.identity.accounts.users import NewUser
 from peer.objects import notifications
 from peer.objects.callers import acting_for
 from peer.objects.encryption.masters import Masters, missing_master
 from peer.objects.heads import ENABLED, SUSPENDED
 from peer.objects.lifecycle.rules import Lifecycle
 from peer.objects.store import Objects
+from peer.services.backup.catalog.areas import Catalog
+from peer.services.backup.restore.catalog import CatalogRestore
+from peer.services.backup.restore.steps import Entry, Note, Outcome, Step
+from peer.services.backup.target.names import ACCOUNTS, BUCKETS
+from peer.services.bucketsettings import table
+from peer.services.bucketsettings.cors import Cors, CorsRule
+from peer.services.bucketsettings.policies import BucketPolicy
+from peer.services.bucketsettings.website import RoutingRule, Website
+from peer.services.notifications.targets import Targets
 from ring.levels import READS
 from tests.support.accounts.world import PASSWORD, Plain
 from tests.support.replication.chunks import Store, simulate_stores
@@ -170,7 +170,7 @@ async def fill(it: CatalogPeer) -> SimpleNamespace:
         await accounts.keys.give(Given(id, user.id, "a given secret"))
     await accounts.keys.revoke("revoked")
     await accounts.users.delete(gone)
-    with patch("peer.notifications.targets.check_target"):
+    with patch("peer.services.notifications.targets.check_target"):
         _, known.hook = await it.targets.create("hooks", "https://hooks.invalid/a-token")
     await it.objects.keys.set_policy(False)
     with acting_for(known.team.id):

@@ -9,14 +9,14 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
 
-from peer.backup.leader.comparison import Comparison, ComparisonPlan
-from peer.backup.options import DEFAULT
-from peer.backup.target.claims import Cover
-from peer.backup.target.marks import Marks
-from peer.backup.target.names import LAST_US
-from peer.backup.target.store import Store
-from peer.backup.worker import Order
 from peer.base.times import SECOND_US
+from peer.services.backup.leader.comparison import Comparison, ComparisonPlan
+from peer.services.backup.options import DEFAULT
+from peer.services.backup.target.claims import Cover
+from peer.services.backup.target.marks import Marks
+from peer.services.backup.target.names import LAST_US
+from peer.services.backup.target.store import Store
+from peer.services.backup.worker import Order
 from tests.support.backup.copier_world import CopierWorld
 
 

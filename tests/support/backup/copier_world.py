@@ -7,17 +7,17 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any, cast
 
-from peer.backup.copier import Copier, SyncResult
-from peer.backup.items import NOTHING_NOTED, Item, Page, VersionChanged
-from peer.backup.target import marks
-from peer.backup.target.ciphers import PLAIN, Cipher
-from peer.backup.target.creation import create_backup
-from peer.backup.target.folders import Folder, folders_in, read_folder
-from peer.backup.target.names import folder_of, slot_of
-from peer.backup.target.records import read_content, read_record
-from peer.backup.target.store import Retry, Store
 from peer.base.times import DAY_US
 from peer.replication.env import Env
+from peer.services.backup.copier import Copier, SyncResult
+from peer.services.backup.items import NOTHING_NOTED, Item, Page, VersionChanged
+from peer.services.backup.target import marks
+from peer.services.backup.target.ciphers import PLAIN, Cipher
+from peer.services.backup.target.creation import create_backup
+from peer.services.backup.target.folders import Folder, folders_in, read_folder
+from peer.services.backup.target.names import folder_of, slot_of
+from peer.services.backup.target.records import read_content, read_record
+from peer.services.backup.target.store import Retry, Store
 from tools.lab.sim.backup.target import MemoryStore
 
 SALT = bytes(range(32))

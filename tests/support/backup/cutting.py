@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from peer.client import Client
-from peer.errors import Conflict
+from atoll.client import Client
+from atoll.errors import Conflict
 
 
 @contextmanager

@@ -23,9 +23,9 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 from pyrage import x25519
 
-from peer.backup.target.ciphers import for_identities
-from peer.client import Client
-from peer.client.methods.people import Grant
+from atoll.client import Client
+from atoll.client.methods.people import Grant
+from peer.services.backup.target.ciphers import for_identities
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until

@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any
 
-from peer.backup.options import DEFAULT
-from peer.reports.backups import BackupReport
+from peer.base.reports.backups import BackupReport
+from peer.services.backup.options import DEFAULT
 from tools.lab.sim.backup.world import BackupOptions, BackupWorld, run_backup_seed
 from tools.lab.sim.objects.whole_peer import Store
 

@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
 
-from peer.backup.target.opening import open_store
-from peer.backup.target.store import Address, Credentials, Store
+from peer.services.backup.target.opening import open_store
+from peer.services.backup.target.store import Address, Credentials, Store
 
 KEYS = Credentials("the-access-key", "the-secret-key")
 

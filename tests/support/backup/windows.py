@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from unittest.mock import patch
 
-from peer.backup import objects
-from peer.backup.target import listings
+from peer.services.backup import objects
+from peer.services.backup.target import listings
 
 
 @contextmanager

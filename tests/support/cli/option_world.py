@@ -26,13 +26,13 @@ from typing import Any, NamedTuple
 import click
 import pytest
 
-from peer.client import AsyncClient, Client, Event, Profile
-from peer.client.model import TAGS
-from peer.client.protocol.calls import Call
-from peer.machine.settings import MachineConfig
-from peer.reports.records import Backup, BackupCheck
+from atoll.client import AsyncClient, Client, Event, Profile
+from atoll.client.model import TAGS
+from atoll.client.protocol.calls import Call
+from peer.base.reports.opinions import with_opinion
+from peer.base.reports.records import Backup, BackupCheck
+from peer.runtime.machine.settings import MachineConfig
 from peer.runtime.settings import PeerConfig
-from peer.status.verdict.opinions import with_opinion
 from tests.support.terminal import canned as tui_canned
 from tools.cli.root import cli, run
 from tools.importing import places
@@ -101,11 +101,11 @@ PLAN = SimpleNamespace(
 RING = SimpleNamespace(generation=1, number=1, members=[], code=None)
 OVERRIDE = SimpleNamespace(old=RING, new=RING, lost=[], total=1, in_doubt=0, gone=0)
 RESULT = SimpleNamespace(ok=True, lines=["a story"])
-IDENTITIES = {"peer.backup.target.ciphers.for_identities": "identities"}
+IDENTITIES = {"peer.services.backup.target.ciphers.for_identities": "identities"}
 HANDED_TO: dict[str, dict[str, Any]] = {
     "setup": {"os.geteuid": 0, "_set_up": 0, "_invite": 0, "for_identities": None},
     "peer": {"peer.runtime.run.run_peer": None, "need_key": None},
-    "serve": {"peer.machine.supervisor.serve": 0, "startup_spec": None},
+    "serve": {"peer.runtime.machine.supervisor.serve": 0, "startup_spec": None},
     "init": {"peer.runtime.bootstrap.found_once": ""},
     "doctor": {"owner_of": 1, "need_key": None, "tools.cli.cluster.probes.of_address": ([], True)}
     | {f"peer.runtime.examine.{name}": () for name in ("machine", "directory_and_ports", "other_peers")},
@@ -311,8 +311,8 @@ class OptionWorld:
         )
         patch(AsyncClient, "events", events)
         patch(Profile, "tls_context", lambda profile: self._note(profile.ca_file))
-        patch("peer.client.trust.trust", self._noting())
-        patch("peer.client.trust.fetch_authority", self._noting(b"authority"))
+        patch("atoll.client.trust.trust", self._noting())
+        patch("atoll.client.trust.fetch_authority", self._noting(b"authority"))
         patch("tools.clikit.parallel.ThreadPoolExecutor", pool)
         patch("tools.clikit.output.print_table", self._noting())  # drawing it is slow
         patch(click, "confirm", self._noting(True))

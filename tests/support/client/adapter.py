@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
-from peer.client import AsyncClient
+from atoll.client import AsyncClient
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 
 

@@ -14,7 +14,7 @@ import sys
 import traceback
 from collections.abc import Callable
 
-from peer.client import AsyncClient, Client
+from atoll.client import AsyncClient, Client
 from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY
 
 PROCESSES = 4

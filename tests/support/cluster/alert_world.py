@@ -6,14 +6,14 @@ from __future__ import annotations
 import runpy
 from functools import partial
 
-from peer.alerts.notifier import AlertTimes
-from peer.alerts.service import Alerts
-from peer.base.backoff import Backoff
-from peer.machine import supervisor
-from peer.machine.outage import Outage
+from atoll.base.backoff import Backoff
+from peer.base.reports.summary import facts
+from peer.health.alerts.notifier import AlertTimes
+from peer.health.alerts.service import Alerts
+from peer.health.status.local import damage_log
 from peer.runtime import assembly
-from peer.status.local import damage_log
-from peer.status.summary import facts
+from peer.runtime.machine import supervisor
+from peer.runtime.machine.outage import Outage
 
 HASTY = AlertTimes(poll_interval_s=0.3, alert_after_s=3.0, resolve_after_s=(3.0,), retry=Backoff(0.5, 2.0))
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from peer.moves import runner
+from peer.services.moves import runner
 
 VARIABLE = "HELD_MOVES"
 """Names a directory. While it has a file named N, moves wait after N files."""

@@ -6,8 +6,8 @@ import random
 import time
 from dataclasses import replace
 
-from peer.client import Client
-from peer.errors import Conflict, NotFound, Unavailable, UnknownOutcome
+from atoll.client import Client
+from atoll.errors import Conflict, NotFound, Unavailable, UnknownOutcome
 from tests.support.cluster.tools import Paced
 from tools.lab.sim.judges import linear
 from tools.lab.sim.judges.linear import Op

@@ -29,7 +29,7 @@ import pytest
 from blake3 import blake3
 from boto3.s3.transfer import TransferConfig
 
-from peer.client import Client
+from atoll.client import Client
 from tests import ROOT
 from tests.support.backup.drills import Target
 from tests.support.cluster.machine_world import ACCESS, SECRET, MachineWorld

@@ -7,7 +7,7 @@ import sqlite3
 from collections.abc import Sequence
 from contextlib import closing
 
-from peer.client import Client
+from atoll.client import Client
 from tests.support.cluster.tools import MIB, Paced, content
 from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-from peer.client import Client
-from peer.errors import Conflict, UnknownOutcome
+from atoll.client import Client
+from atoll.errors import Conflict, UnknownOutcome
 from tests.support.cluster.tools import Paced, listing
 
 NUMBER, CLAIMS = "number", "claim/"

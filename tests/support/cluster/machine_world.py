@@ -25,7 +25,7 @@ from pathlib import Path
 from signal import Signals
 from typing import Any
 
-from peer.client import Client
+from atoll.client import Client
 from tests.support.cluster import forked
 from tests.support.cluster.world import FEW, PATIENCE_S, Answer
 from tests.support.ports import Block

@@ -15,8 +15,8 @@ from typing import Any
 
 from blake3 import blake3
 
-from peer.client import Client, ObjectInfo
-from peer.errors import NotFound
+from atoll.client import Client, ObjectInfo
+from atoll.errors import NotFound
 from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
 from tests.support.waiting import DEADLINE_S, wait_until

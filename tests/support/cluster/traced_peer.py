@@ -14,15 +14,15 @@ import tracemalloc
 from pathlib import Path
 from typing import Any
 
-from peer.backup import options
 from peer.base import times
-from peer.http import headers
-from peer.http.protocol import HttpServer
+from peer.gateway.http import headers
+from peer.gateway.http.protocol import HttpServer
+from peer.health.status.timeline import history
 from peer.objects.lifecycle import upkeep
 from peer.replication.garbage import attempt_state, purge
 from peer.replication.registers import promises
 from peer.runtime import run
-from peer.status.timeline import history
+from peer.services.backup import options
 from tools.cli import main
 
 

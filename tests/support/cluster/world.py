@@ -26,8 +26,8 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from peer.client import Client
-from peer.client.trust import Trust, trust
+from atoll.client import Client
+from atoll.client.trust import Trust, trust
 from peer.runtime.local_keys import keys_of
 from peer.runtime.masterkeys import VARIABLE
 from peer.storage.datadir import key_file_text

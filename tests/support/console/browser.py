@@ -82,7 +82,7 @@ def page_of(
 
 def page_without_peer(browser: Browser) -> Page:
     """An empty page that can import the modules of the web UI. Its requests to the API stay unanswered."""
-    web = ROOT / "peer/console/web"
+    web = ROOT / "peer/gateway/console/web"
 
     def serve(route: Route) -> None:
         file = web / route.request.url.split("/", 3)[3]

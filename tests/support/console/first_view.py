@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 import re
 
-from peer.console.pages import File, pages
+from peer.gateway.console.pages import File, pages
 
 ENTRIES = ("start.js", "drive/drive.js")
 _IMPORT = re.compile(r'^(?:import|export|\}) (?:[^"\n]*from )?"(\.[^"]+)";', re.MULTILINE)

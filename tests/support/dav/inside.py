@@ -9,15 +9,15 @@ from io import BytesIO
 from types import SimpleNamespace
 from typing import Any
 
-from peer.access.shared_folders import SharedFolders
-from peer.accounts.records import User
-from peer.accounts.users import NewUser
-from peer.api.context import ApiContext
-from peer.api.server import ApiServer
-from peer.http.protocol import HttpServer
-from peer.moves.service import Mover
+from peer.gateway.api.context import ApiContext
+from peer.gateway.api.server import ApiServer
+from peer.gateway.http.protocol import HttpServer
+from peer.identity.access.shared_folders import SharedFolders
+from peer.identity.accounts.records import User
+from peer.identity.accounts.users import NewUser
 from peer.objects.callers import acting_for
 from peer.objects.store import Objects
+from peer.services.moves.service import Mover
 from tests.support.accounts.world import accounts_of
 from tests.support.dav.client import Answer, headers_of, target_of
 from tests.support.replication.chunks import Store

@@ -38,10 +38,10 @@ def run(folder: Path, *command: str | Path) -> str:
 def check_own_folders(python: str | Path, folder: Path, *, with_init: bool) -> None:
     """The program gets its own modules, and the client unless its `peer` is a package that hides Atoll's."""
     own = [*TWINS, *(f"{name}.mine" for name in NAMES), "tools.deep.mine"]
-    write(folder, *own, "peer.errors", *(f"{name}.__init__" for name in NAMES if with_init))
+    write(folder, *own, "atoll.errors", *(f"{name}.__init__" for name in NAMES if with_init))
     lines = [f"from {module} import MINE" for module in own]
     if not with_init:
-        lines += ["from atoll import Client", "from peer.errors import Invalid", "import tools.dev.launch"]
+        lines += ["from atoll import Client", "from atoll.errors import Invalid", "import tools.dev.launch"]
     write(folder, "program", text="\n".join(lines))
     run(folder, python, "program.py")
 

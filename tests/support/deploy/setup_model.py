@@ -16,32 +16,21 @@ import msgspec
 import pyrage
 import pytest
 
-from peer.backup.takeover import RestoreState, TakeoverDecision, TargetChange, decide_takeover
-from peer.backup.target import ciphers
-from peer.errors import AtollError, Conflict, NotFound, Unavailable
-from peer.machine.disk_scan import DiskScan
+from atoll.errors import AtollError, Conflict, NotFound, Unavailable
 from peer.objects.encryption.masters import fingerprint_of
-from tools.cli.setup import (
-    checks,
-    command,
-    facts,
-    messages,
-    recovery,
-    run,
-    state,
-    steps,
-    summary,
-    system,
-    verify,
-)
-from tools.cli.setup import kit as kits
-from tools.cli.setup.host import Host
-from tools.cli.setup.kit import CLUSTER, KEYS, MASTER, ROOT, Kit, KitTarget
-from tools.cli.setup.options import SECRET_FILES
-from tools.cli.setup.plan import Answers
-from tools.cli.setup.state import SetupState
+from peer.runtime.machine.disk_scan import DiskScan
+from peer.services.backup.takeover import RestoreState, TakeoverDecision, TargetChange, decide_takeover
+from peer.services.backup.target import ciphers
 from tools.restoring.choosing.choice import Verdict
 from tools.restoring.choosing.comparing import Comparison
+from tools.setup import checks, command, facts, messages, run, state, steps, summary, system, verify
+from tools.setup import from_backup as recovery
+from tools.setup import kit as kits
+from tools.setup.host import Host
+from tools.setup.kit import CLUSTER, KEYS, MASTER, ROOT, Kit, KitTarget
+from tools.setup.options import SECRET_FILES
+from tools.setup.plan import Answers
+from tools.setup.state import SetupState
 
 DISK, HOME = Path("/mnt/disk"), "/home/ann"
 CREDENTIALS = {"access_key": "a", "secret_key": "s"}

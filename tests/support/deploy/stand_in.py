@@ -24,10 +24,10 @@ from tests.support.deploy.sd_notify import Listener
 from tests.support.ports import Block
 from tests.support.waiting import wait_until_session_ends
 from tools.cli import root
-from tools.cli.setup import command, steps, system
-from tools.cli.setup.host import observe_host
 from tools.dev.cluster import LAUNCHER
 from tools.dev.layout import peer_environment
+from tools.setup import command, steps, system
+from tools.setup.host import observe_host
 
 _RUN, _PUT = system.run, system.write_file
 

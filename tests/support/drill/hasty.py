@@ -10,25 +10,25 @@ import socket
 from functools import partial
 from importlib import import_module
 
-from peer.alerts.notifier import AlertTimes
-from peer.machine import supervisor
+from peer.health.alerts.notifier import AlertTimes
 from peer.runtime import assembly
+from peer.runtime.machine import supervisor
 
 CLONE_NEWUTS, CLONE_NEWNET = 0x04000000, 0x40000000
 TIMERS_S = {
-    "peer.backup.leader.claim_schedule.CLAIM_INTERVAL_S": 5,
-    "peer.backup.leader.failures.PROBE_AFTER_S": 2,
-    "peer.machine.address.POLL_INTERVAL_S": 1,
-    "peer.machine.supervisor.HANGS_S": 18,
-    "peer.machine.supervisor.LATE_S": 15,
-    "peer.machine.supervisor.STOP_S": 5,
+    "peer.services.backup.leader.claim_schedule.CLAIM_INTERVAL_S": 5,
+    "peer.services.backup.leader.failures.PROBE_AFTER_S": 2,
+    "peer.runtime.machine.address.POLL_INTERVAL_S": 1,
+    "peer.runtime.machine.supervisor.HANGS_S": 18,
+    "peer.runtime.machine.supervisor.LATE_S": 15,
+    "peer.runtime.machine.supervisor.STOP_S": 5,
     "peer.replication.healing.antientropy.PASS_EVERY_S": 20,
     "peer.replication.healing.eviction.MEASURE_S": 10,
     "peer.replication.healing.eviction.STALLED_S": 15,
     "peer.runtime.network.UNMET_S": 15,
     "peer.runtime.resignation.HANGS_S": 18,
     "peer.runtime.resignation.READ_ONLY_S": 3,
-    "peer.status.backups.FAILURE_GRACE_S": 10,
+    "peer.health.status.backups.FAILURE_GRACE_S": 10,
 }
 libc = ctypes.CDLL(None, use_errno=True)
 

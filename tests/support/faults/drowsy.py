@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from peer.status import members
+from peer.health.status import members
 from peer.storage import monitor
 
 IDLE_S = 3.0

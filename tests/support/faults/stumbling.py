@@ -10,9 +10,9 @@ import sys
 
 STEPS = (
     "peer.runtime.housekeeping:_is_full",
-    "peer.status.local.vitals:Vitals.check",
-    "peer.status.local.looplag:LoopLag.beat",
-    "peer.status.local.looplag:LoopLag.check",
+    "peer.health.status.local.vitals:Vitals.check",
+    "peer.health.status.local.looplag:LoopLag.beat",
+    "peer.health.status.local.looplag:LoopLag.check",
     "peer.objects.encryption.bucketkeys:BucketKeys.check_master",
     "peer.replication.timekeeper:Timekeeper._say",
     "peer.replication.agreement.identity:Identity.report_to",

@@ -15,15 +15,15 @@ from xml.etree import ElementTree
 
 import msgspec
 
-from peer.access import identity, policy
-from peer.api.arguments import decode
-from peer.base.documents import MAX_DEPTH, MAX_VALUES, RepeatedKey, parse_json, parse_toml
-from peer.bucketsettings import policies as bucket_policies
-from peer.bucketsettings import table
+from atoll.base.documents import MAX_DEPTH, MAX_VALUES, RepeatedKey, parse_json, parse_toml
+from peer.gateway.api.arguments import decode
+from peer.gateway.s3 import bulk, forms, multipart, xml
+from peer.gateway.s3.subresources import acls
+from peer.gateway.s3.subresources.settings import FORMS
+from peer.identity.access import identity, policy
 from peer.objects import heads, notifications
-from peer.s3 import bulk, forms, multipart, xml
-from peer.s3.subresources import acls
-from peer.s3.subresources.settings import FORMS
+from peer.services.bucketsettings import policies as bucket_policies
+from peer.services.bucketsettings import table
 from tests.support.fuzz.target import attempt, finish, refused, target
 
 

@@ -12,9 +12,9 @@ from botocore.auth import HmacV1Auth, S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from peer.http.ranges import parse_range
-from peer.s3.auth.signature import V4, authenticate, authenticate_form, signed_form
-from peer.s3.payload import MAX_LINE_BYTES, Chunks
+from peer.gateway.http.ranges import parse_range
+from peer.gateway.s3.auth.signature import V4, authenticate, authenticate_form, signed_form
+from peer.gateway.s3.payload import MAX_LINE_BYTES, Chunks
 from tests.support.fuzz.target import attempt, refused, target
 from tests.support.s3.calls import ACCESS_KEY, SECRET_KEY, call_of, secret_of
 

@@ -6,10 +6,10 @@ from contextlib import suppress
 
 from blake3 import blake3
 
-from peer.backup.target import names
-from peer.backup.target import records as backup
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.objects.heads import Head, Unsettled, decode_head
+from peer.services.backup.target import names
+from peer.services.backup.target import records as backup
 from peer.storage import records as disk
 from tests.support.fuzz.target import attempt, refused, target
 

@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Any, NamedTuple
 
-from peer.errors import AtollError
-from peer.s3.errors import error_response
+from atoll.errors import AtollError
+from peer.gateway.s3.errors import error_response
 
 Check = Callable[[bytes], None]
 COSTS_S: deque[float] = deque(maxlen=100)

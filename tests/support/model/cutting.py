@@ -9,8 +9,8 @@ from typing import Literal
 
 import pytest
 
-from peer.client.network.connections import AttemptError, Connections, Fate
-from peer.errors import Unavailable
+from atoll.client.network.connections import AttemptError, Connections, Fate
+from atoll.errors import Unavailable
 from tests.support.model.cluster import GatewayCluster
 from tools.importing.places import Place
 

@@ -9,11 +9,11 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from peer.backup.options import DEFAULT
-from peer.backup.service import Backups
-from peer.rewind.past import Past
+from peer.gateway.s3.auth import signature
 from peer.runtime import assembly
-from peer.s3.auth import signature
+from peer.services.backup.options import DEFAULT
+from peer.services.backup.service import Backups
+from peer.services.rewind.past import Past
 from tests.support.cluster import held_moves
 from tests.support.model import slow_target
 

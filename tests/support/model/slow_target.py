@@ -7,8 +7,8 @@ import json
 from pathlib import Path
 from typing import Literal
 
-from peer.backup.target.folder_store import FolderStore
-from peer.backup.target.store import TargetError
+from peer.services.backup.target.folder_store import FolderStore
+from peer.services.backup.target.store import TargetError
 
 Trouble = Literal["stalls", "stalls_early", "slow", "fails"]
 """`stalls_early` holds the listing with which a copy begins, so the peer has not yet read the key."""

@@ -7,10 +7,10 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
+from atoll.errors import Unavailable
 from gossip.config import Config
 from gossip.record import Record
-from peer.errors import Unavailable
-from peer.membership.service import Membership, MemberView, Transport
+from peer.network.membership.service import Membership, MemberView, Transport
 from tests.support.ports import free_port
 from tests.support.waiting import until
 

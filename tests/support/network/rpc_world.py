@@ -1,4 +1,4 @@
-"""Small peers on loopback for the tests of `peer/rpc`. Closing them must leave nothing behind."""
+"""Small peers on loopback for the tests of `peer/network/rpc`. Closing them must leave nothing behind."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ import threading
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any
 
+from atoll.errors import AtollError, Full
 from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.base.requestid import CURRENT
-from peer.errors import AtollError, Full
-from peer.rpc.bulkclient import BulkClient
-from peer.rpc.bulkserver import Answer, BulkServer
-from peer.rpc.exchange import Exchange
-from peer.rpc.hello import WIRE_LEVEL, Hello
-from peer.rpc.listener import Listener, Service
-from peer.rpc.peers import Peers
-from peer.rpc.siblings import Siblings
-from peer.rpc.stats import Stats
+from peer.network.rpc.bulkclient import BulkClient
+from peer.network.rpc.bulkserver import Answer, BulkServer
+from peer.network.rpc.exchange import Exchange
+from peer.network.rpc.hello import WIRE_LEVEL, Hello
+from peer.network.rpc.listener import Listener, Service
+from peer.network.rpc.peers import Peers
+from peer.network.rpc.siblings import Siblings
+from peer.network.rpc.stats import Stats
 from tests.support.ports import free_port
 from tests.support.waiting import until
 

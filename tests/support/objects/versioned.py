@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from peer.errors import NotFound
+from atoll.errors import NotFound
 from peer.objects.conditions import Conditions
 from peer.objects.heads import ENABLED, NEVER, Head
 from peer.objects.store import Objects

@@ -7,9 +7,9 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
 
-from peer.bucketsettings.setting import Setting
 from peer.objects.heads import Found
 from peer.objects.store import Objects
+from peer.services.bucketsettings.setting import Setting
 from tests.support.replication.chunks import Store
 
 

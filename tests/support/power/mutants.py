@@ -27,8 +27,8 @@ from tests.support.power.mutations import Mutation, mutations
 from tests.support.power.probes import PACKAGES, Probe, sources, store
 
 CRITICAL = (
-    "peer/access/",
-    "peer/backup/",
+    "peer/identity/access/",
+    "peer/services/backup/",
     "peer/objects/lifecycle/",
     "peer/replication/garbage/",
     "peer/replication/registers/",

@@ -8,7 +8,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from peer.client import Client, Conflict, NotFound
+from atoll.client import Client, Conflict, NotFound
 from tests import FIXTURES
 from tests.support.cluster.tools import content, listing
 from tests.support.cluster.world import ClusterWorld

@@ -15,7 +15,7 @@ from contextlib import closing
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from peer.client import Client
+from atoll.client import Client
 from tests import FIXTURES
 from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.world import PATIENCE_S

@@ -23,7 +23,7 @@ from typing import Any
 import click
 from prometheus_client.parser import text_string_to_metric_families
 
-from peer.api import routes
+from peer.gateway.api import routes
 from tests import ROOT
 from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until

@@ -15,8 +15,9 @@ from typing import Annotated, Any, NamedTuple
 import pytest
 from blake3 import blake3
 
+from atoll.errors import AtollError, Corrupt, Full, NotFound
 from peer.base.buffers import Buffer, BufferPool, Lease
-from peer.errors import AtollError, Corrupt, Full, NotFound
+from peer.network.rpc.bulksocket import LEND, LONGEST_S
 from peer.replication import fields
 from peer.replication.chunks import headers
 from peer.replication.chunks.coordinator import Chunks
@@ -34,7 +35,6 @@ from peer.replication.env import Env, Write, answer_later
 from peer.replication.fragments import holder
 from peer.replication.hints import Hints
 from peer.replication.messages import ABSTAIN, DECODERS, FAILED, MISSING, OK, ReadRange
-from peer.rpc.bulksocket import LEND, LONGEST_S
 from peer.storage.records import TRAILER_BYTES, Extent, has_sum, lay_out, unpack_trailer
 from tests.support.replication.pools import OverwritingPool
 from tests.support.replication.world import POWER, Peer, Scenario, SimPeers, simulate

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.jobs.workers import Workers
+from peer.base.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.garbage.attempt_state import AttemptStates, Naming
 from peer.replication.garbage.garbage import Garbage

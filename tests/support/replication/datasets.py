@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.jobs.workers import Workers
+from peer.base.jobs.workers import Workers
 from peer.replication.garbage.attempt_state import Pair
 from peer.replication.healing.antientropy import AntiEntropy
 from peer.replication.healing.chunksync import ChunkDataset

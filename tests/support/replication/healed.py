@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from peer.jobs.workers import Workers
+from peer.base.jobs.workers import Workers
 from peer.replication.healing.eviction import Eviction
 from peer.replication.healing.transition import FragmentState, Transition
 from tests.support.replication.world import Peer, SimPeers

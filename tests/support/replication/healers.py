@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.jobs.workers import Workers
+from peer.base.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.healing.handoff import Handoff
 from tests.support.replication.chunks import (

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.objects.callers import as_system
 from peer.replication.chunks.rows import BOTH, KEYS_END, LIVE, chunk_key, decode_chunk_row
 from peer.replication.fragments.names import fragment_name

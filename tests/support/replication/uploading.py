@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 from blake3 import blake3
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from peer.objects.commit import Commit
 from tests.support.replication.repairing import Repairing
 from tools.lab.sim.cluster.peers import Gone, SimPeer

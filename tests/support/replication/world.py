@@ -16,8 +16,8 @@ from functools import lru_cache, partial
 from typing import Any
 from unittest.mock import patch
 
-from peer.errors import AtollError, Conflict, Corrupt, Unavailable
-from peer.jobs.clocks import Trusted
+from atoll.errors import AtollError, Conflict, Corrupt, Unavailable
+from peer.base.jobs.clocks import Trusted
 from peer.objects.callers import as_system
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.agreement.proposals import renumbered

@@ -7,9 +7,9 @@ import json
 from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
 
-from peer.backup.items import Item, Page
-from peer.client.methods.restoring import EntryResult, Reader
-from peer.errors import NotFound
+from atoll.client.methods.restoring import EntryResult, Reader
+from atoll.errors import NotFound
+from peer.services.backup.items import Item, Page
 from ring.levels import READS
 
 PUBLIC = {"policy": json.dumps({"Statement": [{"Effect": "Allow", "Principal": "*"}]})}

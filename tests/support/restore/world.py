@@ -11,26 +11,26 @@ from dataclasses import dataclass
 from types import SimpleNamespace
 from unittest.mock import patch
 
-from peer.backup.copier import Copier
-from peer.backup.target import marks
-from peer.backup.target.ciphers import PLAIN
-from peer.backup.target.claims import Cover, write_claim
-from peer.backup.target.creation import create_backup
-from peer.backup.target.folders import folders_in
-from peer.backup.target.interruptions import Interruption
-from peer.backup.target.listings import Lister
-from peer.backup.target.serials import Serial
-from peer.backup.target.store import Address
 from peer.base.times import DAY_US, SECOND_US
+from peer.services.backup.copier import Copier
+from peer.services.backup.target import marks
+from peer.services.backup.target.ciphers import PLAIN
+from peer.services.backup.target.claims import Cover, write_claim
+from peer.services.backup.target.creation import create_backup
+from peer.services.backup.target.folders import folders_in
+from peer.services.backup.target.interruptions import Interruption
+from peer.services.backup.target.listings import Lister
+from peer.services.backup.target.serials import Serial
+from peer.services.backup.target.store import Address
 from tests.support.cli.runner import _streams
 from tests.support.restore.cluster import Area, Bucket, MemoryCluster
 from tests.support.restore.reference import BUCKET, Diary
 from tools.cli.backup import commands  # noqa: F401  (before anything is replaced)
 from tools.cli.root import run
-from tools.cli.setup.kit import KIT, Kit, KitTarget
 from tools.clikit.parallel import JobResult
 from tools.lab.sim.backup.target import MemoryStore
 from tools.restoring.reading.source import Source
+from tools.setup.kit import KIT, Kit, KitTarget
 
 SALT = bytes(32)
 KEEP_S = 30 * 86_400
@@ -269,8 +269,8 @@ def commands_in_memory(places=("/a", "/b")):
         "tools.cli.backup.restore.open_source": functools.partial(_Source, loop),
         "tools.cli.backup.restore._is_kit": lambda place: place == "KIT",
         "tools.cli.backup.restore.connect": lambda: _RUNNING["world"].cluster,
-        "tools.cli.setup.kit.read": lambda _: kit,
-        "tools.cli.setup.kit.read_input": lambda _: kit.text(),
+        "tools.setup.kit.read": lambda _: kit,
+        "tools.setup.kit.read_input": lambda _: kit.text(),
         "tools.restoring.sending.uploading.run_parallel": _in_turn,
         "tools.restoring.sending.sender.RestoreHeartbeat": lambda *_: SimpleNamespace(
             start=int, send_now=int, stop=int

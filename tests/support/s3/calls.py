@@ -16,8 +16,8 @@ from botocore.awsrequest import AWSResponse
 from botocore.config import Config
 from multidict import CIMultiDict, CIMultiDictProxy
 
-from peer.http.accounting import OTHER, Requests
-from peer.http.context import Call
+from peer.gateway.http.accounting import OTHER, Requests
+from peer.gateway.http.context import Call
 
 ACCESS_KEY = "AKIDEXAMPLE"
 SECRET_KEY = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY"

@@ -17,16 +17,16 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple, Self
 from urllib.parse import quote, unquote
 
-from peer.http.accounting import Requests
-from peer.http.protocol import HttpServer
-from peer.http.sites import Sites
-from peer.notifications.targets import Target, Targets
+from peer.gateway.http.accounting import Requests
+from peer.gateway.http.protocol import HttpServer
+from peer.gateway.http.sites import Sites
+from peer.gateway.s3.context import S3Context
+from peer.gateway.s3.routes import KINDS
+from peer.gateway.s3.server import S3Server
 from peer.objects.callers import as_system
 from peer.objects.store import Objects
 from peer.replication.value import payload_of
-from peer.s3.context import S3Context
-from peer.s3.routes import KINDS
-from peer.s3.server import S3Server
+from peer.services.notifications.targets import Target, Targets
 from tests.support.accounts.world import accounts_of
 from tests.support.replication.chunks import Store
 from tests.support.replication.world import SimPeers, ring_of

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.s3.routes import BUCKET, OBJECT, SERVICE
-from peer.s3.subresources import unset
+from peer.gateway.s3.routes import BUCKET, OBJECT, SERVICE
+from peer.gateway.s3.subresources import unset
 from tests import ROOT
 from tests.support.s3.members import MODEL, described
 

@@ -11,7 +11,7 @@ import json
 from datetime import UTC, datetime
 from typing import Any
 
-from peer.s3.checksums import ALGORITHMS, encoded
+from peer.gateway.s3.checksums import ALGORITHMS, encoded
 from tests.support.s3.witness import FAR_AHEAD, Witness
 
 TARGET = "members"

@@ -9,7 +9,7 @@ import re
 from typing import NamedTuple, Self
 from urllib.parse import quote
 
-from peer.s3.routes import BUCKET, OBJECT, SERVICE, Operation
+from peer.gateway.s3.routes import BUCKET, OBJECT, SERVICE, Operation
 from tests.support.s3.inside import ACCESS_KEY, Answer, SimS3, signing_key
 
 

@@ -15,7 +15,7 @@ from pathlib import Path
 import msgpack
 from blake3 import blake3
 
-from peer.base.etag import etag_of
+from atoll.base.etag import etag_of
 from peer.objects.heads import CHUNKS, INLINE, PIECES, Bucket, Head, bucket_names
 from peer.objects.layout import PIECE
 from peer.replication import meta

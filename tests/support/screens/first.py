@@ -14,7 +14,7 @@ from pathlib import Path
 
 import click
 
-from peer.client import Client
+from atoll.client import Client
 from tests.support.console.browser import browsers, until
 from tests.support.screens.__main__ import VICTIM, dev_cluster, kill
 from tests.support.screens.content import fill

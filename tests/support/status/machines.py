@@ -9,14 +9,14 @@ from itertools import pairwise, product
 from types import SimpleNamespace
 from typing import Any
 
-from peer.errors import Unavailable
-from peer.membership.service import MemberView
+from atoll.errors import Unavailable
+from peer.health.status.cluster import ClusterView
+from peer.network.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
 from peer.replication.messages import OK
 from peer.replication.quorum import Owners
 from peer.replication.replica import Replica
 from peer.replication.selection import Preference
-from peer.status.cluster import ClusterView
 from ring.code import LEAST_BYTES, Code
 from ring.epoch import Epoch
 from ring.levels import READS

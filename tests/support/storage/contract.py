@@ -15,8 +15,8 @@ from typing import Any, Protocol
 import pytest
 from blake3 import blake3
 
+from atoll.errors import AtollError, Corrupt, Full, NotFound
 from peer.base.lanes import EVERY_KEY
-from peer.errors import AtollError, Corrupt, Full, NotFound
 from peer.storage.records import Extent
 
 # --- rows ---

@@ -10,13 +10,13 @@ from typing import Any
 
 import msgspec
 
-from peer.machine import disks
-from peer.machine.disks import DiskPlan, DiskScan, MachinePlan
-from peer.machine.mounts import Location, MountStamp
-from peer.machine.network_identity import NetworkIdentity
-from peer.machine.roster import NOTE_FILE
-from peer.machine.settings import MachineConfig
 from peer.runtime.cluster_file import Known
+from peer.runtime.machine import disks
+from peer.runtime.machine.disks import DiskPlan, DiskScan, MachinePlan
+from peer.runtime.machine.mounts import Location, MountStamp
+from peer.runtime.machine.network_identity import NetworkIdentity
+from peer.runtime.machine.roster import NOTE_FILE
+from peer.runtime.machine.settings import MachineConfig
 from peer.runtime.settings import REMEMBERED
 
 TB = 10**12

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.rows import Write
 from peer.storage.segments import Phase

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from textual._context import visible_screen_stack
 from textual.pilot import Pilot
 
-from peer.client import Event
-from peer.status.self_healing import mechanisms
+from atoll.client import Event
+from peer.health.status.self_healing import mechanisms
 from tests.support.terminal.headless import SKIPPED_S, run_quickly
 from tests.support.waiting import DEADLINE_S
 from tui.app import TopApp

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 
 MOVES = {
     "change": "drain peer-2",

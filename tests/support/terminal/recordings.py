@@ -18,7 +18,7 @@ from pathlib import Path
 from time import monotonic, sleep
 from typing import Any
 
-from peer.client import AsyncClient, Event
+from atoll.client import AsyncClient, Event
 from tests import FIXTURES
 from tests.support.cluster.world import ClusterWorld
 from tools.cli.cluster.events import recorded

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from html import unescape
 from importlib.metadata import version
 
-from peer.client import Event
+from atoll.client import Event
 from tests import FIXTURES
 from tools.dev.picture import standalone
 from tui.app import TopApp

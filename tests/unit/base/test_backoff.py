@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import islice
 
-from peer.base.backoff import Backoff
+from atoll.base.backoff import Backoff
 
 
 def test_pauses_grow_to_their_bound_and_stay_there() -> None:

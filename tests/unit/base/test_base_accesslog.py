@@ -7,9 +7,9 @@ from urllib.parse import quote
 
 import pytest
 
+from atoll.errors import StartupError
 from peer.base import linewriter
-from peer.errors import StartupError
-from peer.http.accesslog import ACCESS_LOG
+from peer.gateway.http.accesslog import ACCESS_LOG
 from tests.support.s3.inside import ACCESS_KEY, SECRET_KEY, SimS3, request_of
 
 

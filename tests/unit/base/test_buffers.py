@@ -10,9 +10,9 @@ from collections.abc import Callable
 
 import pytest
 
+from atoll.errors import Unavailable
 from peer.base.buffers import HEADER_BYTES, PAGE_BYTES, Buffer, BufferPool, Lease
 from peer.base.failures import FAILURES
-from peer.errors import Unavailable
 
 KIB = 1024
 

@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 
 import peer
+from atoll.errors import AtollError
 from peer.base.buffers import BufferPool
-from peer.errors import AtollError
 from peer.objects.callers import as_system
 from peer.objects.encryption.masters import Masters
 from peer.objects.store import Objects

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from peer.api.context import OPERATIONS
 from peer.base.durations import DISK_S, LAG_S, REQUEST_S, Durations
-from peer.http.accounting import GONE, Requests
+from peer.gateway.api.context import OPERATIONS
+from peer.gateway.http.accounting import GONE, Requests
 
 
 def test_a_duration_equal_to_a_bound_counts_in_that_bounds_class() -> None:

@@ -7,7 +7,7 @@ from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.base.etag import EtagHasher, chunks_in, etag_of, etag_of_digests
+from atoll.base.etag import EtagHasher, chunks_in, etag_of, etag_of_digests
 from tests.support.effort import examples
 
 

@@ -8,11 +8,11 @@ import logging
 
 import pytest
 
+from atoll.errors import ProtocolError, Unavailable
 from peer.base import failures
 from peer.base.failures import AGAIN_S, PLACES_MOST, REPORTED_MOST, REPORTED_S, Failures
-from peer.errors import ProtocolError, Unavailable
+from peer.health.status import reasons
 from peer.replication.value import payload_of
-from peer.status import reasons
 
 
 @pytest.fixture

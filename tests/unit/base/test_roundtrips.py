@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from peer.base.roundtrips import SAMPLES, RoundTrips
-from peer.membership.addressbook import AddressBook
+from peer.network.membership.addressbook import AddressBook
 from peer.replication.selection import Preference
 
 LAN_S, HOME_S = 0.0003, 0.04

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from peer.base.textfile import read_text, text_of
-from peer.client.profile import load_profile
-from peer.client.trust import trust
-from peer.errors import Invalid, StartupError
+from atoll.base.textfile import read_text, text_of
+from atoll.client.profile import load_profile
+from atoll.client.trust import trust
+from atoll.errors import Invalid, StartupError
+from peer.network.tls.authority import Authority
+from peer.network.tls.certificates import Certificates, Files
 from peer.storage.datadir import read_cluster_keys
-from peer.tls.authority import Authority
-from peer.tls.certificates import Certificates, Files
 from tests.support.cli.runner import Atoll, started_peers
 
 KEY = "0123456789abcdef" * 4
@@ -43,7 +43,7 @@ def test_every_reader_accepts_byte_order_marks_and_windows_line_ends(
     config = file("peer.toml", f'[peer]\ndata = "{tmp_path}/d"\nfound = true\nname = "Zürich"\n')
     assert atoll("--config", str(config), "peer").code == 0 and peers[0].name == "Zürich"
     credentials = file("root.json", json.dumps({"access_key": "AK", "secret_key": "SK"}, indent=1))
-    monkeypatch.setattr("peer.client.sync.Client.members", lambda *_, **__: [])
+    monkeypatch.setattr("atoll.client.sync.Client.members", lambda *_, **__: [])
     at = ("profile", "add", "one", "--endpoint", "http://127.0.0.1:1")
     assert atoll(*at, "--credentials-file", str(credentials)).code == 0 and load_profile().secret_key == "SK"
     secret = file("secret", "S2\n")

@@ -9,11 +9,11 @@ from pathlib import Path
 import click
 import pytest
 
-from peer.bucketsettings.table import SETTINGS
-from peer.client import Grant, Invalid
+from atoll.client import Grant, Invalid
+from peer.services.bucketsettings.table import SETTINGS
+from tools.apply.command import Spec, startup_spec
+from tools.apply.wishes import KINDS
 from tools.cli.admin import keys, policies, providers, tenants, users
-from tools.cli.apply.command import Spec, startup_spec
-from tools.cli.apply.wishes import KINDS
 from tools.cli.data import bucket_settings, buckets
 from tools.clikit.common_options import CLUSTER
 

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from peer.errors import Invalid
+from atoll.errors import Invalid
+from peer.gateway.s3.subresources.lifecycle import _read
+from peer.gateway.s3.xml import read
 from peer.objects.lifecycle.rules import Lifecycle
-from peer.s3.subresources.lifecycle import _read
-from peer.s3.xml import read
 from tests.support.s3.calls import Recorder
 from tools.cli.data.aws_forms import cors_from_aws, lifecycle_from_aws
 

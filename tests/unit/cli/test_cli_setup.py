@@ -16,20 +16,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import structs
 
-from peer.errors import AtollError
-from peer.machine.mounts import location_of
+from atoll.errors import AtollError
+from peer.runtime.machine.mounts import location_of
 from tests import ROOT
-from tools.cli.setup import facts, options, rules, steps, system
-from tools.cli.setup.facts import ClusterFacts, PlaceStatus, observe
-from tools.cli.setup.host import Host, observe_host
-from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, KIT, MASTER, Kit, KitTarget, is_kit, parse, read
-from tools.cli.setup.kit_rules import KitAdvice, choose_advice, earlier_keys
-from tools.cli.setup.plan import Answers, SetupPlan
-from tools.cli.setup.plan_answers import apply_answers
-from tools.cli.setup.plan_backups import apply_backup_option
-from tools.cli.setup.plan_kit import decide_kit
-from tools.cli.setup.run import SetupRun
-from tools.cli.setup.state import PendingWork, SetupState, Task
+from tools.setup import facts, options, rules, steps, system
+from tools.setup.facts import ClusterFacts, PlaceStatus, observe
+from tools.setup.host import Host, observe_host
+from tools.setup.kit import CLUSTER, INVITATION, KEYS, KIT, MASTER, Kit, KitTarget, is_kit, parse, read
+from tools.setup.kit_rules import KitAdvice, choose_advice, earlier_keys
+from tools.setup.plan import Answers, SetupPlan
+from tools.setup.plan_answers import apply_answers
+from tools.setup.plan_backups import apply_backup_option
+from tools.setup.plan_kit import decide_kit
+from tools.setup.run import SetupRun
+from tools.setup.state import PendingWork, SetupState, Task
 
 TEXT = (ROOT / "tests/data/kit-1.txt").read_text()
 NEWER = "ee" * 32
@@ -182,7 +182,7 @@ def machine(tmp_path, monkeypatch):
     monkeypatch.setattr(system, "ETC", tmp_path / "etc")
     monkeypatch.setattr(system, "STATE", tmp_path / "state")
     monkeypatch.setattr(system, "has_systemd", bool)
-    monkeypatch.setattr("tools.cli.setup.facts.source_towards", lambda _: "")
+    monkeypatch.setattr("tools.setup.facts.source_towards", lambda _: "")
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.delenv("SUDO_USER", raising=False)
     return Machine(tmp_path)
@@ -381,8 +381,8 @@ def test_a_machine_that_has_served_only_joins(machine):
 
 
 def test_after_a_reinstallation_links_have_the_new_address(machine, monkeypatch):
-    monkeypatch.setattr("tools.cli.setup.host.is_own", lambda _: False)
-    monkeypatch.setattr("tools.cli.setup.host.lan_addresses", lambda ipv6: ["192.0.2.8"])
+    monkeypatch.setattr("tools.setup.host.is_own", lambda _: False)
+    monkeypatch.setattr("tools.setup.host.lan_addresses", lambda ipv6: ["192.0.2.8"])
     for own, shown in (("192.0.2.7", "192.0.2.8"), ("", "192.0.2.7")):  # the second is that of a NAT
         machine.hold(old(), host="0.0.0.0", advertise="192.0.2.7", own_address=own)
         host = observe_host([machine.disk])

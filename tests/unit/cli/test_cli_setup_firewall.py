@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.runtime.settings import PeerConfig
-from tools.cli.setup import firewall, system
-from tools.cli.setup.firewall_rules import (
+from tools.setup import firewall, system
+from tools.setup.firewall_rules import (
     Link,
     Ports,
     allowed_by_firewalld,
@@ -22,7 +22,7 @@ from tools.cli.setup.firewall_rules import (
     peer_senders,
     widened,
 )
-from tools.cli.setup.host import DiskScan, Host
+from tools.setup.host import DiskScan, Host
 
 UFW = "Status: active\nDefault: deny (incoming), allow (outgoing), disabled (routed)\n\nTo   Action   From\n"
 ZONE = "home (active)\n  target: default\n  services: ssh\n  ports: {}\n  source-ports: 7401/tcp\n  rich rules:\n"

@@ -16,7 +16,7 @@ import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from tests.support.deploy.setup_model import (
     CREDENTIALS,
     HOME,
@@ -28,8 +28,8 @@ from tests.support.deploy.setup_model import (
     parsed,
 )
 from tests.support.effort import SEED, few, seconds
-from tools.cli.setup.kit import CLUSTER, INVITATION, KEYS, MASTER, ROOT, Kit
-from tools.cli.setup.kit_rules import KitAdvice
+from tools.setup.kit import CLUSTER, INVITATION, KEYS, MASTER, ROOT, Kit
+from tools.setup.kit_rules import KitAdvice
 
 PLACES = ("/mnt/usb/atoll", "https://store.test/copy", "/mnt/usb2/atoll")
 

@@ -19,9 +19,9 @@ from peer.runtime.settings import PEER_FILE
 from tests.support.cli.option_world import commands
 from tests.support.cli.runner import Atoll, Ran, started_peers
 from tools.cli.root import cli, load
-from tools.cli.setup.options import NEW_FILE, check_files, edit_toml
 from tools.clikit.common_options import Settings
 from tools.clikit.config_file import COMMA_LISTS, ONLY_AS_FLAG
+from tools.setup.options import NEW_FILE, check_files, edit_toml
 
 ROOT = Path(__file__).parents[3]
 COMMANDS = dict(commands())
@@ -137,7 +137,9 @@ class Server:
 
     def __init__(self, atoll: Atoll, monkeypatch: pytest.MonkeyPatch) -> None:
         self.atoll, self.started = atoll, list[Any]()
-        monkeypatch.setattr("peer.machine.supervisor.serve", lambda *given: self.started.extend(given) or 0)
+        monkeypatch.setattr(
+            "peer.runtime.machine.supervisor.serve", lambda *given: self.started.extend(given) or 0
+        )
 
     def __call__(self, text: str, *words: str) -> Ran:
         self.started.clear()

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from peer.errors import Invalid
+from atoll.errors import Invalid
 from tools.clikit.moments import moment_text, read_moment
 
 NOW = datetime(2026, 12, 26, 12, 0, tzinfo=UTC)  # a Saturday, 13:00 in Berlin

@@ -8,10 +8,10 @@ from urllib.parse import quote
 
 import pytest
 
-from peer.access.identity import check_policy
-from peer.client import Invalid
+from atoll.client import Invalid
+from peer.identity.access.identity import check_policy
+from tools.apply.wishes import read_spec
 from tools.cli.admin.policy_files import read_policy
-from tools.cli.apply.wishes import read_spec
 
 GOOD = {"Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::b/grün/*"}]}
 TEXT = json.dumps(GOOD, indent=2, ensure_ascii=False)

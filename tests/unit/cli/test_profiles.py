@@ -8,9 +8,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.client import Client, NodeInfo
-from peer.client.profile import load_profile, load_profiles
-from peer.errors import Invalid, Unavailable
+from atoll.client import Client, NodeInfo
+from atoll.client.profile import load_profile, load_profiles
+from atoll.errors import Invalid, Unavailable
 from tests.support.cli.runner import Atoll
 from tests.support.network.certificates import new_authority
 from tools.clikit.profiles import set_token, write_profile

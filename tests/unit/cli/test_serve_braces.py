@@ -37,7 +37,7 @@ def test_directories_and_machines_are_expanded_from_every_source(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: str
 ) -> None:
     atoll, served = Atoll(tmp_path, monkeypatch), list[Any]()
-    monkeypatch.setattr("peer.machine.supervisor.serve", lambda *given: served.extend(given) or 0)
+    monkeypatch.setattr("peer.runtime.machine.supervisor.serve", lambda *given: served.extend(given) or 0)
     data, join = f"{tmp_path}/d{{1...2}}", "a{1..2},b{x,y}:9, c"
     (file := tmp_path / "atoll.toml").write_text(f'[serve]\ndata = ["{data}"]\njoin = ["{join}"]\n')
     if source == "variable":

@@ -9,18 +9,18 @@ from typing import Any
 import click
 import pytest
 
-from peer.base.textfile import secret_warnings
-from peer.bucketsettings.cors import CorsRule
-from peer.errors import AtollError, Invalid
-from peer.recovery.export import Export
+from atoll.base.textfile import secret_warnings
+from atoll.errors import AtollError, Invalid
 from peer.runtime import mail, masterkeys
 from peer.runtime.option import parse_time
+from peer.runtime.recovery.export import Export
 from peer.runtime.settings import OPTIONS, PeerConfig
+from peer.services.bucketsettings.cors import CorsRule
 from tests.support.cli.runner import Atoll, started_peers
 from tools.cli.backup.commands import Keep, Rate
 from tools.cli.data.cors_origins import as_browsers_send
 from tools.cli.data.sync import sync
-from tools.cli.setup import host, system
+from tools.setup import host, system
 
 ORIGINS = {
     "https://app.example.org/": "https://app.example.org",

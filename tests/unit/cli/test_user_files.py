@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from peer.errors import Invalid
+from atoll.errors import Invalid
 from tests.support.cli.runner import Atoll
-from tools.cli.setup import kit
+from tools.setup import kit
 
 AT = "--endpoint http://127.0.0.1:1"
 JSON_READERS = [

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.client.events.following import (
+from atoll.client.events.following import (
     CONNECTED,
     UNREACHABLE,
     Event,
@@ -21,7 +21,7 @@ from peer.client.events.following import (
     Silent,
     events_request,
 )
-from peer.errors import Corrupt, Denied, Invalid
+from atoll.errors import Corrupt, Denied, Invalid
 
 A, B, C = (f"http://h{i}:7401" for i in range(3))
 ALIVE = [{"id": url, "api_url": url, "state": "alive"} for url in (A, B)]

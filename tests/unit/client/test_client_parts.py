@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.base.etag import chunks_in, etag_of, etag_of_parts
-from peer.client.content import parts, pieces
-from peer.client.content.bodies import IterableSource, source_of
-from peer.client.content.parts import PartsHasher, cuts, cuts_of
-from peer.client.content.pieces import Cutter, Piece, pieces_of
-from peer.errors import Invalid
+from atoll.base.etag import chunks_in, etag_of, etag_of_parts
+from atoll.client.content import parts, pieces
+from atoll.client.content.bodies import IterableSource, source_of
+from atoll.client.content.parts import PartsHasher, cuts, cuts_of
+from atoll.client.content.pieces import Cutter, Piece, pieces_of
+from atoll.errors import Invalid
 
 SMALL = ((3, 4), (2, 7))
 

@@ -19,16 +19,16 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.base.etag import etag_of
-from peer.client import AsyncClient, Client, KeyInfo
-from peer.client.content.bodies import KEPT_BYTES, AsyncSource, source_of
-from peer.client.methods import objects
-from peer.client.model import ClusterInfo, NodeInfo, ObjectInfo, Page, Prefix, name_of
-from peer.client.profile import load_profile, load_profiles
-from peer.client.protocol.attempts import PATIENCE_S, AttemptError, Attempts, Fate
-from peer.client.protocol.core import Core
-from peer.client.protocol.peers import PeerBook, normal_url
-from peer.client.protocol.wire import (
+from atoll.base.etag import etag_of
+from atoll.client import AsyncClient, Client, KeyInfo
+from atoll.client.content.bodies import KEPT_BYTES, AsyncSource, source_of
+from atoll.client.methods import objects
+from atoll.client.model import ClusterInfo, NodeInfo, ObjectInfo, Page, Prefix, name_of
+from atoll.client.profile import load_profile, load_profiles
+from atoll.client.protocol.attempts import PATIENCE_S, AttemptError, Attempts, Fate
+from atoll.client.protocol.core import Core
+from atoll.client.protocol.peers import PeerBook, normal_url
+from atoll.client.protocol.wire import (
     STREAM_SILENCE_S,
     Repeat,
     Request,
@@ -38,9 +38,9 @@ from peer.client.protocol.wire import (
     retry_after_s,
     tags_header,
 )
-from peer.client.transfers.aio_download import AsyncMetered
-from peer.client.transfers.transfer import Incoming
-from peer.errors import (
+from atoll.client.transfers.aio_download import AsyncMetered
+from atoll.client.transfers.transfer import Incoming
+from atoll.errors import (
     AtollError,
     Conflict,
     Corrupt,

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import EndpointConnectionError
 
-from peer.errors import AtollError, Invalid, Unavailable
+from atoll.errors import AtollError, Invalid, Unavailable
 from tests.support.effort import only
 from tests.support.importing.world import MIB, Store, both, moved, new, old
 from tests.support.s3.inside import ACCESS_KEY, SECRET_KEY

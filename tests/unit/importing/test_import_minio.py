@@ -13,10 +13,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.access.identity import account_denials, read
-from peer.access.policy import Pattern, Policy, RequestedAction
-from peer.accounts.names import check_name
-from peer.errors import Invalid
+from atoll.errors import Invalid
+from peer.identity.access.identity import account_denials, read
+from peer.identity.access.policy import Pattern, Policy, RequestedAction
+from peer.identity.accounts.names import check_name
 from tests.support.importing.minio_rights import document, statement, zipped
 from tools.importing import minio_export
 from tools.importing.minio_accounts import BLANK, Accounts
@@ -30,7 +30,7 @@ ANN = {"ann": {"secretKey": "very-secret", "status": "enabled"}}
 
 
 def allows(statements: list[dict[str, Any]], action: str, resource: str) -> bool:
-    with patch("peer.access.identity.check_bucket_name"):  # the generated names are too short
+    with patch("peer.identity.access.identity.check_bucket_name"):  # the generated names are too short
         text = rewrite_policy({"Statement": statements}, lambda _: None)
     policy = Policy(tuple(one.statement for one in read(text, "ann")) if text else ())
     return policy.judge(RequestedAction(f"s3:{action}", resource, frozenset(), lambda _: None)) == "Allow"

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from peer.errors import Invalid
+from atoll.errors import Invalid
 from tests.support.importing.world import Store, both, moved, new, old
 from tools.importing.plan import buckets_of
 

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.errors import Conflict
+from atoll.errors import Conflict
 from tests.support.accounts.world import accounts_of
 from tests.support.importing.world import Store, both, moved, new, old
 from tests.support.s3.inside import HOST, request_of

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from peer.errors import Denied
+from atoll.errors import Denied
 from tests.support.importing.world import Store, both, moved, new, old
 from tools.cli.data.import_command import Import
 from tools.importing import copying
@@ -188,7 +188,7 @@ def test_an_object_too_large_for_one_put_is_cut_into_parts(
     """Goal: such an object is read in ranges and stored in parts, once."""
     for name in ("LARGEST_PUT", "IN_MEMORY"):
         monkeypatch.setattr(copying, name, 4)
-    monkeypatch.setattr("peer.s3.multipart.MIN_PART_BYTES", 4)
+    monkeypatch.setattr("peer.gateway.s3.multipart.MIN_PART_BYTES", 4)
     old.create("box")
     old.put("box", "k", b"0123456789")
     assert moved(old, new, "box") == moved(old, new, "box") == 0 and new.copied == 3

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from peer.errors import NotFound
+from atoll.errors import NotFound
 from peer.objects.heads import ENABLED, NULL, SUSPENDED
 from peer.replication.agreement.proposals import renumbered
 from peer.replication.messages import ACCEPT

@@ -13,9 +13,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from zstandard import FRAME_HEADER, ZstdCompressor
 
-from peer.base.etag import etag_of
-from peer.bucketsettings.table import COMPRESSION, Compressed
-from peer.errors import Corrupt
+from atoll.base.etag import etag_of
+from atoll.errors import Corrupt
 from peer.objects.compression import compress_chunk, decompress_chunk, looks_compressible
 from peer.objects.encryption.customer import CustomerKey
 from peer.objects.encryption.masters import Masters
@@ -25,6 +24,7 @@ from peer.objects.references import NAMING
 from peer.objects.store import Objects
 from peer.objects.weights import saved_label, weigh
 from peer.replication.value import decode_row
+from peer.services.bucketsettings.table import COMPRESSION, Compressed
 from tests.support.effort import examples
 from tests.support.objects.encrypted import CHUNK, OLD, SECRET, Encrypted, simulate
 from tests.support.objects.world import Body, configure

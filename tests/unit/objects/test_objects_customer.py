@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.base.etag import etag_of
-from peer.errors import Invalid, KeyNeeded
+from atoll.base.etag import etag_of
+from atoll.errors import Invalid, KeyNeeded
 from peer.objects.encryption.customer import STORED, Access, CustomerKey, Keystream
 from peer.objects.fields import PART_LISTS
 from peer.objects.heads import Head

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.jobs.workers import Job
+from peer.base.jobs.workers import Job
 from peer.objects.damage import Unsure
 from peer.objects.damage_search import DamageSearch, _Pass
 from peer.objects.heads import Bucket, Head

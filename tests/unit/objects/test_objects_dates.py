@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from peer.objects.heads import ENABLED
 from peer.replication.messages import CLOCK
 from peer.replication.timekeeper import EVERY_S, Timekeeper

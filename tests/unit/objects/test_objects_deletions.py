@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import pytest
 
-from peer.errors import AtollError, Conflict, Unavailable, UnknownOutcome
+from atoll.errors import AtollError, Conflict, Unavailable, UnknownOutcome
 from peer.objects.deletions import Deletion, Deletions
 from peer.objects.fanout import CALL_SLOTS, MAX_EXTRA, TOTAL_SLOTS
 from peer.objects.store import Deleted

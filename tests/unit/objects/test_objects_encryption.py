@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from peer.base.etag import etag_of
-from peer.errors import AtollError, Corrupt, NotFound, UnknownOutcome
+from atoll.base.etag import etag_of
+from atoll.errors import AtollError, Corrupt, NotFound, UnknownOutcome
 from peer.objects.encryption.backfill import checked_mark
 from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.encryption.masters import MissingMaster, fingerprint_of, masters_in

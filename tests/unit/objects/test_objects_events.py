@@ -13,11 +13,7 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
-from peer.bucketsettings.table import NOTIFICATIONS
-from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable, UnknownOutcome
-from peer.notifications.sender import Sender
-from peer.notifications.settling import outcome
-from peer.notifications.webhook import body_of
+from atoll.errors import AtollError, Conflict, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.objects.callers import CALLER, ROOT, SYSTEM
 from peer.objects.conditions import Conditions
 from peer.objects.events import ANNOUNCED, DONE, EVENTS_ID, Announcement, Event
@@ -26,6 +22,10 @@ from peer.objects.notifications import CREATED, EXPIRED, REMOVED, TOPIC, Rule, c
 from peer.objects.store import Objects
 from peer.replication.messages import ACCEPT
 from peer.replication.value import operations_since, wrap
+from peer.services.bucketsettings.table import NOTIFICATIONS
+from peer.services.notifications.sender import Sender
+from peer.services.notifications.settling import outcome
+from peer.services.notifications.webhook import body_of
 from tests.support.objects.told import ALL, KEY, Told
 from tests.support.objects.world import configure
 from tests.support.replication.chunks import LARGE, Store, simulate_stores

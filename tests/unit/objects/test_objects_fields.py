@@ -8,12 +8,12 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from peer.backup.version_states import parse_state, state_of
-from peer.base.etag import DEFAULT_CHUNK_BYTES
+from atoll.base.etag import DEFAULT_CHUNK_BYTES
 from peer.objects import fields
 from peer.objects.copies import Changes
 from peer.objects.fields import By, Field
 from peer.objects.heads import INLINE, Bucket, Found, Head
+from peer.services.backup.version_states import parse_state, state_of
 from tools.cli.machine.recover import _Written
 
 HEAD = Head(5, "e-1", 7, "a/b", {"m": "1"}, bytes(range(20)), INLINE, b"", 0, {"t": "2"}, b"up", 3, b"salt")
@@ -108,7 +108,7 @@ def exported(head: Head) -> str:
 @pytest.mark.parametrize("field", fields.FIELDS.values(), ids=lambda field: field.name)
 def test_backup_and_export_treat_a_field_as_decided(field: Field[Any]) -> None:
     assert field in DECIDED, (
-        "append a row to DECIDED; see peer/backup/version_states.py and tools/cli/machine/recover.py"
+        "append a row to DECIDED; see peer/services/backup/version_states.py and tools/cli/machine/recover.py"
     )
     example, is_restored, is_exported = DECIDED[field]
     head = Head.decode(HEAD._replace(more=field.into(None, example)).encode())

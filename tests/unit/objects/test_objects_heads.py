@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.objects.heads import (
     ACTIVE,
     CHUNKS,

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from peer.objects.copies import Changes
 from peer.objects.encryption.masters import fingerprint_of
 from peer.objects.heads import ENABLED

@@ -6,7 +6,7 @@ from typing import get_args
 
 import pytest
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.objects.heads import CHUNKS, Bucket, Head, Unsettled, bucket_names
 from peer.objects.keyrows import KEY_TABLES, HistoryRow, KeyRow, PartRow, UnsettledRow, read_row
 from peer.objects.multipart.parts import OPEN, PartRecord, UploadRecord

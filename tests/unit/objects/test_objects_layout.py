@@ -11,7 +11,7 @@ from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.objects.heads import (
     CHUNKS,
     CHUNKS_IN_HEAD,

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.errors import AtollError, Invalid, NotFound
+from atoll.errors import AtollError, Invalid, NotFound
 from peer.objects.heads import ENABLED, Head
 from peer.objects.layout import named_in, names_in_head, names_in_manifest
 from peer.objects.multipart.completion import Claim

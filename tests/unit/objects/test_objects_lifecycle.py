@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from peer.errors import Corrupt, Invalid
+from atoll.errors import Corrupt, Invalid
 from peer.objects import fields
 from peer.objects.heads import DELETE_MARKER, INLINE, Head
 from peer.objects.lifecycle.rules import DAY_S, Lifecycle, VersionsOfKey

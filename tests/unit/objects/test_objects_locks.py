@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
+from atoll.errors import Denied, NotFound
 from peer.base.times import DAY_US
-from peer.bucketsettings import table
-from peer.errors import Denied, NotFound
 from peer.objects.heads import ENABLED, INLINE, Head
 from peer.objects.versions.locks import GOVERNANCE, LOCK, LOCKED, Default, Lock, with_default_retention
+from peer.services.bucketsettings import table
 from tests.support.objects.tended import UpkeepPeers
 from tests.support.objects.versioned import KEY, Versioned, simulate
 from tests.support.objects.world import configure

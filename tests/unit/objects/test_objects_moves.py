@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from peer.errors import Invalid, NotFound
+from atoll.errors import Invalid, NotFound
 from tests.support.objects.encrypted import LONG, SHORT, Encrypted, simulate
 from tests.support.objects.world import Body
 from tests.support.replication.world import error_of

@@ -12,8 +12,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from peer.base.etag import etag_of, etag_of_parts
-from peer.errors import AtollError, Conflict, Invalid, NotFound
+from atoll.base.etag import etag_of, etag_of_parts
+from atoll.errors import AtollError, Conflict, Invalid, NotFound
 from peer.objects import fields, pages
 from peer.objects.commit import Cancelled
 from peer.objects.conditions import Conditions

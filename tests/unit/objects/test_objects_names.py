@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.errors import Invalid
+from atoll.errors import Invalid
 from peer.objects.names import check_bucket_name, check_key
 from tests.support.effort import examples
 

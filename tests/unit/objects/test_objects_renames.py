@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
+from atoll.errors import AtollError, Conflict, NotFound, UnknownOutcome
 from peer.base.times import DAY_US
-from peer.errors import AtollError, Conflict, NotFound, UnknownOutcome
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Moved
 from peer.objects.heads import ENABLED, NEVER, SUSPENDED, Destination, FormerName, Head, Origin

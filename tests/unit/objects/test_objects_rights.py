@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from peer.objects.buckets import BucketChanged, rights_id
 from peer.objects.callers import JUDGED, Judged
 from peer.objects.store import Objects

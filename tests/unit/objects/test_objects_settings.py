@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.errors import Invalid, NotFound
+from atoll.errors import Invalid, NotFound
 from peer.objects.settings import MAX_BYTES
 from tests.support.objects.world import objects_of
 from tests.support.replication.chunks import Store, simulate_stores

@@ -6,8 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from peer.errors import Corrupt
-from peer.moves.cutoff import cutoff_now
+from atoll.errors import Corrupt
 from peer.objects import buckets
 from peer.objects.encryption import bucketkeys
 from peer.objects.encryption.masters import fingerprint_of
@@ -15,6 +14,7 @@ from peer.replication.chunks import coordinator
 from peer.replication.garbage import attempt_state, attempts
 from peer.replication.garbage.attempt_state import Naming
 from peer.replication.registers import scan
+from peer.services.moves.cutoff import cutoff_now
 from tests.support.objects.encrypted import NEW, OLD, SHORT, Encrypted, simulate
 from tests.support.replication.collected import Collected
 from tests.support.replication.world import SPACE, error_of

@@ -7,7 +7,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from peer.errors import NotFound, UnknownOutcome
+from atoll.errors import NotFound, UnknownOutcome
 from peer.objects.conditions import Conditions
 from peer.objects.heads import INLINE
 from peer.objects.listing import list_objects
@@ -15,7 +15,7 @@ from peer.objects.store import Objects
 from peer.replication.chunks.rows import decode_reference
 from peer.replication.keys import GATE
 from peer.replication.messages import ACCEPT
-from peer.replication.registers.gates import GateRefused
+from peer.replication.registers.shard_gates import GateRefused
 from tests.support.objects.world import MANIFESTED, Body, objects_of, put, whole
 from tests.support.replication.chunks import LARGE, Store, simulate_stores
 from tests.support.replication.datasets import watch

@@ -12,9 +12,9 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from atoll.errors import Corrupt
 from peer.base.buffers import PAGE_BYTES, TAGS_BYTES, Buffer, BufferPool
 from peer.base.erasure import fragment_bytes
-from peer.errors import Corrupt
 from peer.objects.encryption.ciphers import BLOCK_BYTES, BucketCipher, blocks_for, tagged_bytes
 from peer.objects.layout import Piece
 from peer.objects.upload import Uploads

@@ -12,10 +12,10 @@ from unittest import mock
 
 import pytest
 
+from atoll.errors import Invalid, Unavailable
 from peer.base.buffers import BufferPool, Lease
 from peer.base.memory import Budget
 from peer.base.turns import NEWEST_FIRST_S, STUCK_S, Turns
-from peer.errors import Invalid, Unavailable
 from peer.objects.callers import CALLER, Caller
 from peer.objects.upload import Upload, Uploads
 from peer.runtime.realenv import LoopEnv

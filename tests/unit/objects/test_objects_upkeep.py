@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from peer.errors import NotFound, Unavailable
+from atoll.errors import NotFound, Unavailable
 from peer.objects import callers
 from peer.objects.conditions import Conditions
 from peer.objects.heads import CLOSED_FOR_RESTORE, ENABLED, KEPT, NEVER, SUSPENDED, Bucket, Unsettled
@@ -22,7 +22,7 @@ from peer.replication.ballot import NONE
 from peer.replication.keys import HISTORY, PART, UPLOAD, unescaped
 from peer.replication.messages import ACCEPT
 from peer.replication.registers.coordinator import Assign
-from peer.replication.registers.gates import CLOSED, GateRefused
+from peer.replication.registers.shard_gates import CLOSED, GateRefused
 from tests.support.objects.tended import DAY_S, UpkeepPeers, complete
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import LARGE, Store, simulate_stores

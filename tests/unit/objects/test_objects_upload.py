@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from atoll.base.etag import etag_of
+from atoll.errors import AtollError, Full, Invalid
 from peer.base.buffers import BufferPool, Lease
-from peer.base.etag import etag_of
-from peer.errors import AtollError, Full, Invalid
 from peer.objects.heads import CHUNKS, INLINE, MANIFEST
 from peer.objects.upload import Upload, Uploads
 from peer.runtime.realenv import LoopEnv

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.errors import Conflict, Invalid, NotFound
+from atoll.errors import Conflict, Invalid, NotFound
 from peer.objects import pages
 from peer.objects.heads import ENABLED, INLINE, NEVER, NULL, SUSPENDED, Head, Unsettled
 from peer.objects.listing import list_objects

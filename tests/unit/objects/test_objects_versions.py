@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
-from peer.errors import AtollError, Conflict, Corrupt, Full, NotFound, Unavailable
+from atoll.errors import AtollError, Conflict, Corrupt, Full, NotFound, Unavailable
 from peer.objects.commit import Commit, HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.heads import ENABLED, KEPT, NEVER, NULL, SUSPENDED, Unsettled

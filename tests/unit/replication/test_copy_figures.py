@@ -18,7 +18,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from peer.jobs.throttle import Throttle
+from peer.base.jobs.throttle import Throttle
 from peer.replication.copying.digests import LEAVES
 from peer.replication.copying.reconcile import Copies, Pulled
 from peer.replication.copying.registersync import RegisterDataset

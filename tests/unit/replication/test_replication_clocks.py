@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.jobs import clocks
-from peer.jobs.clocks import AGREE_S, DOUBT_S, Clocks
-from peer.jobs.setbacks import MAX_SPANS, STEP_S
+from peer.base.jobs import clocks
+from peer.base.jobs.clocks import AGREE_S, DOUBT_S, Clocks
+from peer.base.jobs.setbacks import MAX_SPANS, STEP_S
 from peer.replication import messages
 from peer.replication.timekeeper import ASKED_AT_REST, EVERY_S, FORGET_S, KEEP_EVERY_S, PATIENCE_S, Timekeeper
 from tests.support.replication.world import Peer, SimPeers, simulate

@@ -9,7 +9,7 @@ from itertools import combinations, product
 
 import pytest
 
-from peer.errors import ReadOnly, UnknownOutcome
+from atoll.errors import ReadOnly, UnknownOutcome
 from peer.replication.chunks import put as put_module
 from peer.replication.keys import partition_in
 from peer.replication.messages import ACCEPT, NO_GATE, PREPARE, READ, READ_ONLY, REGISTERS

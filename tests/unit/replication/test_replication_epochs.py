@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from peer.errors import AtollError, StartupError, Unavailable, UnknownOutcome
+from atoll.errors import AtollError, StartupError, Unavailable, UnknownOutcome
 from peer.replication.agreement import epochs as epochs_module
 from peer.replication.agreement.epochs import tag_of
 from peer.replication.agreement.proposals import ROUND_S, RingRefused, renumbered

@@ -8,14 +8,14 @@ from collections.abc import Callable
 
 import pytest
 
-from peer.errors import Full, Unavailable
+from atoll.errors import Full, Unavailable
 from peer.replication.ballot import NONE
 from peer.replication.keys import OBJECT, Space, gate_key_of
 from peer.replication.messages import ACCEPT, PREPARE
 from peer.replication.quorum import HEDGE_S
 from peer.replication.registers.acceptor import FULL_FOR_S
 from peer.replication.registers.coordinator import Assign, Current, FullDisks
-from peer.replication.registers.gates import OPEN, gate_payload
+from peer.replication.registers.shard_gates import OPEN, gate_payload
 from tests.support.replication.world import POWER, Peer, SimPeers, error_of, simulate
 from tests.support.waiting import until
 

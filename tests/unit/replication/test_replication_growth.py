@@ -12,8 +12,8 @@ from typing import Any
 import msgpack
 import pytest
 
-from peer.accounts.quotas.counting import Counting
-from peer.accounts.sweep import Sweep, rules
+from peer.identity.accounts.quotas.counting import Counting
+from peer.identity.accounts.sweep import Sweep, rules
 from peer.objects.damage_search import DamageSearch
 from peer.objects.encryption.bucketkeys import KeyId, KeyRecord, Policy, key_row, policy_row
 from peer.objects.heads import ENABLED, Unsettled

@@ -10,7 +10,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from peer.replication import messages
 from peer.replication.agreement.identity import FORMER_KEPT, REPORT_EVERY_S, Amnesia
 from peer.replication.messages import ABSTAIN, BOOTS, NO_GATE, OK, PREPARE

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from peer.replication.agreement import lineages
 from peer.replication.agreement.identity import REPORT_EVERY_S, Amnesia
 from peer.replication.agreement.lineages import continued, forks, has_diverged, without

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.errors import Corrupt
-from peer.jobs.workers import Workers
+from atoll.errors import Corrupt
+from peer.base.jobs.workers import Workers
 from peer.replication import meta
 from peer.replication.agreement.proposals import renumbered
 from peer.replication.messages import NO_GATE, PREPARE

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from tests.support.replication.world import SPACE, Peer, SimPeers, simulate
 from tests.support.waiting import until
 

@@ -10,8 +10,8 @@ from functools import partial
 
 import pytest
 
-from peer.errors import UnknownOutcome
-from peer.jobs.workers import Workers
+from atoll.errors import UnknownOutcome
+from peer.base.jobs.workers import Workers
 from peer.replication.agreement.proposals import RingRefused
 from peer.replication.ballot import NONE, counter_of
 from peer.replication.env import durable

@@ -11,7 +11,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from peer.accounts.quotas.counting import Counting
+from peer.identity.accounts.quotas.counting import Counting
 from peer.objects.heads import ENABLED
 from peer.objects.lifecycle.upkeep import Upkeep
 from peer.objects.references import NAMING

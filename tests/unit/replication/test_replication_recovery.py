@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
-from peer.errors import Unavailable
-from peer.jobs.workers import Workers
-from peer.replication.healing.recovery import Recovery
+from atoll.errors import Unavailable
+from peer.base.jobs.workers import Workers
+from peer.replication.healing.override_merge import Recovery
 from peer.replication.healing.transition import Transition
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.messages import BALLOT, NO_GATE, NOT_OWNER

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from peer.replication.agreement.epochs import tag_of
 from peer.replication.agreement.proposals import renumbered
 from peer.replication.messages import (

@@ -8,9 +8,9 @@ from typing import Any
 import msgpack
 import pytest
 
-from peer.backup.worker import OrderDone, OrderFailed, OrderLarger
 from peer.replication import messages as m
 from peer.replication.record import Record
+from peer.services.backup.worker import OrderDone, OrderFailed, OrderLarger
 
 RELEASED: dict[type[Record], tuple[str, str, str]] = {
     m.Ack: ("00", "", ""),

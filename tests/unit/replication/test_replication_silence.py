@@ -7,10 +7,10 @@ from collections.abc import Awaitable
 
 import pytest
 
-from peer.errors import Unavailable, UnknownOutcome
+from atoll.errors import Unavailable, UnknownOutcome
+from peer.network.rpc.bulksocket import LONGEST_S
 from peer.replication.replica import MIN_OWN_DEADLINE_S
 from peer.replication.selection import SILENT_S, LastHeard, Watchdog
-from peer.rpc.bulksocket import LONGEST_S
 from tests.support.replication.chunks import CHUNK_BYTES, Store, name_of, simulate_stores
 from tests.support.replication.world import SimPeers, error_of, simulate, stall_repeatedly
 from tests.support.waiting import until

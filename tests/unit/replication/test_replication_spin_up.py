@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from atoll.errors import Conflict, Unavailable
 from peer.base.requestid import CURRENT
-from peer.errors import Conflict, Unavailable
 from peer.objects.conditions import Conditions
 from peer.replication import messages
 from peer.replication.spinup import MAX_WAIT_S

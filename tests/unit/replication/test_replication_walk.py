@@ -11,8 +11,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from peer.errors import Unavailable
-from peer.jobs.workers import Workers
+from atoll.errors import Unavailable
+from peer.base.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.chunks.rows import BOTH, KEYS_END, NAME_END, RowKey, decode_reference
 from peer.replication.env import durable

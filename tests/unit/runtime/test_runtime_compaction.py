@@ -14,9 +14,9 @@ from unittest.mock import Mock, patch
 import pytest
 from blake3 import blake3
 
+from atoll.errors import Full, Unavailable
 from peer.base.buffers import Buffer
-from peer.errors import Full, Unavailable
-from peer.jobs.throttle import Throttle
+from peer.base.jobs.throttle import Throttle
 from peer.replication.fragments.names import fragment_name
 from peer.runtime.compaction import Compaction, missing_bytes, wasteful
 from peer.storage import segmentdir, syscalls

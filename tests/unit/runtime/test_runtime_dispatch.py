@@ -11,14 +11,14 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from peer.errors import AtollError, ProtocolError
+from atoll.errors import AtollError, ProtocolError
 from peer.replication import messages as m
 from peer.replication.env import Reply
 from peer.replication.garbage.attempt_state import Naming
 from peer.replication.healing.service import Healing, HealingOptions
 from peer.replication.healing.storage import Storage
 from peer.replication.keys import OBJECT, Space, gate_key_of
-from peer.replication.registers.gates import OPEN, gate_payload
+from peer.replication.registers.shard_gates import OPEN, gate_payload
 from peer.replication.value import wrap
 from peer.runtime.dispatch import answer
 from peer.runtime.realenv import LoopEnv

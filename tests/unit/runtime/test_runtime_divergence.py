@@ -6,14 +6,14 @@ from dataclasses import replace
 import msgpack
 import pytest
 
-from peer.errors import Invalid, ProtocolError, Refused, StartupError, Unavailable
-from peer.recovery import watermark
-from peer.recovery.override import write_ring
+from atoll.errors import Invalid, ProtocolError, Refused, StartupError, Unavailable
 from peer.replication import meta
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.healing.departure import Evicted, Overruled
 from peer.replication.messages import FAILED, OK
 from peer.runtime import cluster_file, divergence, rejoin
+from peer.runtime.recovery import watermark
+from peer.runtime.recovery.override import write_ring
 from peer.runtime.settings import PEER_FILE, PeerConfig
 from peer.storage.datadir import DataDir
 from tests.support.replication.world import member, ring_of

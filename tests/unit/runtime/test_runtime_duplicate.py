@@ -9,10 +9,10 @@ from typing import Any, cast
 
 import pytest
 
+from atoll.errors import StartupError, Unavailable
 from gossip.exchange import STATE_REPLY, encode_state
 from gossip.messages import ALIVE, DEAD
 from gossip.record import Record, encode_record
-from peer.errors import StartupError, Unavailable
 from peer.runtime import duplicate
 from peer.runtime.duplicate import Address, Search
 

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.errors import StartupError
+from atoll.errors import StartupError
 from peer.runtime.peer import Peer
 from peer.storage.datadir import read_cluster_keys, read_json
 from peer.storage.durable import end_if_unreadable

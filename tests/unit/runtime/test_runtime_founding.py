@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.errors import StartupError
+from atoll.errors import StartupError
 from peer.runtime.founding import check, entry, given_in
 from ring.levels import MACHINES_LEVEL
 from tests.support.replication.world import member, ring_of

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 from blake3 import blake3
 
+from atoll.errors import Corrupt, ProtocolError
 from peer.base.buffers import HEADER_BYTES, PAGE_BYTES
-from peer.errors import Corrupt, ProtocolError
 from peer.replication import messages
 from peer.replication.env import durable
 from peer.replication.fragments.holder import Holder

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from peer.errors import StartupError
+from atoll.errors import StartupError
 from peer.runtime.identity_files import cluster_keys, write_files
 from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import CLUSTER_FILE, KEY_FILE, PEER_FILE, ROOT_FILE, DataDir

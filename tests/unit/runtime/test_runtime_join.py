@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
+from atoll.errors import ProtocolError, Refused, StartupError, Unavailable
 from peer.base import logs
-from peer.errors import ProtocolError, Refused, StartupError, Unavailable
 from peer.replication.fragments.memory import parity_buffer_bytes
 from peer.replication.messages import FAILED, FOUNDING, JOIN, OK
 from peer.runtime import join

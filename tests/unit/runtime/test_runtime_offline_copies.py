@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from peer.recovery.disks import Copies
 from peer.replication.ballot import BALLOT_BYTES
 from peer.replication.value import NEVER_WRITTEN, encode_row, wrap
+from peer.runtime.recovery.disks import Copies
 
 STORED, DELETED = wrap(b"head", b"", bytes(8)), wrap(None, b"", bytes(8))
 

@@ -9,9 +9,9 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from peer.recovery import watermark
-from peer.recovery.watermark import Watermark
 from peer.runtime import older_database, rejoin
+from peer.runtime.recovery import watermark
+from peer.runtime.recovery.watermark import Watermark
 from peer.runtime.settings import PEER_FILE, PeerConfig
 from peer.storage.datadir import USE_FILE, DataDir
 from tests.support.replication.world import Peer, SimPeers, simulate

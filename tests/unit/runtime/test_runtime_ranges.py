@@ -15,9 +15,9 @@ from blake3 import blake3
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from atoll.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.buffers import HEADER_BYTES, PAGE_BYTES, Buffer
 from peer.base.erasure import fragment_bytes
-from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.replication.fragments.memory import parity_buffer_bytes, parity_place
 from peer.replication.messages import FAILED, MISSING, OK
 from peer.storage.blocks import BLOCK_BYTES, blocks_of, sums_bytes

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from blake3 import blake3
 
+from atoll.errors import AtollError
 from peer.base.buffers import Buffer
-from peer.errors import AtollError
 from peer.runtime.realenv import DiskThreads, LoopEnv
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.records import Extent

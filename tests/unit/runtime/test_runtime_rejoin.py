@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from peer.membership.addressbook import AddressBook
+from peer.network.membership.addressbook import AddressBook
 from peer.replication import meta
 from peer.runtime import rejoin
 from peer.runtime.cluster_file import known_peers, note_cluster

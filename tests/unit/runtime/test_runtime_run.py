@@ -10,13 +10,13 @@ from typing import Any
 
 import pytest
 
-from peer.errors import AtollError, StartupError
-from peer.recovery.watermark import Watermark
+from atoll.errors import AtollError, StartupError
 from peer.replication.healing.departure import Evicted, Overruled, Removed
 from peer.runtime import identity_files, older_database, rejoin, run, segment_check
 from peer.runtime.advertise import Moved
 from peer.runtime.join import LeftOut
 from peer.runtime.notify import Supervisor
+from peer.runtime.recovery.watermark import Watermark
 from peer.runtime.rejoin import Forgot
 from peer.storage.datadir import DataDir
 from tests.support.replication.world import member, ring_of

@@ -10,7 +10,7 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.errors import Invalid
+from atoll.errors import Invalid
 from peer.runtime.preflight import warn_of_options
 from peer.runtime.settings import PEER_FILE, PeerConfig, is_wildcard, remembered
 

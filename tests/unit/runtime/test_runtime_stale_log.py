@@ -11,11 +11,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from peer.errors import StartupError
-from peer.recovery import stale_log, watermark
-from peer.recovery.stale_log import UNREADABLE, Position, Verdict, decide
-from peer.recovery.watermark import NO_START, Watermark
+from atoll.errors import StartupError
 from peer.replication import meta
+from peer.runtime.recovery import stale_log, watermark
+from peer.runtime.recovery.stale_log import UNREADABLE, Position, Verdict, decide
+from peer.runtime.recovery.watermark import NO_START, Watermark
 from peer.storage.sqlite_connections import SqliteOptions, Writer
 from peer.storage.sqlite_padding import FRAME_BYTES
 

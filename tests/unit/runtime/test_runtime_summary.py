@@ -13,8 +13,6 @@ from typing import Any
 import pytest
 
 import peer
-from peer.backup import journal, service
-from peer.backup.catalog import areas
 from peer.objects import weights
 from peer.objects.lifecycle import upkeep
 from peer.replication.copying import digests
@@ -23,6 +21,8 @@ from peer.replication.healing.coder import misplaced
 from peer.replication.keys import bucket_in
 from peer.replication.registers.sums import Sums
 from peer.runtime import summary
+from peer.services.backup import journal, service
+from peer.services.backup.catalog import areas
 from peer.storage import segments
 
 DIGESTS = [digests.Digests.summary, digests.Digests.resume, digests.Digests.leaves, digests.Digests.mark]

@@ -15,8 +15,8 @@ from unittest.mock import patch
 import pytest
 from blake3 import blake3
 
+from atoll.errors import AtollError, Full, Unavailable
 from peer.base.buffers import Buffer
-from peer.errors import AtollError, Full, Unavailable
 from peer.replication.chunks import unsynced
 from peer.replication.chunks.store import OtherEpoch
 from peer.replication.fragments.names import fragment_name

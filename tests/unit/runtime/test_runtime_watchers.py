@@ -9,10 +9,10 @@ from unittest.mock import AsyncMock, MagicMock, Mock, patch
 
 import pytest
 
+from peer.health.status.local.vitals import Vitals
 from peer.runtime.realenv import LoopEnv
 from peer.runtime.resignation import Resignation
 from peer.runtime.twin import EVERY_S, HANGS_S, READ_ONLY_S, Twin
-from peer.status.local.vitals import Vitals
 from peer.storage.monitor import SILENT_S
 from tools.lab.sim.machine.loop import VirtualLoop
 

@@ -15,11 +15,11 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from peer.base.buffers import Buffer
-from peer.recovery import watermark
-from peer.recovery.watermark import MAX_FORMER_IDS, Watermark
 from peer.replication import meta
 from peer.replication.agreement.identity import StartHistory
 from peer.replication.env import durable
+from peer.runtime.recovery import watermark
+from peer.runtime.recovery.watermark import MAX_FORMER_IDS, Watermark
 from peer.runtime.watermark_keeper import WatermarkKeeper
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.records import Extent, pack_header, payload_name

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from blake3 import blake3
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.storage import sqlite_connections
 from peer.storage.offline import OfflineRows
 from peer.storage.sqlite_connections import PAGE_BYTES, SqliteOptions, Writer

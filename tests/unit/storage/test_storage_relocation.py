@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.errors import StartupError
+from atoll.errors import StartupError
 from peer.runtime import summary
 from peer.storage import monitor, relocation, sqlite_erasing
 from peer.storage.datadir import DataDir

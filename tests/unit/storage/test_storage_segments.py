@@ -10,7 +10,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from peer.errors import Full
+from atoll.errors import Full
 from peer.storage.records import Extent, record_bytes
 from peer.storage.segments import (
     Create,

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.errors import Invalid
+from atoll.errors import Invalid
 from peer.storage.datadir import read_cluster_keys
 from tools.container import healthy, may_stop
 from tools.container.keys import share

@@ -10,7 +10,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.status.placement.partitions import (
+from peer.base.reports.partitions import (
     CLASSES,
     DEGRADED,
     FULL,

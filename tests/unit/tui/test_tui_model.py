@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.status.placement.partitions import (
+from peer.base.reports.partitions import (
     CLASSES,
     parse_ring,
     pending_in,

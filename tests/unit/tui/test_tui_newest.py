@@ -54,5 +54,5 @@ def test_an_event_repeated_by_one_peer_or_reported_much_later_gets_a_new_line() 
 
 
 def test_events_are_folded_over_the_same_time_as_in_the_web_ui() -> None:
-    script = (ROOT / "peer/console/web/control/log/folding.js").read_text("utf-8")
+    script = (ROOT / "peer/gateway/console/web/control/log/folding.js").read_text("utf-8")
     assert f"TOGETHER_MS = {SAME_S * 1000:_.0f};" in script

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from peer.client import Event
-from peer.status.placement.partitions import standing_of
+from atoll.client import Event
+from peer.base.reports.partitions import standing_of
 from tests.support.terminal.obeying import MOVES
 from tests.support.terminal.snapshots import told
 from tui import reading

@@ -8,9 +8,9 @@ from typing import Any
 
 import click
 
-from peer.client.model import parse_time
-from peer.client.sync import Client
-from peer.errors import Invalid
+from atoll.client.model import parse_time
+from atoll.client.sync import Client
+from atoll.errors import Invalid
 from peer.runtime.option import parse_time as parse_duration_s
 from tools.clikit.common_options import connects, lists
 from tools.clikit.output import Column, emit, time_text

@@ -6,10 +6,10 @@ from typing import Any
 
 import click
 
-from tools.cli.setup.kit import RENEW_ADVICE
 from tools.clikit.common_options import connects, lists
 from tools.clikit.output import emit_one
 from tools.clikit.session import connect, note
+from tools.setup.kit import RENEW_ADVICE
 
 
 @click.group()

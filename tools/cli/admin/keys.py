@@ -9,9 +9,9 @@ from typing import Any
 
 import click
 
-from peer.client.methods.people import Grant, KeyInfo
-from peer.client.model import parse_time
-from peer.errors import Denied, Unavailable
+from atoll.client.methods.people import Grant, KeyInfo
+from atoll.client.model import parse_time
+from atoll.errors import Denied, Unavailable
 from tools.cli.admin.policies import at_creation, policy_option
 from tools.cli.admin.policy_files import Document, read_policy
 from tools.cli.admin.root_key import key_root
@@ -190,7 +190,7 @@ key.add_command(key_root)
 
 
 def _actions(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    from peer.access.actions import Action
+    from peer.identity.access.actions import Action
 
     names = {action.policy_name(version) for action in Action if action.has_rules for version in (None, "")}
     names |= {"s3:CreateBucket", "s3:ListAllMyBuckets"}

@@ -10,9 +10,9 @@ from urllib.parse import urlsplit
 
 import click
 
-from peer.client.profile import Profile, read_profiles
-from peer.client.protocol.peers import normal_url
-from peer.errors import Denied, Invalid, NotFound
+from atoll.client.profile import Profile, read_profiles
+from atoll.client.protocol.peers import normal_url
+from atoll.errors import Denied, Invalid, NotFound
 from tools.clikit import profiles
 from tools.clikit.common_options import KEYS, connects, current
 from tools.clikit.rules import COMMAND, excludes

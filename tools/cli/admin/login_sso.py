@@ -20,8 +20,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Final
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
-from peer.client.sync import Client
-from peer.errors import Denied, Invalid, NotFound, Unavailable
+from atoll.client.sync import Client
+from atoll.errors import Denied, Invalid, NotFound, Unavailable
 from tools.clikit.session import can_ask, note
 
 WAIT_S: Final = 600

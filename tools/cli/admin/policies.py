@@ -8,9 +8,9 @@ from typing import Any
 
 import click
 
-from peer.client.methods.policies import GroupInfo, PolicyInfo
-from peer.client.sync import Client
-from peer.errors import NotFound
+from atoll.client.methods.policies import GroupInfo, PolicyInfo
+from atoll.client.sync import Client
+from atoll.errors import NotFound
 from tools.cli.admin.policy_files import names_in, read_policy
 from tools.clikit import candidates
 from tools.clikit.common_options import confirms, connects, current, lists

@@ -11,9 +11,9 @@ from contextlib import contextmanager, suppress
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote
 
-from peer.base.documents import BadDocument, parse_json
-from peer.base.uncoded import POLICY_LINE
-from peer.errors import AtollError, Invalid
+from atoll.base.documents import BadDocument, parse_json
+from atoll.base.uncoded import POLICY_LINE
+from atoll.errors import AtollError, Invalid
 from tools.clikit.user_files import name_of, read_json_text
 
 FILE_BYTES: Final = 1 << 20

@@ -9,9 +9,9 @@ from typing import Any
 
 import click
 
-from peer.base.textfile import read_text
+from atoll.base.textfile import read_text
+from atoll.errors import Invalid
 from peer.base.words import seconds_text
-from peer.errors import Invalid
 from tools.clikit.candidates import providers
 from tools.clikit.common_options import DAY_S, Seconds, confirms, connects, lists, to_be_set
 from tools.clikit.output import Column, Prose, clean, emit, emit_one

@@ -8,17 +8,17 @@ from pathlib import Path
 
 import click
 
+from atoll.client.profile import Profile, read_profiles
+from atoll.client.sync import Client
+from atoll.errors import AtollError, Conflict, Denied, Invalid, NoPeerAnswers, Unavailable
 from peer.base.rootkey import ROOT_OFF, new_root_key
-from peer.client.profile import Profile, read_profiles
-from peer.client.sync import Client
-from peer.errors import AtollError, Conflict, Denied, Invalid, NoPeerAnswers, Unavailable
-from tools.cli.setup.kit import RENEW_ADVICE
 from tools.clikit import profiles
 from tools.clikit.common_options import confirms, connects, current, lists
 from tools.clikit.exits import PARTLY, need_linux
 from tools.clikit.output import count_text, emit_one
 from tools.clikit.rules import excludes
 from tools.clikit.session import client_of, confirm, keys_in, note, resolve
+from tools.setup.kit import RENEW_ADVICE
 
 Keys = tuple[str, str]
 _QUESTION = "Programs that use it are refused from then on, and its share links end. Go on?"

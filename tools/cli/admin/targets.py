@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from tools.clikit.candidates import targets, tenants
 from tools.clikit.common_options import confirms, connects, current, lists
 from tools.clikit.output import Column, clean, emit, emit_one

@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
-from peer.client.methods.people import TenantInfo
-from peer.client.model import parse_time
+from atoll.client.methods.people import TenantInfo
+from atoll.client.model import parse_time
 from tools.clikit.candidates import tenants
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.limits import LIMITS, limits, limits_text

@@ -6,7 +6,7 @@ from functools import partial
 
 import click
 
-from peer.client.model import UsageInfo
+from atoll.client.model import UsageInfo
 from tools.clikit.common_options import connects, lists
 from tools.clikit.output import Column, Row, emit, is_for_people, size_text
 from tools.clikit.session import connect, note

@@ -8,9 +8,9 @@ from typing import Any
 
 import click
 
-from peer.client.methods.people import UserInfo
-from peer.client.model import parse_time
-from peer.errors import Conflict
+from atoll.client.methods.people import UserInfo
+from atoll.client.model import parse_time
+from atoll.errors import Conflict
 from tools.cli.admin.policies import at_creation, group_option, policy_option
 from tools.cli.admin.policy_files import names_in
 from tools.clikit.candidates import tenants, users

@@ -13,16 +13,15 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
-from peer.base.addresses import is_own
-from peer.base.backoff import Backoff
+from atoll.base.addresses import is_own
+from atoll.base.backoff import Backoff
+from atoll.client.methods.backups import BackupInfo
+from atoll.client.sync import Client
+from atoll.errors import Invalid, NotFound
 from peer.base.bandwidths import parse_bandwidth
-from peer.client.methods.backups import BackupInfo
-from peer.client.sync import Client
-from peer.errors import Invalid, NotFound
 from tools.cli.backup import text as backup_text
 from tools.cli.backup.reading import get, ls
 from tools.cli.backup.restore import open_source, opened, reads_target, restore
-from tools.cli.setup.kit import RENEW_ADVICE
 from tools.clikit import candidates
 from tools.clikit.common_options import LIFETIME, Seconds, confirms, connects, current, lists
 from tools.clikit.exits import DEGRADED, DONE, PARTLY
@@ -31,9 +30,10 @@ from tools.clikit.output import clean, emit, emit_one, write
 from tools.clikit.progress import Waiting
 from tools.clikit.rules import COMMAND, Case, excludes, needs
 from tools.clikit.session import BucketName, confirm, connect, note, store_credentials
+from tools.setup.kit import RENEW_ADVICE
 
 if TYPE_CHECKING:
-    from peer.reports.records import Backup
+    from peer.base.reports.records import Backup
 
 POLL = Backoff(0.1, 1.0, factor=1.5)
 PATIENCE_S = 60.0

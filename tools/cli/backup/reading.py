@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from peer.client.content.files import open_stream, through_links
+from atoll.client.content.files import open_stream, through_links
 from tools.cli.backup.restore import opened, reads_target, utf8_name
 from tools.cli.data.get import explain_broken_pipe, path_for
 from tools.clikit.common_options import lists

@@ -14,9 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
-from peer.errors import AtollError, Invalid, NotFound, Unavailable
-from tools.cli.setup import kit as kits
-from tools.cli.setup.kit import Kit, KitTarget
+from atoll.errors import AtollError, Invalid, NotFound, Unavailable
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.config_file import ONLY_AS_FLAG
 from tools.clikit.moments import PastTime
@@ -24,9 +22,11 @@ from tools.clikit.output import clean
 from tools.clikit.parallel import terminable
 from tools.clikit.rules import Case, excludes, needs
 from tools.clikit.session import connect, note, split_target, store_credentials
+from tools.setup import kit as kits
+from tools.setup.kit import Kit, KitTarget
 
 if TYPE_CHECKING:
-    from peer.backup.target.ciphers import Cipher
+    from peer.services.backup.target.ciphers import Cipher
     from tools.restoring.choosing.choice import Verdict
     from tools.restoring.choosing.comparing import Opener
     from tools.restoring.choosing.scanning import Selection
@@ -159,7 +159,7 @@ def _private_key(kit: Kit, target: KitTarget) -> str | None:
 
 def opener_with(*kits_with_keys: Kit | None) -> Opener:
     """Return an `open_source` for backups that are only compared. If their names are hidden, that needs a kit's key."""
-    from peer.backup.target.ciphers import for_identities
+    from peer.services.backup.target.ciphers import for_identities
 
     ciphers = [for_identities(key) for kit in kits_with_keys if kit for key in kit.backup_keys]
 
@@ -213,7 +213,7 @@ def choose_target(kit: Kit, target_at: datetime | None, wanted: Selection) -> tu
 def _opened(
     place: str, credentials: dict[str, str] | None, private_key: str | None, target_at: datetime | None
 ) -> Iterator[tuple[Source, Cipher | None]]:
-    from peer.backup.target.ciphers import for_identities
+    from peer.services.backup.target.ciphers import for_identities
 
     identities = None if private_key is None else for_identities(private_key)
     with terminable(), closing(open_source(place, credentials, target_at)) as source:
@@ -326,7 +326,7 @@ def utf8_name(name: str) -> str:
 
 
 def open_source(place: str, credentials: dict[str, str] | None, target_at: datetime | None) -> Source:
-    from peer.backup.target.store import Address, Credentials
+    from peer.services.backup.target.store import Address, Credentials
     from tools.restoring.formatting import datetime_to_us
     from tools.restoring.reading.source import Source
 

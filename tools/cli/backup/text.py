@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import TYPE_CHECKING
 
+from atoll.client.model import parse_time
+from peer.base.reports.backups import progress_text
 from peer.base.words import listed, names
-from peer.client.model import parse_time
-from peer.reports.backups import progress_text
 from tools.clikit.output import Column, count_text, size_text, time_text
 
 if TYPE_CHECKING:
-    from peer.reports.records import Backup
+    from peer.base.reports.records import Backup
 
 Lines = list[tuple[str, str]]
 """Titles and texts."""

@@ -14,12 +14,12 @@ from datetime import UTC, datetime
 from itertools import count, takewhile
 from typing import TYPE_CHECKING, Any
 
+from atoll.client.events.following import CONNECTED, UNREACHABLE, Event
 from peer.base.words import seconds_text
-from peer.client.events.following import CONNECTED, UNREACHABLE, Event
 from tools.cli.cluster import text as cluster_text
 
 if TYPE_CHECKING:
-    from peer.reports.records import Cluster, Node, Reason, Worker
+    from peer.base.reports.records import Cluster, Node, Reason, Worker
 
 Data = Mapping[str, Any]
 Key = tuple[str, ...]

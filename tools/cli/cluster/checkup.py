@@ -8,23 +8,23 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, cast
 
+from atoll.client.methods.people import KeyInfo
+from atoll.client.model import ClusterInfo, NodeInfo, parse_time
+from atoll.client.sync import Client
+from atoll.client.trust import FOR_OTHER_NAMES
+from atoll.errors import AtollError, Denied, Unavailable
+from peer.base.reports.health_texts import MAY_BE_LOST
+from peer.base.reports.health_texts import remedy as remedy_of
+from peer.base.reports.node_status import FINE, MAX_SKEW_S, URGENT, free_bytes, used_part
+from peer.base.reports.summary.todo import BY_ITSELF, PAUSED
 from peer.base.words import names
-from peer.client.methods.people import KeyInfo
-from peer.client.model import ClusterInfo, NodeInfo, parse_time
-from peer.client.sync import Client
-from peer.client.trust import FOR_OTHER_NAMES
-from peer.errors import AtollError, Denied, Unavailable
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding, certificate_names
-from peer.status.health_texts import MAY_BE_LOST
-from peer.status.health_texts import remedy as remedy_of
-from peer.status.node_status import FINE, MAX_SKEW_S, URGENT, free_bytes, used_part
-from peer.status.summary.todo import BY_ITSELF, PAUSED
 from tools.cli.cluster import text
 from tools.clikit.exits import remedy, sentence
 from tools.clikit.output import count_text, size_text
 
 if TYPE_CHECKING:
-    from peer.reports.records import Certificate, Cluster, Node, Views
+    from peer.base.reports.records import Certificate, Cluster, Node, Views
 
 CHECKS = {"clock_skew": "clocks", "tls_certificate": "certificates", "disk_full": "space"}
 """Health codes that are shown under another check than `health`."""

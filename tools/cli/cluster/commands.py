@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
+from atoll.errors import Unavailable
+from peer.base.reports.node_status import free_bytes
 from peer.base.words import seconds_text, share_text, size_text, used_text
-from peer.errors import Unavailable
-from peer.status.node_status import free_bytes
 from tools.cli.cluster import ringchange
 from tools.cli.cluster.rotate_key import rotate_key
 from tools.cli.cluster.text import CHUNK_TITLES, chunk_cells
@@ -21,8 +21,8 @@ from tools.clikit.output import Column, emit, emit_one, print_table, write
 from tools.clikit.session import connect, note, split_target
 
 if TYPE_CHECKING:
-    from peer.client.sync import Client
-    from peer.reports.records import NodeFacts, ObjectChunks
+    from atoll.client.sync import Client
+    from peer.base.reports.records import NodeFacts, ObjectChunks
 
 Row = Mapping[str, Any]
 CHUNKS_SHOWN = 1000

@@ -14,22 +14,22 @@ from typing import Any
 
 import click
 
+from atoll.client.profile import Profile
+from atoll.client.sync import Client
+from atoll.errors import AtollError, Invalid
 from peer.base.rootkey import ROOT_OFF
-from peer.client.profile import Profile
-from peer.client.sync import Client
-from peer.errors import AtollError, Invalid
 from peer.runtime import examine
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 from peer.runtime.settings import PeerConfig, is_wildcard
 from tools.cli.cluster import checkup, probes
 from tools.cli.machine.peer_command import Choice, need_key, peer_options
-from tools.cli.setup.state import PendingWork, SetupState
 from tools.clikit.common_options import Settings, connects, current, lists
 from tools.clikit.exits import DEGRADED, DOWN, remedy, sentence
 from tools.clikit.output import Records, clean, count_text, write
 from tools.clikit.owner import owner_of
 from tools.clikit.rules import needs
 from tools.clikit.session import client_of, keys_in, note, resolve
+from tools.setup.state import PendingWork, SetupState
 
 SHOWN = frozenset({"data", "host", "port", "join"})
 """The options of `atoll peer` that --help lists here. The others are accepted as well."""

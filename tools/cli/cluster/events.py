@@ -11,7 +11,7 @@ from typing import IO, Any
 
 import click
 
-from peer.client.events.following import Event
+from atoll.client.events.following import Event
 from tools.clikit.common_options import Seconds, connects, current, lists
 from tools.clikit.output import clean, json_text
 from tools.clikit.rules import output, overrides

@@ -18,10 +18,10 @@ from http.client import HTTPConnection, HTTPException, HTTPMessage, HTTPSConnect
 from typing import NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
+from atoll.client.profile import Profile
+from atoll.client.protocol.peers import normal_url
+from atoll.client.trust import trust
 from peer.base.sigv4 import UNSIGNED, V4, signature_of, signing_key, text_to_sign
-from peer.client.profile import Profile
-from peer.client.protocol.peers import normal_url
-from peer.client.trust import trust
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 
 TIMEOUT_S = 20.0

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
+from atoll.client.model import parse_time
+from atoll.client.sync import Client
+from atoll.errors import Invalid
 from peer.base.bandwidths import bandwidth_text, parse_bandwidth
+from peer.base.reports.health_texts import ORIGINAL_DISKS, RECHECKING
 from peer.base.words import counted, listed, progress_text, rate_text, seconds_text
-from peer.client.model import parse_time
-from peer.client.sync import Client
-from peer.errors import Invalid
-from peer.status.health_texts import ORIGINAL_DISKS, RECHECKING
 from tools.cli.cluster.text import coding, redundancy
 from tools.clikit.candidates import peers
 from tools.clikit.common_options import connects, current, lists
@@ -25,7 +25,7 @@ from tools.clikit.output import Column, clean, emit, is_for_people, size_text, t
 from tools.clikit.session import connect, note
 
 if TYPE_CHECKING:
-    from peer.reports.records import Cluster
+    from peer.base.reports.records import Cluster
 
 
 def _state(row: dict[str, Any]) -> str:

@@ -11,10 +11,10 @@ from typing import Any
 
 import click
 
+from atoll.client.sync import Client
+from atoll.errors import Conflict
 from peer import __version__
 from peer.base.words import counted
-from peer.client.sync import Client
-from peer.errors import Conflict
 from peer.runtime.option import parse_size
 from ring.levels import READS
 from tools.clikit.candidates import peers, peers_and_machines

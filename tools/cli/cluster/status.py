@@ -10,9 +10,9 @@ from importlib import import_module
 
 import click
 
-from peer.client.model import ClusterInfo
-from peer.client.sync import Client
-from peer.errors import AtollError, Unavailable
+from atoll.client.model import ClusterInfo
+from atoll.client.sync import Client
+from atoll.errors import AtollError, Unavailable
 from tools.cli.cluster import text
 from tools.cli.cluster.commands import NODE_COLUMNS
 from tools.cli.root import tell

@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
+from atoll.client.model import parse_time
+from peer.base.reports.node_status import DOWN_WORDS, fragments_to_show, free_bytes
+from peer.base.reports.summary.facts import is_only_moving, repeats_tolerance
 from peer.base.words import counted, rate_text, seconds_text, share_text, size_text, used_text
-from peer.client.model import parse_time
-from peer.status.node_status import DOWN_WORDS, fragments_to_show, free_bytes
-from peer.status.summary.facts import is_only_moving, repeats_tolerance
 from tools.clikit.output import time_text
 
 if TYPE_CHECKING:
-    from peer.reports.records import (
+    from peer.base.reports.records import (
         Chunk,
         ChunkCopy,
         Cluster,
@@ -33,7 +33,7 @@ CHUNK_TITLES = ("CHUNK", "PARTITION", "SIZE", "STORED AS", "WHERE")
 
 def judged(answer: Mapping[str, object]) -> Cluster:
     """Complete the answer of GET /v1/cluster with the summary that an older peer does not send."""
-    from peer.status.verdict import answers  # slow to import, and `repair status` does not need it
+    from peer.base.reports import answers  # slow to import, and `repair status` does not need it
 
     return answers.with_summary(cast("ClusterFacts", answer))
 

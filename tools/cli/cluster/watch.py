@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import aclosing
 from datetime import UTC, datetime
 
-from peer.client.events.following import Event
+from atoll.client.events.following import Event
 from tools.cli.cluster.changes import Change, Changes, stamp
 from tools.clikit.common_options import Settings
 from tools.clikit.output import clean, json_text, write

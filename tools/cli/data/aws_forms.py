@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from datetime import UTC, datetime, time
 from typing import Any
 
-from peer.base.documents import read_each
-from peer.errors import Invalid
+from atoll.base.documents import read_each
+from atoll.errors import Invalid
 
 Json = Mapping[str, Any]
 

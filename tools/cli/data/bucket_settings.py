@@ -11,13 +11,13 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from atoll.base.documents import BadDocument, located, parse_json
+from atoll.client.model import BucketInfo
+from atoll.client.profile import Profile
+from atoll.client.sync import Client
+from atoll.errors import AtollError, Denied, Invalid, NotFound
 from peer.base.denials import policy_warnings
-from peer.base.documents import BadDocument, located, parse_json
 from peer.base.lifecycle_names import s3_names
-from peer.client.model import BucketInfo
-from peer.client.profile import Profile
-from peer.client.sync import Client
-from peer.errors import AtollError, Denied, Invalid, NotFound
 from tools.cli.admin.policy_files import policy_in
 from tools.cli.data.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from_aws, with_cors_key
 from tools.cli.data.cors_origins import origin_warnings

@@ -11,9 +11,9 @@ from typing import Any
 
 import click
 
-from peer.client.model import ObjectInfo, Prefix, UsageInfo, name_of, parse_time
-from peer.client.sync import Client
-from peer.errors import AtollError
+from atoll.client.model import ObjectInfo, Prefix, UsageInfo, name_of, parse_time
+from atoll.client.sync import Client
+from atoll.errors import AtollError
 from tools.cli.data.earlier import Earlier, at_time
 from tools.clikit.candidates import buckets, objects
 from tools.clikit.common_options import connects, current, lists

@@ -11,10 +11,10 @@ from typing import Any
 
 import click
 
-from peer.client.model import Moved, ObjectInfo, Stored, name_of
-from peer.client.protocol.wire import MAX_KEY_BYTES
-from peer.client.sync import Client
-from peer.errors import Conflict, Invalid, NotFound
+from atoll.client.model import Moved, ObjectInfo, Stored, name_of
+from atoll.client.protocol.wire import MAX_KEY_BYTES
+from atoll.client.sync import Client
+from atoll.errors import Conflict, Invalid, NotFound
 from tools.cli.data.describing import of_version, pairs_in
 from tools.cli.data.measure import COUNT_S, measure
 from tools.cli.data.move_folder import move_folder

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from peer.client.model import DESCRIBED
+from atoll.client.model import DESCRIBED
 
 
 def of_version[F: Callable[..., Any]](what: str) -> Callable[[F], F]:

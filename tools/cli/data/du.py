@@ -9,9 +9,9 @@ from itertools import chain, islice
 
 import click
 
-from peer.client.model import BucketInfo, ObjectInfo, Prefix, UsageInfo, VersionInfo
-from peer.client.sync import Client
-from peer.errors import AtollError, Denied, NotFound
+from atoll.client.model import BucketInfo, ObjectInfo, Prefix, UsageInfo, VersionInfo
+from atoll.client.sync import Client
+from atoll.errors import AtollError, Denied, NotFound
 from tools.cli.data.places import Below, below
 from tools.cli.data.space import table_lines, upload_lines
 from tools.clikit.candidates import objects

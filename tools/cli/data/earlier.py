@@ -8,9 +8,9 @@ from typing import Any
 
 import click
 
-from peer.client.model import ObjectInfo, Page, Prefix
-from peer.client.sync import Client
-from peer.errors import NotFound
+from atoll.client.model import ObjectInfo, Page, Prefix
+from atoll.client.sync import Client
+from atoll.errors import NotFound
 from tools.clikit.moments import PastTime, moment_text
 from tools.clikit.output import clean
 from tools.clikit.session import note

@@ -14,15 +14,15 @@ from typing import BinaryIO
 
 import click
 
+from atoll.client.content.filenames import is_reserved
+from atoll.client.content.files import open_stream, through_links, write_all
+from atoll.client.model import ObjectInfo, Prefix
+from atoll.client.sync import Client
+from atoll.client.transfers.batches import Batches, SmallObject
+from atoll.client.transfers.download import Download
+from atoll.errors import AtollError, NotFound
 from peer.base.filetimes import modified_ns, permissions_of
 from peer.base.system import is_dir
-from peer.client.content.filenames import is_reserved
-from peer.client.content.files import open_stream, through_links, write_all
-from peer.client.model import ObjectInfo, Prefix
-from peer.client.sync import Client
-from peer.client.transfers.batches import Batches, SmallObject
-from peer.client.transfers.download import Download
-from peer.errors import AtollError, NotFound
 from tools.cli.data.describing import of_version
 from tools.cli.data.earlier import Earlier, at_time
 from tools.cli.data.measure import COUNT_S, measure

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.client.protocol.peers import normal_url
-from peer.errors import AtollError, NotFound, Unavailable
+from atoll.client.protocol.peers import normal_url
+from atoll.errors import AtollError, NotFound, Unavailable
 from tools.cli.env_command import s3_access
 from tools.clikit.audience import Audience
 from tools.clikit.common_options import connects, current, lists
@@ -23,7 +23,7 @@ from tools.clikit.rules import COMMAND, Case, excludes, needs, overrides
 from tools.clikit.session import client_of, keys_in, note, resolve, split_target
 
 if TYPE_CHECKING:
-    from peer.client import Profile
+    from atoll.client import Profile
     from tools.importing.passes import Passes
     from tools.importing.places import Place
     from tools.importing.plan import Plan

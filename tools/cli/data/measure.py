@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from peer.client.model import ObjectInfo, Prefix, VersionInfo
+from atoll.client.model import ObjectInfo, Prefix, VersionInfo
 from tools.clikit.output import count_text, size_text
 
 COUNT_S = 2.0

@@ -7,11 +7,11 @@ from itertools import islice
 
 import click
 
-from peer.client.methods.moves import MoveInfo, MoveStep
-from peer.client.model import ObjectInfo
-from peer.client.protocol.wire import error_of_one
-from peer.client.sync import Client
-from peer.errors import AtollError, Denied, NotFound, Unavailable
+from atoll.client.methods.moves import MoveInfo, MoveStep
+from atoll.client.model import ObjectInfo
+from atoll.client.protocol.wire import error_of_one
+from atoll.client.sync import Client
+from atoll.errors import AtollError, Denied, NotFound, Unavailable
 from tools.cli.data.places import Below
 from tools.cli.data.share import name_links
 from tools.clikit.audience import Audience

@@ -6,9 +6,9 @@ import sys
 
 import click
 
-from peer.client.model import ObjectInfo
-from peer.client.sync import Client
-from peer.errors import AtollError, NotFound
+from atoll.client.model import ObjectInfo
+from atoll.client.sync import Client
+from atoll.errors import AtollError, NotFound
 from tools.cli.data.buckets import describe_bucket
 from tools.cli.data.describing import of_version
 from tools.cli.root import tell

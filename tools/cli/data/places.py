@@ -12,8 +12,8 @@ from pathlib import Path
 
 import click
 
-from peer.client.sync import Client
-from peer.errors import Invalid, NotFound
+from atoll.client.sync import Client
+from atoll.errors import Invalid, NotFound
 from tools.clikit import session
 from tools.clikit.common_options import current
 from tools.clikit.session import SCHEMES, split_target

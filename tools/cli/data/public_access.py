@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 
-from peer.base.documents import as_list
+from atoll.base.documents import as_list
 from tools.cli.data.aws_forms import Json
 
 VERSION = "2012-10-17"

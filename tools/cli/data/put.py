@@ -14,16 +14,16 @@ from typing import Any, BinaryIO
 
 import click
 
-from peer.base.batches import MAX_OBJECT_BYTES
+from atoll.base.batches import MAX_OBJECT_BYTES
+from atoll.client.content.bodies import SHRANK
+from atoll.client.content.mediatypes import type_of
+from atoll.client.content.parts import worth_parts
+from atoll.client.model import Stored
+from atoll.client.sync import Client
+from atoll.client.transfers.batches import Batches, SmallPut
+from atoll.errors import AtollError, Invalid, NotFound
 from peer.base.filetimes import MODE, MTIME, mode_text, mtime_text, with_entry
 from peer.base.system import is_dir, is_file
-from peer.client.content.bodies import SHRANK
-from peer.client.content.mediatypes import type_of
-from peer.client.content.parts import worth_parts
-from peer.client.model import Stored
-from peer.client.sync import Client
-from peer.client.transfers.batches import Batches, SmallPut
-from peer.errors import AtollError, Invalid, NotFound
 from tools.cli.data.describing import headers_in, pairs_in
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import files_then_objects

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from contextlib import closing
 
-from peer.client.model import Deleted, name_of
-from peer.client.sync import Client
+from atoll.client.model import Deleted, name_of
+from atoll.client.sync import Client
 from tools.cli.data.measure import COUNT_S, measure
 from tools.cli.data.places import Below, below
 from tools.clikit.common_options import current

@@ -14,10 +14,10 @@ from functools import partial
 
 import click
 
-from peer.client.methods.past import Change, RewindPage
-from peer.client.model import UsageInfo, format_time
-from peer.client.sync import Client
-from peer.errors import AtollError, Denied, Invalid, NotFound
+from atoll.client.methods.past import Change, RewindPage
+from atoll.client.model import UsageInfo, format_time
+from atoll.client.sync import Client
+from atoll.errors import AtollError, Denied, Invalid, NotFound
 from tools.cli.data.earlier import Warnings
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import objects

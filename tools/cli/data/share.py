@@ -11,9 +11,9 @@ from typing import Any, Final
 
 import click
 
-from peer.client.model import SHARE_LIFE, ShareInfo, parse_time
-from peer.client.sync import Client
-from peer.errors import AtollError, Denied, NotFound
+from atoll.client.model import SHARE_LIFE, ShareInfo, parse_time
+from atoll.client.sync import Client
+from atoll.errors import AtollError, Denied, NotFound
 from tools.cli.data.describing import of_version
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import LIFETIME, connects, current, lists, to_be_set

@@ -6,9 +6,9 @@ import shutil
 import textwrap
 from collections.abc import Iterator, Sequence
 
-from peer.client.model import UsageInfo
-from peer.client.sync import Client
-from peer.errors import AtollError, Denied
+from atoll.client.model import UsageInfo
+from atoll.client.sync import Client
+from atoll.errors import AtollError, Denied
 from tools.cli.data.places import Below
 from tools.clikit.output import clean, size_text
 

@@ -15,8 +15,8 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from peer.client.model import ObjectInfo
-from peer.errors import AtollError
+from atoll.client.model import ObjectInfo
+from atoll.errors import AtollError
 from tools.cli.data.places import Below, resolve
 from tools.cli.data.sync_patterns import is_excluded, refuse_ambiguous, refuse_whole_paths
 from tools.cli.data.sync_ways import Across, Direction, Down, Up, in_the_way

@@ -12,13 +12,13 @@ from itertools import accumulate, chain, islice
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
+from atoll.client.model import ObjectInfo
+from atoll.client.protocol.wire import quote_key
+from atoll.client.sync import Client
+from atoll.client.transfers.batches import Batches, SmallObject, SmallPut
+from atoll.errors import Invalid
 from peer.base.filetimes import MODE, MTIME, mode_text, modified_ns, mtime_text, permissions_of, precision_ns
 from peer.base.system import is_dir
-from peer.client.model import ObjectInfo
-from peer.client.protocol.wire import quote_key
-from peer.client.sync import Client
-from peer.client.transfers.batches import Batches, SmallObject, SmallPut
-from peer.errors import Invalid
 from tools.cli.data.get import Fetch, fetch
 from tools.cli.data.places import Below
 from tools.cli.data.put import MD5, PutOptions, Upload, md5_of, store, store_batch

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import click
 
-from peer.client.model import parse_time
-from peer.errors import AtollError
+from atoll.client.model import parse_time
+from atoll.errors import AtollError
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.output import Column, Records, count_text, emit, time_text

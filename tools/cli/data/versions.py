@@ -9,9 +9,9 @@ from itertools import chain, groupby, takewhile
 
 import click
 
-from peer.client.model import Stored, VersionInfo
-from peer.client.sync import Client
-from peer.errors import Conflict, Denied, NotFound, UnknownOutcome
+from atoll.client.model import Stored, VersionInfo
+from atoll.client.sync import Client
+from atoll.errors import Conflict, Denied, NotFound, UnknownOutcome
 from tools.cli.data.copy import copy_each
 from tools.cli.data.describing import of_version
 from tools.cli.data.places import Below, below

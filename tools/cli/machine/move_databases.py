@@ -8,12 +8,12 @@ import sys
 
 import click
 
-from peer.errors import AtollError
-from peer.machine.database_moves import MovePlan, has_older_database, outside, plan_moves
-from peer.machine.disk_scan import scan_disks
-from peer.machine.network_identity import find_identity
-from peer.machine.settings import MachineConfig
+from atoll.errors import AtollError
 from peer.runtime import summary
+from peer.runtime.machine.database_moves import MovePlan, has_older_database, outside, plan_moves
+from peer.runtime.machine.disk_scan import scan_disks
+from peer.runtime.machine.network_identity import find_identity
+from peer.runtime.machine.settings import MachineConfig
 from peer.storage.datadir import DataDir
 from peer.storage.relocation import is_own_folder, new_folder, relocate
 from tools.clikit.common_options import current

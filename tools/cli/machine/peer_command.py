@@ -12,7 +12,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from peer.base.addresses import redacted
+from atoll.base.addresses import redacted
 from peer.base.imports import import_server
 from peer.base.rootkey import SECRET_URLS
 from peer.base.system import exists, is_file

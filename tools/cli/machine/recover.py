@@ -9,11 +9,11 @@ from typing import Any, TextIO
 
 import click
 
+from atoll.errors import AtollError, Conflict, Corrupt
 from peer.base.filetimes import modified_ns, permissions_of
 from peer.base.system import exists
-from peer.errors import AtollError, Conflict, Corrupt
-from peer.recovery.export import Export, Found
-from peer.recovery.override import Override, plan, write
+from peer.runtime.recovery.export import Export, Found
+from peer.runtime.recovery.override import Override, plan, write
 from tools.cli.admin.root_key import recover_root
 from tools.clikit.common_options import lists
 from tools.clikit.exits import NOT_FOUND, PARTLY, UnsafeRefusal

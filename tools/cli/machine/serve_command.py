@@ -1,4 +1,4 @@
-"""`atoll serve`: runs a machine with all its disks. This module decides the options; peer/machine runs them."""
+"""`atoll serve`: runs a machine with all its disks. This module decides the options; peer/runtime/machine runs them."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from atoll.errors import Invalid
 from peer.base.imports import import_server
-from peer.errors import Invalid
-from peer.machine.settings import MachineConfig, parse_code
 from peer.runtime import settings
-from tools.cli.apply.command import apply_at_start, startup_spec
+from peer.runtime.machine.settings import MachineConfig, parse_code
+from tools.apply.command import apply_at_start, startup_spec
 from tools.cli.machine import braces
 from tools.cli.machine.mistakes import check_unread_settings, directory_mistake, refuse_wrong_directories
 from tools.cli.machine.peer_command import Given, Sectioned, peer_options
@@ -130,7 +130,7 @@ def serve(
     # Imported here, so that other commands do not import a peer.
     if rows is not None:
         import_module("tools.cli.machine.move_databases").offer_move(machine)
-    exit_code: int = import_server("peer.machine.supervisor").serve(
+    exit_code: int = import_server("peer.runtime.machine.supervisor").serve(
         machine,
         partial(_listed_in, file.path) if file is not None and listed else lambda: paths,
         partial(_apply, apply, buckets) if wished else None,
@@ -139,7 +139,7 @@ def serve(
 
 
 def _zone_of_setup(config: Path) -> list[str]:
-    """What `atoll setup --zone` has noted beside the settings file, if anything (`tools.cli.setup.state`)."""
+    """What `atoll setup --zone` has noted beside the settings file, if anything (`tools.setup.state`)."""
     try:
         return [json.loads(config.with_name("setup.json").read_bytes())["zone"]]
     except OSError, ValueError, LookupError, TypeError:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.client.protocol.peers import normal_url
+from atoll.client.protocol.peers import normal_url
 from tools.clikit import common_options
 from tools.clikit.rules import COMMAND, Case, excludes, needs, overrides
 from tools.lab.bench.workloads import BY_NAME, COMPARED, USUAL, WORKLOADS, Plan
@@ -147,7 +147,7 @@ def run_and_print(options: Options) -> None:
     import uvloop
     from rich.console import Console
 
-    from peer.errors import Invalid, NoPeerAnswers
+    from atoll.errors import Invalid, NoPeerAnswers
     from tools.clikit import session
     from tools.lab.bench.run import Access, progress_to_stderr, run
     from tools.lab.bench.target import BenchError, NobodyAnswersError
@@ -164,7 +164,7 @@ def run_and_print(options: Options) -> None:
         keys = (profile.access_key or "", profile.secret_key or "")
         tls, urls = None, tuple(map(normal_url, profile.endpoints))
         if all(url.startswith("https:") for url in urls):
-            from peer.client.trust import trust
+            from atoll.client.trust import trust
 
             tls = profile.tls_context() or trust()
         access = Access(urls, *keys, pinned=asked.endpoint is not None, tls=tls)

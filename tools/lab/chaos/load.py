@@ -19,8 +19,8 @@ from typing import Self
 
 from blake3 import blake3
 
-from peer.client.aio import AsyncClient
-from peer.errors import AtollError, Corrupt, NotFound
+from atoll.client.aio import AsyncClient
+from atoll.errors import AtollError, Corrupt, NotFound
 from tools.lab.sim.background import Background
 
 BUCKET, VERSIONED = "chaos", "chaos-versions"

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Self
 
-from peer.client import AsyncClient, Client
+from atoll.client import AsyncClient, Client
 from tools.dev.cluster import DevCluster
 from tools.dev.layout import Layout, Place, check_ports, live_pid, peer_command, signal_peer
 from tools.lab.chaos.ailments import DISK_BYTES

@@ -15,8 +15,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from peer.errors import AtollError
-from peer.recovery.audit import audit, heads_in
+from atoll.errors import AtollError
+from peer.runtime.recovery.audit import audit, heads_in
 from tools.lab.chaos.load import FAST, FAST_KEYS, Load, Operation, failures, fill
 from tools.lab.chaos.machines import Machines
 from tools.lab.chaos.watch import await_whole, seconds_until

@@ -11,8 +11,8 @@ from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from peer.errors import AtollError
-from peer.recovery.audit import audit
+from atoll.errors import AtollError
+from peer.runtime.recovery.audit import audit
 from tools.dev.layout import DevError
 from tools.lab.chaos.ailments import NotAllowed, small_disk
 from tools.lab.chaos.backup import Backup, survey

@@ -8,8 +8,8 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from peer.errors import AtollError
-from peer.recovery.audit import Audit, Lacking, audit
+from atoll.errors import AtollError
+from peer.runtime.recovery.audit import Audit, Lacking, audit
 from tools.lab.chaos.load import reporting_crash
 from tools.lab.chaos.machines import Machines
 from tools.lab.sim.background import Background

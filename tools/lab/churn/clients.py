@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Coroutine
 from typing import Any
 
-from peer.errors import AtollError, UnknownOutcome
+from atoll.errors import AtollError, UnknownOutcome
 from peer.replication.keys import SYSTEM, partition_in, shard_prefix
 from peer.replication.registers.coordinator import Assign, Current
 from tools.lab.churn.fleet import Fleet

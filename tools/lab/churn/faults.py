@@ -12,8 +12,8 @@ from collections.abc import Callable, Coroutine
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
+from atoll.errors import AtollError
 from gossip.messages import Address
-from peer.errors import AtollError
 from ring.changes import aborted, drained, revised, undrained
 from ring.epoch import Epoch
 from ring.members import ACTIVE

@@ -9,20 +9,20 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import Any, Protocol, cast
 
+from atoll.errors import AtollError
 from gossip.config import Config
 from gossip.members import Member as Known
 from gossip.messages import SUSPECT, Address
 from gossip.record import Record
 from gossip.swim import Swim
-from peer.errors import AtollError
-from peer.jobs.workers import Workers
+from peer.base.jobs.workers import Workers
+from peer.network.rpc.peers import Peers
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.healing.departure import Departure, Removed
 from peer.replication.healing.eviction import Eviction
 from peer.replication.healing.transition import Transition
 from peer.replication.messages import EpochGet, Join
 from peer.replication.replica import Replica
-from peer.rpc.peers import Peers
 from peer.runtime.cluster_file import joined_at
 from peer.runtime.dispatch import answer
 from peer.runtime.join import LeftOut, admit, check_membership, join
@@ -184,7 +184,7 @@ class FleetMachine(ReplicaMachine):
 
     async def _keep_company(self, env: SimEnv, node: Node) -> None:
         """While gossip knows no other living member, contact some members of the epoch every few seconds.
-        (`peer.membership.service` does the same with growing pauses.)"""
+        (`peer.network.membership.service` does the same with growing pauses.)"""
         while True:
             if not node.swim.members.living:
                 others = [m for m in self.live_replica.epoch.members if m.id != self.id]
@@ -243,7 +243,7 @@ class FleetMachine(ReplicaMachine):
 
 
 class Link(SimLink):
-    """The calls of one process, with what a join needs of `peer.rpc.peers.Peers`."""
+    """The calls of one process, with what a join needs of `peer.network.rpc.peers.Peers`."""
 
     def __init__(self, machine: FleetMachine, env: SimEnv) -> None:
         super().__init__(machine.network, machine.id, env)

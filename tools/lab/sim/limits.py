@@ -35,7 +35,8 @@ from peer.replication.fragments import holder
 from peer.replication.garbage import attempt_state, attempts, audit, batches, garbage, orphans, purge
 from peer.replication.healing import adoption, antientropy, indexing, merging, scrub, transition
 from peer.replication.healing.coder import misplaced, worker
-from peer.replication.registers import gates, promises, scan, seek
+from peer.replication.registers import promises, scan, seek
+from peer.replication.registers import shard_gates as gates
 from tools.lab.sim.control import Replaced, replacing, wrapped
 from tools.lab.sim.machine.story import Story
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.backup.target.names import ACCOUNTS, prefix_of
-from peer.backup.target.records import VersionDescription
+from peer.services.backup.target.names import ACCOUNTS, prefix_of
+from peer.services.backup.target.records import VersionDescription
 from tools.restoring.access.grants import (
     DISABLED,
     KEY_PREFIX,

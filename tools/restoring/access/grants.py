@@ -17,8 +17,8 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from peer.backup.target.names import ACCOUNTS, BUCKETS, key_of, prefix_of
-from peer.backup.target.records import VersionDescription
+from peer.services.backup.target.names import ACCOUNTS, BUCKETS, key_of, prefix_of
+from peer.services.backup.target.records import VersionDescription
 from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
 from tools.restoring.reading.bucket_states import BucketState

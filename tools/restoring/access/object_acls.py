@@ -6,8 +6,8 @@ state brings the file back without its public ACL.
 
 from __future__ import annotations
 
-from peer.backup.target.names import Record
-from peer.backup.target.records import VersionDescription
+from peer.services.backup.target.names import Record
+from peer.services.backup.target.records import VersionDescription
 from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
 from tools.restoring.reading.history import History

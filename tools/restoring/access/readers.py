@@ -13,11 +13,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
-from peer.backup.target.names import ACCOUNTS, BUCKETS, folder_of
-from peer.backup.target.records import VersionDescription
-from peer.client.methods.restoring import Reader
-from peer.client.sync import Client
-from peer.errors import Conflict, Invalid, NotFound
+from atoll.client.methods.restoring import Reader
+from atoll.client.sync import Client
+from atoll.errors import Conflict, Invalid, NotFound
+from peer.services.backup.target.names import ACCOUNTS, BUCKETS, folder_of
+from peer.services.backup.target.records import VersionDescription
 from tools.restoring.access.grants import allows_more, last_settings_if_changed
 from tools.restoring.access.object_acls import RevokedAcls
 from tools.restoring.base_command import print_notes

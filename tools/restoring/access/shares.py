@@ -12,9 +12,9 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Any
 
-from peer.backup.target.records import VersionDescription
-from peer.client.sync import Client
-from peer.errors import AtollError
+from atoll.client.sync import Client
+from atoll.errors import AtollError
+from peer.services.backup.target.records import VersionDescription
 from tools.restoring.parts import Scope
 from tools.restoring.plan import RestorePlan
 from tools.restoring.sending.entries import entry_of

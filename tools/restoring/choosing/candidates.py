@@ -10,7 +10,7 @@ from enum import IntEnum, auto
 from types import MappingProxyType
 from typing import NamedTuple
 
-from peer.backup.target.claims import MORE_ENCRYPTED, BackupClaim
+from peer.services.backup.target.claims import MORE_ENCRYPTED, BackupClaim
 from tools.restoring.caveats import copies_bucket
 
 

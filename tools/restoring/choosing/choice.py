@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from peer.backup.target.claims import SECRETS
+from peer.services.backup.target.claims import SECRETS
 from tools.restoring.caveats import Caveat, CaveatKind
 from tools.restoring.choosing.candidates import (
     Aspect,

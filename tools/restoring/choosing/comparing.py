@@ -7,9 +7,9 @@ from contextlib import closing
 from datetime import datetime
 from typing import NamedTuple, Protocol
 
-from peer.backup.target.ciphers import for_recipient
-from peer.backup.target.marks import Marks
-from peer.errors import AtollError
+from atoll.errors import AtollError
+from peer.services.backup.target.ciphers import for_recipient
+from peer.services.backup.target.marks import Marks
 from tools.restoring.caveats import Caveat, CaveatKind, uncopied_bucket_caveats
 from tools.restoring.choosing import choice
 from tools.restoring.choosing.candidates import Candidate

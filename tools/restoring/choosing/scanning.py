@@ -12,10 +12,10 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import NamedTuple
 
-from peer.backup.target.claims import MAX_CLAIM_GAP_US, BackupClaim
-from peer.backup.target.folders import summand_of
-from peer.backup.target.marks import Marks
-from peer.backup.target.names import ACCOUNTS, BUCKETS, TRIPWIRES, VISIBLE, key_of, prefix_of
+from peer.services.backup.target.claims import MAX_CLAIM_GAP_US, BackupClaim
+from peer.services.backup.target.folders import summand_of
+from peer.services.backup.target.marks import Marks
+from peer.services.backup.target.names import ACCOUNTS, BUCKETS, TRIPWIRES, VISIBLE, key_of, prefix_of
 from tools.clikit.progress import Steps
 from tools.restoring.access.grants import LINK_PREFIX
 from tools.restoring.choosing.candidates import Aspect, Candidate, Subject, Summary

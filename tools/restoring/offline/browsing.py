@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import closing
 from itertools import chain
 
-from peer.backup.target.names import BUCKETS, key_of, prefix_of
+from peer.services.backup.target.names import BUCKETS, key_of, prefix_of
 from tools.clikit.output import clean, note
 from tools.restoring.caveats import uncopied_bucket_caveats
 from tools.restoring.formatting import join_names

@@ -12,12 +12,12 @@ from itertools import chain
 from pathlib import Path
 from typing import BinaryIO
 
-from peer.backup.target.names import Record
-from peer.backup.target.records import VersionDescription
-from peer.base.batches import MAX_OBJECT_BYTES, in_batches
+from atoll.base.batches import MAX_OBJECT_BYTES, in_batches
+from atoll.client.content.files import write_all
+from atoll.errors import AtollError, Invalid, NotFound
 from peer.base.filetimes import modified_ns, permissions_of
-from peer.client.content.files import write_all
-from peer.errors import AtollError, Invalid, NotFound
+from peer.services.backup.target.names import Record
+from peer.services.backup.target.records import VersionDescription
 from tools.clikit.exits import PARTLY
 from tools.clikit.localtree import LocalTree, Unmappable, parts_of
 from tools.clikit.output import Records

@@ -16,8 +16,8 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing
 from itertools import groupby
 
-from peer.backup.target.names import Names
-from peer.backup.target.names import is_folder as is_key_directory
+from peer.services.backup.target.names import Names
+from peer.services.backup.target.names import is_folder as is_key_directory
 from tools.clikit.parallel import PAGE, run_parallel
 from tools.restoring.offline.key_rows import KeyRows
 from tools.restoring.offline.offline_command import JOBS

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from peer.backup.target.listings import Span
-from peer.backup.target.names import BUCKETS, Record, Removal
-from peer.backup.target.records import VersionDescription
-from peer.errors import AtollError, Unavailable
+from atoll.errors import AtollError, Unavailable
+from peer.services.backup.target.listings import Span
+from peer.services.backup.target.names import BUCKETS, Record, Removal
+from peer.services.backup.target.records import VersionDescription
 from tools.clikit.parallel import pages
 from tools.restoring.offline.rows import Row, Rows, RowState
 from tools.restoring.parts import Scope, belongs_to

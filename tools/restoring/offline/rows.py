@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable
 from typing import Literal, NamedTuple
 
-from peer.client.model import parse_time
+from atoll.client.model import parse_time
 from tools.clikit import common_options
 from tools.clikit.output import Records, clean, size_text, time_text
 from tools.restoring.formatting import exact_time

@@ -16,13 +16,13 @@ import random
 from collections.abc import Iterator
 from contextlib import closing
 
-from peer.backup.target.ciphers import Cipher
-from peer.backup.target.inventory import state_of
-from peer.backup.target.inventory_check import ListedFolder, Loss
-from peer.backup.target.listings import Span
-from peer.backup.target.names import Names, Record, is_area
-from peer.backup.target.records import VersionDescription
-from peer.errors import AtollError, Unavailable
+from atoll.errors import AtollError, Unavailable
+from peer.services.backup.target.ciphers import Cipher
+from peer.services.backup.target.inventory import state_of
+from peer.services.backup.target.inventory_check import ListedFolder, Loss
+from peer.services.backup.target.listings import Span
+from peer.services.backup.target.names import Names, Record, is_area
+from peer.services.backup.target.records import VersionDescription
 from tools.clikit.exits import DEGRADED, DONE, PARTLY
 from tools.clikit.output import clean, count_text, emit_one, size_text
 from tools.clikit.parallel import Tally, pages, run_parallel

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from peer.backup.target.listings import spans_of
-from peer.backup.target.names import BUCKETS, Record, folder_of
-from peer.backup.target.records import VersionDescription
+from peer.services.backup.target.listings import spans_of
+from peer.services.backup.target.names import BUCKETS, Record, folder_of
+from peer.services.backup.target.records import VersionDescription
 from tools.restoring.reading.source import Damaged, Source
 from tools.restoring.undelete.deletion_groups import NO_BUCKET, BucketId, DeletionGroup
 

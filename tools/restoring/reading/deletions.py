@@ -15,8 +15,8 @@ from itertools import groupby
 from operator import attrgetter
 from typing import NamedTuple
 
-from peer.backup.target.listings import Span
-from peer.backup.target.names import Record, Removal
+from peer.services.backup.target.listings import Span
+from peer.services.backup.target.names import Record, Removal
 from tools.restoring.reading.history import History
 from tools.restoring.reading.key_versions import ListedVersion, versions_at
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from peer.backup.target.listings import Span
-from peer.backup.target.names import Record
-from peer.errors import NotFound
+from atoll.errors import NotFound
+from peer.services.backup.target.listings import Span
+from peer.services.backup.target.names import Record
 from tools.restoring.formatting import at_option, human_time
 from tools.restoring.parts import Part
 

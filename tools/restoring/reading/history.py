@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterator
 from typing import Protocol
 
-from peer.backup.target.folders import Folder
-from peer.backup.target.listings import Listing, Span, spans_of
-from peer.backup.target.names import Content, Record
+from peer.services.backup.target.folders import Folder
+from peer.services.backup.target.listings import Listing, Span, spans_of
+from peer.services.backup.target.names import Content, Record
 
 
 class ToBlocking(Protocol):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from peer.backup.target.store import Store
+from peer.services.backup.target.store import Store
 
 
 class KeptFiles:

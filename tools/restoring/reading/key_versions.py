@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from itertools import chain, pairwise
 from typing import NamedTuple
 
-from peer.backup.target.listings import Span
-from peer.backup.target.names import Record
+from peer.services.backup.target.listings import Span
+from peer.services.backup.target.names import Record
 from tools.restoring.reading.history import History
 
 

@@ -12,11 +12,11 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 
-from peer.backup.target.folders import Folder
-from peer.backup.target.inventory import REMOVED
-from peer.backup.target.inventory_check import InventoryCheck, ListedFolder, Loss
-from peer.backup.target.names import ACCOUNTS, BUCKETS, Names, folder_of
-from peer.errors import NotFound
+from atoll.errors import NotFound
+from peer.services.backup.target.folders import Folder
+from peer.services.backup.target.inventory import REMOVED
+from peer.services.backup.target.inventory_check import InventoryCheck, ListedFolder, Loss
+from peer.services.backup.target.names import ACCOUNTS, BUCKETS, Names, folder_of
 from tools.clikit.output import count_text
 from tools.restoring.formatting import human_time, join_names
 from tools.restoring.parts import Scope

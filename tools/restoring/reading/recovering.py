@@ -18,8 +18,8 @@ from collections.abc import Iterator
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
-from peer.backup.target.names import Content, Record, time_to_name
-from peer.client.protocol.wire import MAX_KEY_BYTES
+from atoll.client.protocol.wire import MAX_KEY_BYTES
+from peer.services.backup.target.names import Content, Record, time_to_name
 from tools.restoring.reading.history import History
 from tools.restoring.reading.key_versions import ListedVersion, last_record_of_object, versions_at
 

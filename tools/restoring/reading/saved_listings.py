@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
-from peer.backup.target.folder_walk import scratch_in
-from peer.backup.target.recordings import BufferedScratch, Recording
-from peer.backup.target.snapshots import read_serial
-from peer.backup.target.store import Entry, Retry, Store
+from peer.services.backup.target.folder_walk import scratch_in
+from peer.services.backup.target.recordings import BufferedScratch, Recording
+from peer.services.backup.target.snapshots import read_serial
+from peer.services.backup.target.store import Entry, Retry, Store
 
 Page = list[Entry]
 MIN_FILES = 1000

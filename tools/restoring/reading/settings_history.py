@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import partial
 
-from peer.backup.target.folders import Folder
-from peer.backup.target.listings import spans_of
-from peer.backup.target.names import BUCKETS, Record, folder_of, key_of, prefix_of
-from peer.backup.target.records import VersionDescription
-from peer.errors import AtollError
+from atoll.errors import AtollError
+from peer.services.backup.target.folders import Folder
+from peer.services.backup.target.listings import spans_of
+from peer.services.backup.target.names import BUCKETS, Record, folder_of, key_of, prefix_of
+from peer.services.backup.target.records import VersionDescription
 from tools.restoring.parts import derived_bucket_name
 from tools.restoring.reading.gaps import Gap, gap_around
 from tools.restoring.reading.source import Damaged, Source

@@ -18,23 +18,23 @@ from itertools import islice
 from pathlib import Path
 from typing import cast
 
-from peer.backup.target import marks, records
-from peer.backup.target.ciphers import PLAIN, Cipher
-from peer.backup.target.claims import BackupClaim, ClaimHistory, Cover, read_claims, read_cover
-from peer.backup.target.folder_store import FolderStore
-from peer.backup.target.folders import Folder, folders_in, read_folder
-from peer.backup.target.hidden_names import HiddenNames, name_key_of
-from peer.backup.target.interruptions import Interruption, interruption_at
-from peer.backup.target.inventory_check import InventoryCheck, ListedFolder, Loss
-from peer.backup.target.listings import Lister
-from peer.backup.target.names import VISIBLE, Names, Record, is_area
-from peer.backup.target.opening import open_to_read
-from peer.backup.target.prefetching import MAX_KEPT_FILE_BYTES
-from peer.backup.target.pruning import read_pruned_us
-from peer.backup.target.records import VersionDescription
-from peer.backup.target.snapshots import Snapshot, read_serial, take_snapshot
-from peer.backup.target.store import Address, Credentials, Store, TargetError
-from peer.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
+from atoll.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
+from peer.services.backup.target import marks, records
+from peer.services.backup.target.ciphers import PLAIN, Cipher
+from peer.services.backup.target.claims import BackupClaim, ClaimHistory, Cover, read_claims, read_cover
+from peer.services.backup.target.folder_store import FolderStore
+from peer.services.backup.target.folders import Folder, folders_in, read_folder
+from peer.services.backup.target.hidden_names import HiddenNames, name_key_of
+from peer.services.backup.target.interruptions import Interruption, interruption_at
+from peer.services.backup.target.inventory_check import InventoryCheck, ListedFolder, Loss
+from peer.services.backup.target.listings import Lister
+from peer.services.backup.target.names import VISIBLE, Names, Record, is_area
+from peer.services.backup.target.opening import open_to_read
+from peer.services.backup.target.prefetching import MAX_KEPT_FILE_BYTES
+from peer.services.backup.target.pruning import read_pruned_us
+from peer.services.backup.target.records import VersionDescription
+from peer.services.backup.target.snapshots import Snapshot, read_serial, take_snapshot
+from peer.services.backup.target.store import Address, Credentials, Store, TargetError
 from tools.restoring.caveats import Caveat
 from tools.restoring.reading.history import History
 from tools.restoring.reading.kept_files import KeptFiles

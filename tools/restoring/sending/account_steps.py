@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from peer.backup.target.names import ACCOUNTS, key_of, prefix_of
+from peer.services.backup.target.names import ACCOUNTS, key_of, prefix_of
 from tools.restoring.plan import RestorePlan
 from tools.restoring.reading.key_versions import ListedVersion
 from tools.restoring.sending.entries import MAX_BATCH_RECORDS, Version, VersionReader, entry_of

@@ -14,10 +14,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from peer.backup.target.names import BUCKETS
-from peer.backup.target.records import VersionDescription
-from peer.client.methods.restoring import EntryResult
-from peer.errors import AtollError, Conflict, Invalid
+from atoll.client.methods.restoring import EntryResult
+from atoll.errors import AtollError, Conflict, Invalid
+from peer.services.backup.target.names import BUCKETS
+from peer.services.backup.target.records import VersionDescription
 from tools.restoring.parts import Part, Scope
 from tools.restoring.plan import RestorePlan
 from tools.restoring.reading.source import Damaged

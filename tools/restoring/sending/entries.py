@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
-from peer.backup.target.names import ACCOUNTS, Record
-from peer.backup.target.records import VersionDescription
+from peer.services.backup.target.names import ACCOUNTS, Record
+from peer.services.backup.target.records import VersionDescription
 from tools.clikit.progress import Item, Transfers
 from tools.restoring.formatting import join_names
 from tools.restoring.parts import Part, Scope, stored_size

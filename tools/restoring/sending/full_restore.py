@@ -6,11 +6,17 @@ from typing import Any
 
 import msgspec
 
-from peer.backup.takeover import RepeatAction, RestoreState, TargetChange, change_between, decide_repeat
-from peer.backup.takeover_text import outdated_text, repeat_warning
-from peer.backup.target.records import VersionDescription
-from peer.backup.target.snapshots import Snapshot, read_serial
-from peer.errors import Conflict
+from atoll.errors import Conflict
+from peer.services.backup.takeover import (
+    RepeatAction,
+    RestoreState,
+    TargetChange,
+    change_between,
+    decide_repeat,
+)
+from peer.services.backup.takeover_text import outdated_text, repeat_warning
+from peer.services.backup.target.records import VersionDescription
+from peer.services.backup.target.snapshots import Snapshot, read_serial
 from tools.restoring.plan import RestorePlan
 from tools.restoring.sending.report import RestoreReport
 from tools.restoring.sending.step_client import StepClient

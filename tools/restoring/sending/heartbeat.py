@@ -6,8 +6,8 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 
-from peer.client.sync import Client
-from peer.errors import AtollError
+from atoll.client.sync import Client
+from atoll.errors import AtollError
 
 INTERVAL_S = 5.0
 STOP_TIMEOUT_S = 2.0

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
-from peer.errors import AtollError, Unavailable
+from atoll.errors import AtollError, Unavailable
 from tools.clikit.parallel import Tally
 from tools.restoring.reading.source import Damaged
 

@@ -18,9 +18,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from peer.backup.target.records import VersionDescription
-from peer.client.methods.restoring import EntryResult
-from peer.client.sync import Client
+from atoll.client.methods.restoring import EntryResult
+from atoll.client.sync import Client
+from peer.services.backup.target.records import VersionDescription
 from tools.clikit.progress import Transfers
 from tools.restoring.formatting import join_names
 from tools.restoring.parts import Part, stored_size

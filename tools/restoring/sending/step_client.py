@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from threading import Event
 from typing import Any
 
-from peer.client.methods.restoring import EntryResult
-from peer.client.sync import Client
-from peer.errors import Invalid, NotFound, Unavailable
+from atoll.client.methods.restoring import EntryResult
+from atoll.client.sync import Client
+from atoll.errors import Invalid, NotFound, Unavailable
 
 Entry = dict[str, Any]
 

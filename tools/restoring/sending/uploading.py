@@ -18,10 +18,10 @@ from dataclasses import dataclass, field
 from itertools import chain, groupby
 from threading import Semaphore
 
-from peer.backup.target.names import Record
-from peer.base.batches import in_batches
-from peer.client.methods.restoring import EntryResult
-from peer.errors import AtollError, Conflict
+from atoll.base.batches import in_batches
+from atoll.client.methods.restoring import EntryResult
+from atoll.errors import AtollError, Conflict
+from peer.services.backup.target.names import Record
 from tools.clikit.parallel import run_parallel
 from tools.clikit.progress import Transfers
 from tools.restoring.parts import stored_size

@@ -16,7 +16,7 @@ from functools import reduce
 from itertools import takewhile
 from typing import NamedTuple
 
-from peer.backup.target.names import Names
+from peer.services.backup.target.names import Names
 from tools.restoring.reading.deletions import Deletion
 
 MINUTE_US = 60_000_000

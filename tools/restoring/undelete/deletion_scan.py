@@ -6,8 +6,8 @@ import heapq
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from peer.backup.target.names import Record
-from peer.backup.target.records import VersionDescription
+from peer.services.backup.target.names import Record
+from peer.services.backup.target.records import VersionDescription
 from tools.clikit.parallel import pages
 from tools.restoring.parts import Scope
 from tools.restoring.plan import RestorePlan

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from peer.backup.target.records import VersionDescription
-from peer.errors import AtollError, Conflict, NotFound
+from atoll.errors import AtollError, Conflict, NotFound
+from peer.services.backup.target.records import VersionDescription
 from tools.clikit.output import count_text
 from tools.restoring.access.grants import last_settings_if_changed
 from tools.restoring.formatting import human_time

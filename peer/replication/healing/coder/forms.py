@@ -9,9 +9,9 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Sequence
 
+from atoll.errors import Refused
 from peer.base.buffers import Lease
 from peer.base.erasure import fragment_bytes
-from peer.errors import Refused
 from peer.replication import messages
 from peer.replication.chunks.confirm import Written
 from peer.replication.chunks.coordinator import Chunks

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 
-from peer.errors import AtollError, Corrupt
+from atoll.errors import AtollError, Corrupt
 from peer.replication.chunks.rows import KEYS_END, chunk_partition, decode_chunk_row
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import RowStore, all_rows, warm_rows

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field
 
-from peer.errors import AtollError, Corrupt, NotFound
+from atoll.errors import AtollError, Corrupt, NotFound
 from peer.replication.chunks.confirm import Written
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import chunk_partition

@@ -13,8 +13,8 @@ import math
 from collections import deque
 from dataclasses import dataclass
 
-from peer.base.backoff import Backoff
-from peer.errors import AtollError, Full
+from atoll.base.backoff import Backoff
+from atoll.errors import AtollError, Full
 from peer.replication.chunks.rows import chunk_partition
 from peer.replication.healing.coder.forms import Form
 from peer.replication.healing.coder.misplaced import Misplaced, is_copies

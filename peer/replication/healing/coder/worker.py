@@ -15,7 +15,8 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from itertools import islice
 
-from peer.jobs.workers import Worker
+from peer.base.jobs.workers import Worker
+from peer.base.reports.report import CodingReport
 from peer.replication import messages
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.env import Reply, RowStore
@@ -28,7 +29,6 @@ from peer.replication.healing.coder.supply import IsMissed, Item, Sender
 from peer.replication.healing.coder.turns import RunState, Scheduler
 from peer.replication.messages import ACK, Ack
 from peer.replication.replica import Replica
-from peer.reports.report import CodingReport
 from ring.hashing import partition_of
 
 CHUNKS_PER_STEP = 64

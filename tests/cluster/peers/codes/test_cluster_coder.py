@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from peer.recovery.audit import audit
+from peer.runtime.recovery.audit import audit
 from tests.support.cluster.steps import command, metric, storage
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import ClusterWorld

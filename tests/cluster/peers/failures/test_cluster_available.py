@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.client import Client
+from atoll.client import Client
 from tests.support.cluster.histories import Recorder
 from tests.support.cluster.ring_changes import RingWorld, paused, state, wait_settled
 from tests.support.cluster.world import ClusterWorld

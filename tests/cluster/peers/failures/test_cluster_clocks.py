@@ -10,9 +10,9 @@ from urllib.request import urlopen
 
 import pytest
 
-from peer.accounts.machine import MACHINE, machine_secret
-from peer.accounts.sealing import Sealer
-from peer.client import AtollError
+from atoll.client import AtollError
+from peer.identity.accounts.machine import MACHINE, machine_secret
+from peer.identity.accounts.sealing import Sealer
 from tests.support.backup.drills import s3_of
 from tests.support.cluster.world import ClusterWorld
 from tests.support.faults.wrong_clock import WrongClock

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from peer.client import Client
+from atoll.client import Client
 from tests.support.cluster.machine_world import MachineWorld
 from tests.support.cluster.ring_changes import node_of, wait_settled
 from tests.support.cluster.tools import content

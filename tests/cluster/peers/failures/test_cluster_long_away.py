@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.errors import NotFound
+from atoll.errors import NotFound
 from tests.support.cluster.ring_changes import (
     BUCKET,
     CHANGE_S,

@@ -19,12 +19,12 @@ from urllib.parse import quote
 
 import pytest
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.objects.heads import DELETE_MARKER, INLINE, Head, bucket_names
-from peer.recovery.export import Export
-from peer.recovery.override import Override, plan, write_ring
 from peer.replication import meta
 from peer.replication.keys import OBJECT, partition_in
+from peer.runtime.recovery.export import Export
+from peer.runtime.recovery.override import Override, plan, write_ring
 from ring.changes import drained, joint_of, with_code
 from ring.code import Code
 from ring.epoch import Epoch

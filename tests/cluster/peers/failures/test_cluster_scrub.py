@@ -10,7 +10,7 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.replication.chunks.rows import decode_chunk_row
 from tests.support.cluster.kill_loads import Reader
 from tests.support.cluster.steps import command, live, passes, references, segments, told

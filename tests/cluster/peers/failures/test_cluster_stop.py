@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from peer.http.protocol import Handler, HttpServer
+from peer.gateway.http.protocol import Handler, HttpServer
 from tests.support.cluster.kill_loads import Reader
 from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers
 from tests.support.cluster.tools import MIB, Writer, content

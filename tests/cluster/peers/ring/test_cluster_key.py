@@ -22,16 +22,16 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from peer.accounts.machine import MACHINE, machine_secret
-from peer.accounts.records import AccessKey
-from peer.accounts.sealing import Sealer, fingerprint_of
-from peer.client import Client
-from peer.errors import AtollError, Corrupt, NoPeerAnswers, Refused, UnknownOutcome
-from peer.rpc.bulkserver import IDLE_S
-from peer.rpc.hello import WIRE_LEVEL, Hello
-from peer.rpc.sockets import connect
+from atoll.client import Client
+from atoll.errors import AtollError, Corrupt, NoPeerAnswers, Refused, UnknownOutcome
+from peer.identity.accounts.machine import MACHINE, machine_secret
+from peer.identity.accounts.records import AccessKey
+from peer.identity.accounts.sealing import Sealer, fingerprint_of
+from peer.network.rpc.bulkserver import IDLE_S
+from peer.network.rpc.hello import WIRE_LEVEL, Hello
+from peer.network.rpc.sockets import connect
+from peer.network.tls.authority import Authority
 from peer.storage.datadir import KEY_FILE, read_cluster_keys
-from peer.tls.authority import Authority
 from tests.support.backup import drills
 from tests.support.cluster import forked
 from tests.support.cluster.machine_world import MachineWorld

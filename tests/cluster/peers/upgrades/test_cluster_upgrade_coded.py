@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.client import Client, Prefix
+from atoll.client import Client, Prefix
 from ring.levels import READS
 from tests.support.backup.drills import Target, assert_equal, backed_up, s3_of, site, succeed, survey_bucket
 from tests.support.cluster.kill_loads import Reader

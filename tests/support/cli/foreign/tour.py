@@ -14,7 +14,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from atoll import AsyncClient, Client, load_profile
-from peer.client.content.pieces import SpanSource
+from atoll.client.content.pieces import SpanSource
 from tools.cli.root import COMMANDS, LINUX_ONLY, run
 from tools.clikit.profiles import write_profile
 from tui.browser.saving import file_name
@@ -65,7 +65,7 @@ def commands_load() -> None:
             assert f"`atoll {name}` needs Linux" in line
         else:
             atoll(name, "--help")
-    import_module("peer.backup.target.s3_store")
+    import_module("peer.services.backup.target.s3_store")
 
 
 def backups_are_read() -> None:
@@ -80,7 +80,7 @@ def backups_are_read() -> None:
     assert "deleted  gone" in atoll("backup", "ls", "photos", *options)
     atoll("backup", "get", "photos", "saved", *options)
     assert set(files("saved")) == {"2026/ä b.jpg", "changed", "stays"}
-    with patch("peer.backup.target.listings.MAX_FILES", 1):
+    with patch("peer.services.backup.target.listings.MAX_FILES", 1):
         atoll("backup", "check", "--all", *options)
     atoll("backup", "ls", "photos/never", *options, code=3)
     atoll("backup", "ls", "--from", str(home / "unplugged"), code=3)

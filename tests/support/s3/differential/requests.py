@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 from xml.etree.ElementTree import fromstring, tostring
 
-from peer.s3.xml import NAMESPACE
+from peer.gateway.s3.xml import NAMESPACE
 from tests.support.s3 import valid
 from tests.support.s3.members import MODEL
 from tests.support.s3.operations import by_state

@@ -9,7 +9,7 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from peer.errors import Full
+from atoll.errors import Full
 from peer.replication.chunks.rows import chunk_key
 from peer.replication.env import durable
 from tests.support.replication.chunks import SMALL, Store, name_of, simulate_stores

@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from peer.errors import AtollError, Full, Unavailable
+from atoll.errors import AtollError, Full, Unavailable
 from peer.replication.chunks.patience import MAX_LINGERING
 from peer.replication.chunks.put import MAX_FAR_MESSAGE_BYTES
 from peer.replication.chunks.refer import Refer

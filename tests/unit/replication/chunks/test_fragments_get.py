@@ -9,8 +9,8 @@ from functools import partial
 
 import pytest
 
+from atoll.errors import Corrupt, Unavailable
 from peer.base.buffers import BufferPool
-from peer.errors import Corrupt, Unavailable
 from peer.replication.chunks.get import HEDGE_READ_S
 from peer.replication.chunks.headers import GetRange
 from peer.replication.chunks.ranges import on_read_range

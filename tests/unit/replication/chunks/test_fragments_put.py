@@ -7,8 +7,8 @@ import random
 
 import pytest
 
+from atoll.errors import Full, Unavailable
 from peer.base.buffers import BufferPool
-from peer.errors import Full, Unavailable
 from peer.replication.chunks.put import STRAGGLE_S
 from peer.replication.fragments.put import BEHIND_S
 from peer.replication.messages import ADD_FRAGMENT_REFS

@@ -8,8 +8,8 @@ from functools import partial
 
 import pytest
 
+from atoll.errors import Corrupt
 from peer.base.buffers import BufferPool
-from peer.errors import Corrupt
 from peer.replication.chunks.readahead import ReadAhead
 from peer.replication.chunks.spread import Spread
 from tests.support.replication.chunks import simulate_stores

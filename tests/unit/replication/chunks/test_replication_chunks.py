@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from peer.errors import AtollError, Corrupt, Full, Unavailable
+from atoll.errors import AtollError, Corrupt, Full, Unavailable
 from peer.replication.chunks.rows import QUARANTINED, chunk_key, decode_chunk_row, encode_chunk_row
 from peer.replication.messages import ADD_REF, FAILED, IS_FULL, MISSING, OK, STORE_CHUNK
 from peer.runtime.dispatch import answer

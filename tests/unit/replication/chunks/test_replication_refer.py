@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from peer.errors import AtollError, Unavailable
+from atoll.errors import AtollError, Unavailable
 from peer.objects.heads import MANIFEST
 from peer.objects.store import Objects
 from peer.replication.messages import ADD_REF, ADD_REFS, OK, STORE_CHUNK

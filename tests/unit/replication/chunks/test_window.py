@@ -10,8 +10,9 @@ from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
+from atoll.errors import Full, NotFound, ProtocolError, Refused, Unavailable
 from peer.base.buffers import BufferPool
-from peer.errors import Full, NotFound, ProtocolError, Refused, Unavailable
+from peer.network.rpc.bulksocket import FRAGMENT_KINDS
 from peer.replication.chunks import window
 from peer.replication.chunks.confirm import MAX_WRITES, Written
 from peer.replication.chunks.headers import WriteFragment
@@ -20,7 +21,6 @@ from peer.replication.chunks.store import SMALL_BYTES, OtherEpoch
 from peer.replication.fragments.seating import Seating
 from peer.replication.hints import CHUNK, FRAGMENT
 from peer.replication.messages import CONFIRM, STALE, ConfirmOk
-from peer.rpc.bulksocket import FRAGMENT_KINDS
 from tests.support.replication.chunks import Store, name_of, owners_first, simulate_stores
 from tests.support.replication.fragments import DATA, believe_dead, set_code, simulate_coded
 from tests.support.replication.world import SimPeers, next_of, stall_repeatedly

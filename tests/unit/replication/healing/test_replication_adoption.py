@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from atoll.errors import AtollError, Full, Unavailable
 from peer.base.buffers import BufferPool
-from peer.errors import AtollError, Full, Unavailable
 from peer.replication.healing.adoption import RECORDS_PER_STEP, Adoption
 
 RECORDS = [

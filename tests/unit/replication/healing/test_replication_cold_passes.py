@@ -10,9 +10,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.accounts.quotas.counting import Counting
-from peer.errors import Corrupt
-from peer.jobs import sorting
+from atoll.errors import Corrupt
+from peer.base.jobs import sorting
+from peer.identity.accounts.quotas.counting import Counting
 from peer.replication.chunks.rows import named_extents
 from peer.replication.copying import digests
 from peer.replication.copying.reconcile import Pulled

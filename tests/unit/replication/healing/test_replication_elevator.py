@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from atoll.errors import Corrupt, Full, Unavailable
 from peer.base.buffers import Buffer
-from peer.errors import Corrupt, Full, Unavailable
-from peer.jobs import sorting
+from peer.base.jobs import sorting
 from peer.replication.chunks.rows import END, KEYS_END, RowKey, named_extents
 from peer.replication.env import durable
 from peer.replication.healing import scrub as scrub_module

@@ -10,8 +10,8 @@ from itertools import islice
 import pytest
 
 from peer.base.buffers import Lease
-from peer.jobs.throttle import Throttle
-from peer.jobs.workers import Status, Worker, Workers
+from peer.base.jobs.throttle import Throttle
+from peer.base.jobs.workers import Status, Worker, Workers
 from peer.replication import messages
 from peer.replication.chunks.rows import chunk_key
 from peer.replication.copying.reconcile import Pulled

@@ -10,7 +10,7 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from peer.replication.agreement.proposals import renumbered
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.healing.handoff import WITHOUT_HINTS

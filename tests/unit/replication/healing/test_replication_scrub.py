@@ -9,8 +9,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.errors import Unavailable
-from peer.jobs.workers import Workers
+from atoll.errors import Unavailable
+from peer.base.jobs.workers import Workers
 from peer.replication.chunks.rows import chunk_key, chunk_partition
 from peer.replication.env import durable
 from peer.replication.healing.scrub import Scrub

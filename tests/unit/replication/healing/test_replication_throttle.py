@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from peer.errors import Unavailable
-from peer.jobs.throttle import BUSY_PER_S, REST_MOST_S, SAMPLE_S, SHARE, Activity, Throttle
+from atoll.errors import Unavailable
+from peer.base.jobs.throttle import BUSY_PER_S, REST_MOST_S, SAMPLE_S, SHARE, Activity, Throttle
 from peer.replication.selection import AVOIDED, TRIAL_S, Lateness
 from tests.support.replication.world import Peer, SimPeers, error_of, simulate
 

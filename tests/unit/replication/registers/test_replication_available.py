@@ -9,16 +9,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from peer.replication import replica
 from peer.replication.agreement.proposals import renumbered
 from peer.replication.healing.transition import Transition
 from peer.replication.keys import OBJECT, Space, gate_key_of
 from peer.replication.messages import ACCEPT, NO_GATE, PREPARE, SCAN, SEEK, TICKET
 from peer.replication.registers.coordinator import Assign
-from peer.replication.registers.gates import OPEN, gate_payload
 from peer.replication.registers.scan import SCAN_S
 from peer.replication.registers.seek import View
+from peer.replication.registers.shard_gates import OPEN, gate_payload
 from peer.replication.registers.tickets import LEASE_S
 from peer.replication.value import OP_IDS_KEPT, names_operation, reaches_back_to, wrap
 from ring.changes import joint_of, removed

@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from peer.errors import AtollError, Conflict, NotFound
+from atoll.errors import AtollError, Conflict, NotFound
 from peer.objects.buckets import Buckets
 from peer.objects.heads import Bucket
 from peer.replication.keys import OBJECT, Space, gate_key_of
 from peer.replication.messages import ABSTAIN, ACCEPT, GATE_REFUSED, IS_FULL, OK, PREPARE, Scan
-from peer.replication.registers import gates as module
+from peer.replication.registers import shard_gates as module
 from peer.replication.registers.coordinator import Assign, Current
-from peer.replication.registers.gates import BEHIND, CLOSED, OPEN, GateRefused, gate_payload
 from peer.replication.registers.scan import answer_scan
+from peer.replication.registers.shard_gates import BEHIND, CLOSED, OPEN, GateRefused, gate_payload
 from peer.replication.value import encode_row, payload_of, wrap
 from tests.support.replication.owner import Owner
 from tests.support.replication.world import POWER, Peer, SimPeers, ballot_at, error_of, simulate

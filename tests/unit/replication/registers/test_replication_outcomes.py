@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from peer.errors import Conflict, Full, NotFound, Unavailable, UnknownOutcome
+from atoll.errors import Conflict, Full, NotFound, Unavailable, UnknownOutcome
 from peer.replication.ballot import NONE, after
 from peer.replication.keys import OBJECT, Space, gate_key_of
 from peer.replication.messages import ACCEPT, IS_FULL, NO_GATE, OK, PREPARE, Accept
 from peer.replication.registers.acceptor import FULL_FOR_S
 from peer.replication.registers.coordinator import Assign, Current, Forgotten, Keep
-from peer.replication.registers.gates import OPEN, gate_payload
+from peer.replication.registers.shard_gates import OPEN, gate_payload
 from peer.replication.value import OP_IDS_KEPT, wrap
 from tests.support.replication.world import (
     KEY,

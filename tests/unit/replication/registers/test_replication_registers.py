@@ -8,8 +8,8 @@ from contextlib import nullcontext
 
 import pytest
 
+from atoll.errors import AtollError, Conflict, Unavailable
 from peer.base.times import SECOND_US
-from peer.errors import AtollError, Conflict, Unavailable
 from peer.replication.ballot import NONE
 from peer.replication.messages import ACCEPT, BALLOT, CONFLICT, OK, PREPARE, READ
 from peer.replication.registers import turns

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from peer.errors import Unavailable
+from atoll.errors import Unavailable
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.messages import ACCEPT, NO_GATE, READ, SCAN
 from peer.replication.quorum import HEDGE_S

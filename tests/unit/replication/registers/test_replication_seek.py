@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from atoll.errors import Full, Unavailable
 from peer.base.lanes import Lane
-from peer.errors import Full, Unavailable
 from peer.objects.heads import DELETE_MARKER, ENABLED, INLINE, KEPT, NULL_VERSION, Head
 from peer.objects.listing import list_objects
 from peer.objects.store import Objects

@@ -7,7 +7,7 @@ import asyncio
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.replication.keys import partition_in
 from peer.replication.registers.sums import Sums, Weight
 from peer.replication.value import decode_row, payload_of

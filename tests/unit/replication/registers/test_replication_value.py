@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.replication.value import (
     BALLOT_SLICE,
     NEVER_WRITTEN,

@@ -9,24 +9,24 @@ from functools import partial
 from typing import Any
 from unittest.mock import AsyncMock, patch
 
-from peer.backup import takeover
-from peer.backup.copier import Copier
-from peer.backup.journal import Cursor, Journal, PullResult
-from peer.backup.leader.backlog import Backlog, Job
-from peer.backup.leader.claim_task import ClaimTask
-from peer.backup.leader.continuity import Continuity
-from peer.backup.leader.inventory_writer import InventoryWriter
-from peer.backup.leader.target_monitor import TargetMonitor
-from peer.backup.objects import BucketArea
-from peer.backup.sync_pass import SyncPass
-from peer.backup.target.folders import Folder, Horizon, read_folder
-from peer.backup.target.inventory import INVENTORIES, Line
-from peer.backup.target.inventory_check import InventoryCheck, Loss
-from peer.backup.target.marks import Marks
-from peer.backup.target.names import folder_of
-from peer.backup.target.pruning import Pruning
 from peer.replication.keys import partition_in
 from peer.replication.messages import ACCEPT, BALLOT, READ
+from peer.services.backup import takeover
+from peer.services.backup.copier import Copier
+from peer.services.backup.journal import Cursor, Journal, PullResult
+from peer.services.backup.leader.backlog import Backlog, Job
+from peer.services.backup.leader.claim_task import ClaimTask
+from peer.services.backup.leader.continuity import Continuity
+from peer.services.backup.leader.inventory_writer import InventoryWriter
+from peer.services.backup.leader.target_monitor import TargetMonitor
+from peer.services.backup.objects import BucketArea
+from peer.services.backup.sync_pass import SyncPass
+from peer.services.backup.target.folders import Folder, Horizon, read_folder
+from peer.services.backup.target.inventory import INVENTORIES, Line
+from peer.services.backup.target.inventory_check import InventoryCheck, Loss
+from peer.services.backup.target.marks import Marks
+from peer.services.backup.target.names import folder_of
+from peer.services.backup.target.pruning import Pruning
 from tools.lab.sim.backup.drill import Drill
 from tools.lab.sim.backup.world import ENGINE, BackupOptions, BackupWorld, run_backup_seed
 from tools.lab.sim.cluster.peers import SimPeer

@@ -10,15 +10,15 @@ import asyncio
 
 from msgspec.structs import replace
 
-from peer.accounts.named_records import name_key
-from peer.accounts.records import Group
-from peer.backup import takeover
-from peer.backup.catalog.accounts import GROUPS
-from peer.backup.takeover import RepeatAction, RestoreState, TakeoverDecision, TargetChange
-from peer.backup.target import snapshots
-from peer.backup.target.folders import folders_in
-from peer.backup.target.names import ACCOUNTS, BUCKETS, Record
+from peer.identity.accounts.named_records import name_key
+from peer.identity.accounts.records import Group
 from peer.objects.heads import ACL
+from peer.services.backup import takeover
+from peer.services.backup.catalog.accounts import GROUPS
+from peer.services.backup.takeover import RepeatAction, RestoreState, TakeoverDecision, TargetChange
+from peer.services.backup.target import snapshots
+from peer.services.backup.target.folders import folders_in
+from peer.services.backup.target.names import ACCOUNTS, BUCKETS, Record
 from tools.lab.sim.backup.target import MemoryStore
 from tools.lab.sim.backup.world import BackupWorld
 from tools.lab.sim.judges import linear

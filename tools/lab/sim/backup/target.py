@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from peer.backup.target.store import Entry, Retry, TargetError, read_all, retried
+from peer.services.backup.target.store import Entry, Retry, TargetError, read_all, retried
 
 BLOCK_BYTES = 1 << 16
 
@@ -48,7 +48,7 @@ class Change(NamedTuple):
 
 
 class MemoryStore:
-    """A `peer.backup.target.store.Store`. `files` and `faults` may be changed at any time. A listing is no snapshot: each of
+    """A `peer.services.backup.target.store.Store`. `files` and `faults` may be changed at any time. A listing is no snapshot: each of
     its pages, of `page` names, is a request."""
 
     def __init__(

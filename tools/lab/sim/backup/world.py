@@ -1,4 +1,4 @@
-"""One seeded run of whole peers that keep a backup: the run of `objects.world`, with all of `peer/backup` on top.
+"""One seeded run of whole peers that keep a backup: the run of `objects.world`, with all of `peer/services/backup` on top.
 
 In addition the target fails, a third bucket is deleted and made again, and an operator changes the keep and restarts peers
 cleanly. Judged: BACKUP-1, BACKUP-2 and BACKUP-5 (`judge`), and that the backup becomes complete when the faults are over.
@@ -18,20 +18,20 @@ from functools import partial
 from typing import Any, Final, cast
 from unittest.mock import patch
 
-from peer.accounts.sealing import Sealer
-from peer.backup.lineage import CONFIRMED, Lineage
-from peer.backup.options import Options
-from peer.backup.records import FOLDER_BYTES, Backup, Secrets, seal
-from peer.backup.service import Backups
-from peer.backup.target.ciphers import PLAIN, Cipher
-from peer.backup.target.creation import create_backup
-from peer.backup.target.hidden_names import LONG_FOLDER_BYTES, SHORT_FOLDER_BYTES
-from peer.backup.target.inventory_check import InventoryCheck, Loss
-from peer.backup.target.marks import Marks
-from peer.backup.target.names import time_from_name
-from peer.backup.target.store import TargetError
-from peer.errors import AtollError
-from peer.reports.backups import BackupReport
+from atoll.errors import AtollError
+from peer.base.reports.backups import BackupReport
+from peer.identity.accounts.sealing import Sealer
+from peer.services.backup.lineage import CONFIRMED, Lineage
+from peer.services.backup.options import Options
+from peer.services.backup.records import FOLDER_BYTES, Backup, Secrets, seal
+from peer.services.backup.service import Backups
+from peer.services.backup.target.ciphers import PLAIN, Cipher
+from peer.services.backup.target.creation import create_backup
+from peer.services.backup.target.hidden_names import LONG_FOLDER_BYTES, SHORT_FOLDER_BYTES
+from peer.services.backup.target.inventory_check import InventoryCheck, Loss
+from peer.services.backup.target.marks import Marks
+from peer.services.backup.target.names import time_from_name
+from peer.services.backup.target.store import TargetError
 from tools.lab.sim.backup.judge import BackupJudge
 from tools.lab.sim.backup.target import Change, File, MemoryStore
 from tools.lab.sim.batch import Totals
@@ -178,7 +178,7 @@ class BackupWorld(ObjectWorld):
         self.cluster.on_serving = self._on_serving
 
     def run(self) -> Result:
-        with patch("peer.backup.instance.cipher_of", lambda _: self._cipher):
+        with patch("peer.services.backup.instance.cipher_of", lambda _: self._cipher):
             return super().run()
 
     async def _create_bucket(self) -> None:

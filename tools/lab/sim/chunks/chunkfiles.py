@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
 
+from atoll.errors import Corrupt, Full, NotFound
 from peer.base.buffers import HEADER_BYTES, PAGE_BYTES
-from peer.errors import Corrupt, Full, NotFound
 from peer.storage.records import (
     Extent,
     any_header,

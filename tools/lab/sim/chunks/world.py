@@ -12,7 +12,7 @@ from typing import Any
 
 from blake3 import blake3
 
-from peer.errors import Corrupt, NotFound
+from atoll.errors import Corrupt, NotFound
 from peer.replication.chunks.rows import (
     BOTH,
     COPIES,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.replication.chunks.rows import BOTH, decode_chunk_row, decode_reference
 from peer.replication.keys import partition_in
 from peer.replication.value import decode_row, decode_side

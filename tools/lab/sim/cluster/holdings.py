@@ -8,7 +8,7 @@ from contextlib import suppress
 from itertools import combinations
 from typing import NamedTuple
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.replication.chunks.rows import (
     BOTH,
     LIVE,

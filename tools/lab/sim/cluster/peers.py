@@ -16,8 +16,8 @@ from typing import Any
 
 import msgpack
 
-from peer.errors import AtollError, Conflict, Full, NotFound, Unavailable, UnknownOutcome
-from peer.jobs.workers import Workers
+from atoll.errors import AtollError, Conflict, Full, NotFound, Unavailable, UnknownOutcome
+from peer.base.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.healing.antientropy import AntiEntropy

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
-from peer.errors import AtollError, Conflict
+from atoll.errors import AtollError, Conflict
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.messages import NO_GATE
 from peer.replication.registers.seek import View

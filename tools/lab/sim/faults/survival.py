@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.objects.encryption.bucketkeys import KEYS_ID, KeyRecord, chunk_in
 from peer.objects.heads import Head
 from peer.objects.layout import named_in, names_in_manifest

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from functools import partial
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.replication.agreement.removal import remove_dead
 from ring.changes import Arrival, admitted, drained, undrained, zones_of
 from ring.members import ACTIVE

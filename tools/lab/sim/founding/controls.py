@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from peer.machine import bootstrap
-from peer.machine.bootstrap import Bootstrap, Offer
+from peer.runtime.machine import bootstrap
+from peer.runtime.machine.bootstrap import Bootstrap, Offer
 from tools.lab.sim.control import Control, Replaced, answering, by_name, wrapped
 from tools.lab.sim.founding.world import run_machine_seed
 

@@ -1,6 +1,6 @@
 """Machines found a cluster and enter it, in any order, while they crash and lose their volumes.
 
-They run `peer.machine.bootstrap` and `admission`. A member is a model: it tells its ring, and admits by `join.admit`,
+They run `peer.runtime.machine.bootstrap` and `admission`. A member is a model: it tells its ring, and admits by `join.admit`,
 whose change is decided at once if a majority of the voters run. One machine, the keeper, never loses all that it held.
 
 Judged: no disk ever holds a second cluster; machines whose lists or options differ found none; and after the faults
@@ -19,15 +19,15 @@ from typing import Any, cast
 
 import msgpack
 
-from peer.errors import AtollError, Unavailable
-from peer.machine.admission import wait_for_admission
-from peer.machine.bootstrap import Bootstrap, Candidate, HostPort
+from atoll.errors import AtollError, Unavailable
+from peer.network.rpc.link import Reply
+from peer.network.rpc.peers import Peers
 from peer.replication import messages
 from peer.replication.agreement.proposals import RingRefused
 from peer.replication.replica import Replica
-from peer.rpc.link import Reply
-from peer.rpc.peers import Peers
 from peer.runtime.join import admit
+from peer.runtime.machine.admission import wait_for_admission
+from peer.runtime.machine.bootstrap import Bootstrap, Candidate, HostPort
 from ring.changes import Arrival, ChangeRefused
 from ring.epoch import Epoch
 from ring.eviction import lost_majorities
@@ -60,7 +60,7 @@ EXPECTED_SAFEGUARDS = {
 
 @dataclass
 class Disk:
-    """What `peer.machine.new_disk` stores."""
+    """What `peer.runtime.machine.new_disk` stores."""
 
     id: str = ""
     accepted: Epoch | None = None

@@ -6,7 +6,7 @@ import asyncio
 import math
 from collections.abc import Sequence
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from tools.lab.sim.cluster.peers import Cluster, Gone, SimPeer
 
 LOOK_EVERY_S = 0.05

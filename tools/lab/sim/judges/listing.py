@@ -16,7 +16,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from peer.errors import Corrupt
+from atoll.errors import Corrupt
 from peer.replication.keys import OBJECT, UPLOAD
 from peer.replication.registers.index import INDEX_TABLE, entry_of, index_key, kind_of
 from peer.replication.value import decode_row

@@ -16,8 +16,8 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from atoll.errors import AtollError, Full, ReadOnly, Unavailable
 from peer.base.lanes import EVERY_KEY, Cold, Lane
-from peer.errors import AtollError, Full, ReadOnly, Unavailable
 from peer.replication import meta
 from peer.replication.fragments.names import fragment_name
 from peer.storage.records import Extent, has_sum, payload_name, unpack_trailer

@@ -12,9 +12,9 @@ import random
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from peer.errors import AtollError
-from peer.jobs.awake import AwakeClock
-from peer.jobs.clocks import Clocks
+from atoll.errors import AtollError
+from peer.base.jobs.awake import AwakeClock
+from peer.base.jobs.clocks import Clocks
 from peer.replication.env import Awaited
 from tools.lab.sim.machine import loop
 from tools.lab.sim.machine.loop import VirtualLoop

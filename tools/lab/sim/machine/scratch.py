@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.errors import Full
+from atoll.errors import Full
 
 
 class MemoryScratch:

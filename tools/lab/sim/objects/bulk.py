@@ -6,16 +6,16 @@ from collections.abc import Callable
 from functools import partial
 from typing import Annotated, Any, NamedTuple
 
+from atoll.base.etag import DEFAULT_CHUNK_BYTES
+from atoll.errors import AtollError, NotFound, ProtocolError, Unavailable
 from peer.base.buffers import Buffer, BufferPool, Lease
-from peer.base.etag import DEFAULT_CHUNK_BYTES
-from peer.errors import AtollError, NotFound, ProtocolError, Unavailable
+from peer.network.rpc.link import Reply
 from peer.replication import fields
 from peer.replication.chunks.headers import UNCONFIRMED, GetFragment, GetRange, PutChunk, PutFragment, decode
 from peer.replication.chunks.ranges import answer_range
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.fragments import holder
 from peer.replication.messages import DECODERS, FAILED, MISSING, OK
-from peer.rpc.link import Reply
 from tools.lab.sim.cluster.peers import SimPeer
 
 BULK, BULK_PUT, BULK_FRAGMENT, BULK_RANGE = 90, 96, 97, 89  # the simulator's own operations

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from peer.errors import AtollError, Conflict, Corrupt, NotFound, UnknownOutcome
+from atoll.errors import AtollError, Conflict, Corrupt, NotFound, UnknownOutcome
 from peer.objects.heads import Found
 from tools.lab.sim.cluster.peers import Cluster, Gone, NotServing, SimPeer, outcome_of
 from tools.lab.sim.judges import linear

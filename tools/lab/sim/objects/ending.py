@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from blake3 import blake3
 
+from atoll.errors import AtollError
 from peer.base.erasure import combine
-from peer.errors import AtollError
 from peer.objects.heads import KEPT, Head, Unsettled, decode_head
 from peer.objects.layout import named_in, names_in_manifest
 from peer.objects.multipart.parts import PartRecord

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
-from peer.errors import AtollError, UnknownOutcome
-from peer.jobs.clocks import AGREE_S
+from atoll.errors import AtollError, UnknownOutcome
+from peer.base.jobs.clocks import AGREE_S
 from peer.objects.conditions import Conditions
 from peer.objects.heads import Bucket, Head
 from peer.objects.lifecycle.rules import Lifecycle

@@ -12,8 +12,8 @@ from itertools import islice
 
 from blake3 import blake3
 
+from atoll.errors import AtollError, Corrupt, Full, NotFound
 from peer.base.buffers import Buffer
-from peer.errors import AtollError, Corrupt, Full, NotFound
 from peer.replication.fragments.names import fragment_name
 from peer.storage.records import (
     FRAGMENT_NAME_BYTES,

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 from peer.base.buffers import Lease
+from peer.health.status.tolerance.seatmap import SeatMap
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import BOTH, FRAGMENTS, KEYS_END, chunk_key, chunk_partition
 from peer.replication.chunks.store import ChunkStore
@@ -19,7 +20,6 @@ from peer.replication.chunks.window import Window
 from peer.replication.fragments.names import COPY
 from peer.replication.garbage.attempt_state import AttemptStates
 from peer.replication.garbage.attempts import ATTEMPT_BYTES
-from peer.status.tolerance.seatmap import SeatMap
 from ring.code import Code, tolerated_losses
 from ring.epoch import Epoch
 from tools.lab.sim.cluster.first_ring import PARTITION_POWER, REPLICAS

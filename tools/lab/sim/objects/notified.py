@@ -11,8 +11,8 @@ import json
 import random
 from collections.abc import Iterable
 
-from peer.notifications.targets import Target, Targets
 from peer.objects.notifications import Rule
+from peer.services.notifications.targets import Target, Targets
 from tools.lab.sim.judges import linear
 from tools.lab.sim.judges.linear import Op
 

@@ -15,8 +15,8 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, NamedTuple, cast
 
-from peer.base.etag import etag_of_parts
-from peer.errors import AtollError, Conflict, NotFound, Unavailable, UnknownOutcome
+from atoll.base.etag import etag_of_parts
+from atoll.errors import AtollError, Conflict, NotFound, Unavailable, UnknownOutcome
 from peer.objects.conditions import Conditions
 from peer.objects.heads import Head, place_in
 from peer.objects.multipart.completion import RequestedPart

@@ -14,7 +14,7 @@ from functools import partial
 from itertools import product
 from typing import Any
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Moved
 from peer.objects.heads import ENABLED, NULL, SUSPENDED, Head, version_at

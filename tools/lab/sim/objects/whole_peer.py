@@ -11,10 +11,9 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 
-from peer.accounts.quotas.counting import Counting
-from peer.accounts.quotas.usage import Usage, lacks_of
 from peer.base.buffers import BufferPool
-from peer.notifications.sender import Sender
+from peer.identity.accounts.quotas.counting import Counting
+from peer.identity.accounts.quotas.usage import Usage, lacks_of
 from peer.objects.encryption.masters import Masters
 from peer.objects.references import NAMING
 from peer.objects.store import Objects
@@ -30,6 +29,7 @@ from peer.replication.healing.service import Healing, HealingOptions
 from peer.replication.healing.storage import Storage
 from peer.replication.hints import Hints
 from peer.replication.timekeeper import Timekeeper
+from peer.services.notifications.sender import Sender
 from tools.lab.sim.cluster.peers import SimPeer
 from tools.lab.sim.faults.survival import Survival
 from tools.lab.sim.machine.scratch import MemoryScratch

@@ -1,6 +1,6 @@
 """Judges that `status` says "whole" of coded data, and that a machine may fail, only if it is so (P7).
 
-The real judges of `peer.status` get every running peer's report. What they cannot know is not held against them: damage
+The real judges of `peer.health.status` get every running peer's report. What they cannot know is not held against them: damage
 that no read or scrub has met, and for NOTICE_S the hints that a coordinator had only in memory when it crashed.
 """
 
@@ -10,16 +10,16 @@ import asyncio
 from collections.abc import Mapping
 from typing import cast
 
-from peer.membership.service import MemberView
+from peer.base.reports.report import Report
+from peer.health.status.members import Snapshot
+from peer.health.status.verdict.assessment import Partitions
+from peer.health.status.verdict.health import verdict
+from peer.health.status.verdict.redundancy import Redundancy
+from peer.network.membership.service import MemberView
 from peer.replication.chunks.rows import chunk_key, chunk_partition
 from peer.replication.fragments.names import COPY
 from peer.replication.healing.antientropy import RECHECK_S
 from peer.replication.replica import Replica
-from peer.reports.report import Report
-from peer.status.members import Snapshot
-from peer.status.verdict.assessment import Partitions
-from peer.status.verdict.health import verdict
-from peer.status.verdict.redundancy import Redundancy
 from ring.epoch import Epoch
 from tools.lab.sim.cluster.holdings import places
 from tools.lab.sim.cluster.peers import Cluster, SimPeer

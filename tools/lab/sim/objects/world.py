@@ -21,8 +21,8 @@ from unittest.mock import patch
 
 from blake3 import blake3
 
-from peer.base.etag import DEFAULT_CHUNK_BYTES
-from peer.errors import AtollError, NotFound
+from atoll.base.etag import DEFAULT_CHUNK_BYTES
+from atoll.errors import AtollError, NotFound
 from peer.objects.callers import as_system
 from peer.objects.conditions import Conditions
 from peer.objects.lifecycle.rules import SETTING, Lifecycle

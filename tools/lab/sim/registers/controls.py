@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.replication.agreement.identity import Identity
 from peer.replication.copying import reconcile
 from peer.replication.healing import merging

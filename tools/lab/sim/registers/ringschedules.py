@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
-from peer.errors import AtollError
+from atoll.errors import AtollError
 from peer.replication.keys import partition_in
 from peer.replication.messages import (
     ACCEPT,

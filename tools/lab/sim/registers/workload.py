@@ -13,11 +13,11 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
 
-from peer.errors import AtollError, Conflict, NotFound
+from atoll.errors import AtollError, Conflict, NotFound
 from peer.replication.keys import OBJECT, Space, gate_key_of
 from peer.replication.registers.coordinator import BUDGET_S, Assign, Current, Judge, Keep
-from peer.replication.registers.gates import OPEN, gate_passed, gate_payload
 from peer.replication.registers.seek import View
+from peer.replication.registers.shard_gates import OPEN, gate_passed, gate_payload
 from peer.replication.registers.turns import MAX_WAIT_S
 from tools.lab.sim.cluster.first_ring import PARTITION_POWER
 from tools.lab.sim.cluster.peers import Cluster, NotServing, SimPeer, outcome_of

@@ -1,0 +1,208 @@
+"""The reader of the JSON and TOML that people write. `peer.gateway.s3.xml` does the same for XML.
+
+It refuses a repeated key, of which a plain parser would keep only the last, and a document that is too large or nested too
+deeply. What Atoll has stored is not read here: it has to open even if an earlier version accepted such a document.
+A syntax error names its likely cause, and never quotes the line, which may hold a secret.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import tomllib
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from itertools import accumulate
+from typing import Any, Final
+
+from atoll.base.textfile import MAX_BYTES
+from atoll.base.uncoded import TOML_LINE, TOML_TWICE
+from atoll.errors import AtollError, Invalid
+
+MAX_DEPTH: Final = 32
+MAX_VALUES: Final = 100_000
+"""Twice the 50,000 names of an archive, the largest request."""
+_TOKEN: Final = re.compile(r'("[^"]*")(\s*:)?|[{}]')
+_TOML_KEY: Final = re.compile(r"""\s*(?:([\w."'@-]+)\s*=|(\[+[\w."'@-]+\]+)\s*$)""")
+_TOML_NAME: Final = r"""(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')"""
+_DEEP_TOML_KEY: Final = re.compile(
+    rf"(?m)(?:^[ \t\[]*+|[{{,])(?:[ \t]*+{_TOML_NAME}[ \t]*+\.){{{MAX_DEPTH}}}"
+)
+
+_FENCE: Final = "remove the lines with ```, which belong to the page that this was copied from"
+_CURLY_QUOTES: Final = "\u201c\u201d\u201e\u2018\u2019\u201a\u00ab\u00bb"
+_ODD_SPACE: Final = {
+    "[\u00a0\u200b\u202f\ufeff]": "it has a no-break or invisible space; type the line again"
+}
+_JSON_CAUSES: Final = {
+    "```": _FENCE,
+    r"//|#|/\*": "JSON has no comments",
+    f"[{_CURLY_QUOTES}']": 'type plain double quotes, "',
+    **_ODD_SPACE,
+    r",?\s*[\]}]": "look for a comma before a closing bracket",
+}
+"""How a text may go on where it stops being JSON, and the likely cause."""
+_TOML_CAUSES: Final = {
+    r"^\s*```": _FENCE,
+    r"""^\s*(//|/\*|;)|^[^"']*(["'][^"']*["'][^"']*)?\s(//|/\*|;)""": "a comment begins with #",
+    f"[{_CURLY_QUOTES}]": 'it has curly quotes; type plain ones, "',
+    **_ODD_SPACE,
+    r'"[A-Za-z]:\\': "write a path with backslashes in single quotes",
+    r"""^\s*[\w-]+\s*=\s*[^\s"'\[{]""": 'a text needs quotes, as in "200GB"; so does a size or a time',
+    r"""^\s*\[[^"']*[@+~]""": 'this name needs quotes, as in [keys."ann@example.org"]',
+    r"^\s*[\w-]+\s*:": "this looks like YAML; write KEY = VALUE, below a [HEADING]",
+    r"^\s*{": "this looks like JSON; write KEY = VALUE, below a [HEADING]",
+}
+"""What a line that is not valid TOML may look like, and the likely cause."""
+
+
+class BadDocument(Invalid):
+    """A document is refused. `syntax` is the parser's error, if that is the reason."""
+
+    code = "MalformedJSON"
+    syntax: ValueError | None = None
+
+
+class RepeatedKey(BadDocument):
+    """A JSON document is valid, except that one of its objects has a key twice."""
+
+
+def parse_json(content: str | bytes, what: str, *, max_values: int = MAX_VALUES) -> Any:
+    """Parse JSON, or raise BadDocument with a message that begins with `what`."""
+    _check_size(content, what)
+    repeats = False
+
+    def object_of(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+        nonlocal repeats
+        fields = dict(pairs)
+        repeats |= len(fields) < len(pairs)
+        return fields
+
+    try:
+        text = content if isinstance(content, str) else content.decode(json.detect_encoding(content))
+        masked = text.replace("\\\\", "__").replace('\\"', "__")  # now every quote begins or ends a string
+        _check_shape(masked, what, max_values)
+        document = json.loads(text, object_pairs_hook=object_of, parse_constant=_refuse_constant)
+    except ValueError as error:
+        raise _bad_syntax(f"{what} {_json_problem(error)}", error) from None
+    if repeats:
+        key, line = _first_repeat(text, masked)
+        raise RepeatedKey(
+            f"{what}, line {line}: the key {key[:80]!r} is given twice; merge the two, or remove one"
+        )
+    return document
+
+
+def parse_toml(text: str, what: str) -> dict[str, Any]:
+    """Parse TOML, or raise BadDocument with a message that begins with `what`."""
+    _check_size(text, what)
+    if _DEEP_TOML_KEY.search(text):  # it would cost tomllib the square of its length
+        raise _too_deep(what)
+    try:
+        document = tomllib.loads(text)
+    except RecursionError:
+        raise _too_deep(what) from None
+    except ValueError as error:
+        raise _bad_syntax(f"{what} is not valid TOML: {error}{_toml_cause(text, error)}", error) from None
+    level: list[Any] = [document]
+    for _ in range(MAX_DEPTH):
+        values = (value for outer in level for value in (outer.values() if type(outer) is dict else outer))
+        level = [value for value in values if isinstance(value, dict | list)]
+    if level:
+        raise _too_deep(what)
+    return document
+
+
+def _check_size(content: str | bytes, what: str) -> None:
+    if len(content) > MAX_BYTES:
+        raise BadDocument(f"{what} is too large; it may have {MAX_BYTES >> 20} MiB")
+
+
+def _check_shape(masked: str, what: str, max_values: int) -> None:
+    max_quotes = 4 * max_values
+    pieces = masked.split('"', max_quotes)
+    syntax = "".join(pieces[::2])
+    containers = max(syntax.count("[") + syntax.count("{"), syntax.count("]") + syntax.count("}"))
+    if len(pieces) > max_quotes or containers + syntax.count(",") > max_values:
+        raise BadDocument(f"{what} has too many values; it may have {max_values:,}")
+    steps = (1 if bracket in "[{" else -1 for bracket in re.findall(r"[][{}]", syntax))
+    if containers > MAX_DEPTH and max(accumulate(steps)) > MAX_DEPTH:
+        raise _too_deep(what)
+
+
+def _first_repeat(text: str, masked: str) -> tuple[str, int]:
+    """The first repeated key of valid JSON, and its line."""
+    within: list[set[str]] = []
+    for token in _TOKEN.finditer(masked):
+        if token[0] == "{":
+            within.append(set())
+        elif token[0] == "}":
+            within.pop()
+        elif token[2]:
+            key = json.loads(text[token.start() : token.end(1)])
+            if key in within[-1]:
+                return key, text.count("\n", 0, token.start()) + 1
+            within[-1].add(key)
+    raise AssertionError("the parser has seen a repeated key")
+
+
+def _json_problem(error: ValueError) -> str:
+    if not isinstance(error, json.JSONDecodeError):
+        return f"is not JSON: {error}"
+    if not error.doc.strip():
+        return "is empty"
+    rest = error.doc[error.pos :]
+    cause = next((f"; {why}" for pattern, why in _JSON_CAUSES.items() if re.match(pattern, rest)), "")
+    return f"is not JSON: line {error.lineno}, column {error.colno} ({error.msg}){cause}"
+
+
+def _toml_cause(text: str, error: ValueError) -> str:
+    place = TOML_LINE.search(str(error))
+    lines = text.split("\n")[: int(place[1]) if place else None]
+    if TOML_TWICE.search(str(error)):
+        return _toml_repeat("\n".join(lines))
+    return next((f"; {why}" for pattern, why in _TOML_CAUSES.items() if re.search(pattern, lines[-1])), "")
+
+
+def _toml_repeat(before: str) -> str:
+    """Name a repeated key, given the text up to its error. tomllib gives only the line on which its value ends."""
+    lines = re.sub(r"""(?s)("{3}|'{3}).*?\1""", "", before).split("\n")  # long strings may hold secrets
+    key = next(filter(None, map(_TOML_KEY.match, reversed(lines))), None)
+    return "; the file has this name already" + (f": {(key[1] or key[2])[:80]}" if key else "")
+
+
+def _refuse_constant(name: str) -> None:
+    raise ValueError(f"{name} is no number")
+
+
+def _too_deep(what: str) -> BadDocument:
+    return BadDocument(f"{what} is nested too deeply; it may have {MAX_DEPTH} levels")
+
+
+def _bad_syntax(message: str, error: ValueError) -> BadDocument:
+    refusal = BadDocument(message)
+    refusal.syntax = error
+    return refusal
+
+
+def as_list(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [value]
+
+
+@contextmanager
+def located(place: str) -> Iterator[None]:
+    """Begin the message of an error with its place in a document. The error keeps its class and code."""
+    try:
+        yield
+    except AtollError as error:
+        error.args = (f"{place}: {error}",)
+        raise
+
+
+def read_each[Entry, Read](noun: str, entries: Iterable[Entry], read: Callable[[Entry], Read]) -> list[Read]:
+    """Apply `read` to each entry of a list. An error begins with the entry's place, such as `rule 2`."""
+    results = []
+    for number, entry in enumerate(entries, 1):
+        with located(f"{noun} {number}"):
+            results.append(read(entry))
+    return results

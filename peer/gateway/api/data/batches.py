@@ -1,0 +1,199 @@
+"""POST /v1/buckets/{bucket}/put and /get: many small objects in one request.
+
+MANY-1  A batch only saves requests. Each object has its own permit, operation id, line in the access log and count in
+    the metrics, and passes through the code of a single put or get.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Awaitable, Callable, Sequence
+from time import perf_counter
+from typing import Annotated, Final
+
+import msgspec
+from aiohttp import web
+from msgspec import UNSET, Meta, Struct, UnsetType
+from multidict import CIMultiDict
+
+from atoll.base.batches import MAX_BYTES, MAX_OBJECT_BYTES, MAX_OBJECTS, MSGPACK
+from atoll.errors import AtollError, Invalid, Unavailable, UnknownOutcome, invalid_argument
+from peer.gateway.api.arguments import read_body
+from peer.gateway.api.context import Call
+from peer.gateway.api.data.objects import ETag, headers_for, permitted_put
+from peer.gateway.api.declare import OPERATION, Answer, Raw, route
+from peer.gateway.api.errors import KeyProblem, error_fields, member_names
+from peer.gateway.api.headers import METADATA_PREFIX, STORED
+from peer.gateway.http.accesslog import ACCESS_LOG
+from peer.gateway.http.accounting import GONE
+from peer.gateway.http.context import Subject
+from peer.gateway.http.protocol import inflow_of, may_have_left
+from peer.identity.access.actions import Action
+from peer.identity.access.gate import separate_permits
+from peer.objects.names import check_key
+from peer.objects.upload import BytesBody
+
+MAX_BODY_BYTES: Final = 2 << 20
+"""Enough for MAX_BYTES, and for MAX_OBJECTS with the longest names and headers."""
+MAX_HEADERS: Final = 128
+_PUT_HEADERS: Final = {"content-type", *(header.name.lower() for header in (OPERATION, *STORED))}
+
+
+class BatchPut(Struct, forbid_unknown_fields=True):
+    key: str
+    data: Annotated[bytes, Meta(max_length=MAX_OBJECT_BYTES)]
+    headers: Annotated[dict[str, str], Meta(max_length=MAX_HEADERS)] = {}
+    """The headers of a single put: Content-Type, X-Atoll-Operation, and those that are stored with the object."""
+
+
+class BatchPuts(Struct, forbid_unknown_fields=True):
+    objects: Annotated[list[BatchPut], Meta(min_length=1, max_length=MAX_OBJECTS)]
+
+
+class BatchGet(Struct, forbid_unknown_fields=True):
+    key: str
+    version: str | None = None
+    """By default the current version."""
+
+
+class BatchGets(Struct, forbid_unknown_fields=True):
+    objects: Annotated[list[BatchGet], Meta(min_length=1, max_length=MAX_OBJECTS)]
+
+
+class BatchResult(Struct):
+    """The result for one object: `etag` after a put, `headers` and `data` after a get, or else `error`."""
+
+    etag: ETag | UnsetType = UNSET
+    version: str | UnsetType = UNSET
+    """The id of the new version, in a bucket that keeps versions."""
+    headers: dict[str, str] | UnsetType = UNSET
+    """The headers that describe the object, as in a single get."""
+    data: bytes | UnsetType = UNSET
+    error: KeyProblem | UnsetType = UNSET
+
+
+class BatchResults(Struct):
+    results: list[BatchResult]
+
+
+_RESULTS: Final = Answer(
+    200, "A result for each object, in the order of the request.", media={MSGPACK: BatchResults}
+)
+
+
+@route(
+    "POST /v1/buckets/{bucket}/put", "put_objects", Action.PutObject, by_handler=True,
+    raw=Raw("The objects with their bytes.", {MSGPACK: BatchPuts}), answers=[_RESULTS],
+)  # fmt: skip
+async def put_objects(call: Call, bucket: str) -> web.StreamResponse:
+    """Store up to 100 objects of up to 128 KiB each, with a body of up to 2 MiB.
+
+    Each object is stored as by a single put without conditions, and independently of the others. The status is 200 even
+    if some objects have an error. It is 503 if no majority answers for any of them. A malformed entry, a name that is
+    given twice, or one outside the grants of the access key, fails the whole request.
+    """
+    entries = (await _read(call, bucket, BatchPuts)).objects
+    if len({entry.key for entry in entries}) < len(entries):
+        raise invalid_argument("the body names an object twice; send each object once")
+    for name in {name.lower() for entry in entries for name in entry.headers} - _PUT_HEADERS:
+        if not name.startswith(METADATA_PREFIX):
+            raise invalid_argument(f"a batch does not take the header {name[:80]!r}; put that object alone")
+
+    async def put(at: int, key: bytes) -> BatchResult:
+        data, headers = entries[at].data, CIMultiDict(entries[at].headers)
+        permit, permitted = await permitted_put(call, bucket, key, headers, len(data))
+        head = await permit.objects.write(bucket, key, BytesBody(data), permitted)
+        return BatchResult(head.etag, UNSET if head.is_null else head.version)
+
+    subjects: list[Subject] = [(bucket, entry.key.encode(), None) for entry in entries]
+    return await _answer(call, Action.PutObject, "put_object", subjects, put)
+
+
+@route(
+    "POST /v1/buckets/{bucket}/get", "get_objects", Action.GetObject, by_handler=True,
+    raw=Raw("The names of the objects.", {MSGPACK: BatchGets}), answers=[_RESULTS],
+)  # fmt: skip
+async def get_objects(call: Call, bucket: str) -> web.StreamResponse:
+    """Download up to 100 objects of up to 128 KiB each, and 768 KiB together.
+
+    Each object is read as by a single get, and independently of the others. One that does not fit has the error
+    EntityTooLarge. The status is 200 even if some objects have an error. It is 503 if no majority answers for any of
+    them. A malformed entry, or one outside the grants of the access key, fails the whole request.
+    """
+    entries = (await _read(call, bucket, BatchGets)).objects
+    # The answer is collected in memory, like the body of a request, and then copied once (BUDGET-1).
+    await inflow_of(call.request).admit_body((call.principal.caller, True), MAX_BYTES)
+    room_bytes = MAX_BYTES
+
+    async def get(at: int, key: bytes) -> BatchResult:
+        nonlocal room_bytes
+        permit = await call.need(Action.GetObject, bucket, key, entries[at].version)
+        found = await permit.objects.find(bucket, key, version=entries[at].version)
+        size = found.head.size
+        if size > min(room_bytes, MAX_OBJECT_BYTES):
+            raise Invalid(
+                "the object does not fit into the batch; get it alone", code="EntityTooLarge", status=413
+            )
+        room_bytes -= size
+        if (data := found.inline) is None:
+            async with contextlib.aclosing(permit.objects.read(found, 0, size)) as pieces:
+                data = b"".join([bytes(piece.data) async for piece in pieces])
+        return BatchResult(headers=await headers_for(permit, found.head), data=data)
+
+    subjects = [(bucket, entry.key.encode(), entry.version) for entry in entries]
+    return await _answer(call, Action.GetObject, "get_object", subjects, get)
+
+
+async def _read[T](call: Call, bucket: str, kind: type[T]) -> T:
+    call.subject = bucket, b"", None
+    await call.need(Action.Authenticated)  # so that the body waits for memory in its sender's turn
+    body = await call.read_once(lambda: read_body(call, MAX_BODY_BYTES))
+    try:
+        return msgspec.msgpack.decode(body, type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise invalid_argument(
+            f"the body is not a batch in MessagePack ({str(error)[:200]}); see /openapi.json"
+        ) from None
+
+
+async def _answer(
+    call: Call, action: Action, operation: str, subjects: Sequence[Subject],
+    work: Callable[[int, bytes], Awaitable[BatchResult]],
+) -> web.StreamResponse:  # fmt: skip
+    """Run `work` with the index and the key of each subject (MANY-1). `operation` is that of the single request."""
+    context, bucket = call.context, subjects[0][0]
+    keys = [check_key(key) for _, key, _ in subjects]
+    for key in keys:
+        context.gate.check(call.principal, action, bucket, key)
+    places = inflow_of(call.request).bodies
+
+    async def run(at: int) -> BatchResult:
+        # An interrupted command may be repeated at once. It would send again what is stored after its listing.
+        if may_have_left(call.request):
+            raise Invalid("not tried, as the client has closed the connection", code="IncompleteBody")
+        began_s, status, error = perf_counter(), GONE, None
+        try:
+            with separate_permits():
+                result = await work(at, keys[at])
+            status = 200
+            places.note_progress()
+            return result
+        except AtollError as problem:
+            status, error = problem.status, problem
+            raise
+        finally:
+            context.requests.count(operation, status, perf_counter() - began_s, error)
+            ACCESS_LOG.item(call, subjects[at], status, error, operation=operation)
+
+    outcomes = await context.batches.run(keys, run, lambda: context.gate.reach(call.principal, bucket, call))
+    unavailable = [outcome for outcome in outcomes if isinstance(outcome, Unavailable)]
+    if len(unavailable) == len(outcomes):  # so that the client tries another peer
+        raise next((error for error in unavailable if isinstance(error, UnknownOutcome)), unavailable[0])
+    names = member_names(context.replica)
+    results = [
+        BatchResult(error=KeyProblem(**error_fields(outcome, names)))
+        if isinstance(outcome, AtollError)
+        else outcome
+        for outcome in outcomes
+    ]
+    return web.Response(body=msgspec.msgpack.encode(BatchResults(results)), headers={"Content-Type": MSGPACK})

@@ -1,0 +1,208 @@
+"""The access log: a line of JSON for each request that any `Server` answers, and one for each key of a request for many.
+
+ACCESSLOG-1  A line has no raw path, query, header or body, and only the ids of keys that exist. An error's text may repeat
+    what the client sent, so only that of Denied is logged whole (`_cause`).
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from datetime import UTC, datetime
+from itertools import zip_longest
+
+import msgspec
+from aiohttp import web
+
+from atoll.errors import AtollError, Denied, StartupError
+from peer.base.linewriter import MAX_LINE_BYTES, STDOUT, LineWriter
+from peer.base.logs import PEER
+from peer.gateway.http.accounting import OTHER, STREAMED_BYTES
+from peer.gateway.http.context import Call, Context, Subject
+from peer.identity.access.actions import Action
+from peer.identity.accounts.principal import ANONYMOUS, Principal
+from peer.objects.callers import ADDRESS
+
+Fields = dict[str, object]
+_CLIENT_TEXT = re.compile(r"""(?<!\w)b?['"].*['"]|(?<!\S)\S*[=&%]\S*""", re.DOTALL)
+"""Matches what an error may quote from the request: text between quotation marks, and pieces of a query."""
+_SIGNED_QUERY = re.compile(r"(?is)((?:signature|signed|security-token|customer-key)(?:=|%3D)).+")
+"""The secrets of a signed URL. They become part of a name if a program encodes the URL once more."""
+_API_PATH_ROOTS = ("s", "v1")
+"""First segments of API paths. The S3 port would log the rest as a key, but it may be a share link's token."""
+
+
+class AccessLog:
+    """The log of this process; off while `writer` is None."""
+
+    writer: LineWriter | None = None
+
+    def open(self, path: str) -> None:
+        try:
+            self.writer = LineWriter(path, lambda count: _line(_stamp() | {"dropped": count}))
+        except OSError as error:
+            raise _unwritable(path, error.strerror) from error
+
+    def close(self) -> None:
+        if self.writer is not None:
+            self.writer.close()
+            self.writer = None
+
+    def request(
+        self, call: Call[Context], response: web.StreamResponse | None, status: int, took_s: float
+    ) -> None:
+        """Log a finished request. In a bulk deletion, a key that has no result gets the request's status."""
+        for subject, result in zip_longest(call.to_delete, call.deleted):
+            if result is None:
+                self.item(call, subject, status, call.error)
+            elif isinstance(result, AtollError):
+                self.item(call, subject, result.status, result)
+            else:
+                self.item(call, subject, 204)
+        request, fields = call.request, _fields(call, _subject(call), status, call.error)
+        if call.source is not None:
+            bucket, key, version = call.source
+            fields.update(source_bucket=bucket, source_key=_text(key), source_version=version)
+            if call.error is not None:
+                _omit_signatures(fields, "source_bucket", "source_key", "source_version")
+        body = getattr(response, "body", None) if call.method != "HEAD" else None
+        fields["bytes_in"] = request.content.total_bytes if request.body_exists else 0
+        fields["bytes_out"] = STREAMED_BYTES.get() or len(body or b"")
+        fields["duration_ms"] = int(took_s * 1e5) / 100
+        self._add(fields)
+
+    def item(
+        self, call: Call[Context], subject: Subject, status: int, error: BaseException | None = None, **more: object
+    ) -> None:  # fmt: skip
+        """Log one key of a request for many keys. `more` has fields to add or to replace."""
+        if self.writer is not None:
+            self._add(_fields(call, subject, status, error) | more | {"item": True})
+
+    def moved(
+        self, request_id: str, sender: Principal, source: Subject, target: Subject, error: AtollError | None
+    ) -> None:
+        """Log one file of a move, which outlives its request."""
+        if self.writer is not None:
+            fields = _stamp()
+            fields.update(request_id=request_id, api="api", user=sender.name, key_id=sender.access_key)
+            fields.update(
+                address=ADDRESS.get(), method="POST", operation="copy_object", action="POST /v1/moves"
+            )
+            fields.update(bucket=target[0], key=_text(target[1]), version=None, status=200, item=True)
+            fields.update(source_bucket=source[0], source_key=_text(source[1]), source_version=None)
+            if error is not None:
+                fields.update(status=error.status, error=error.code, cause=_cause(error, source[0]))
+            self._add(fields)
+
+    def unparsed(self, request_id: str, api: str, status: int, code: str) -> None:
+        """Log input that was rejected before it could be parsed as a request."""
+        sender: Fields = {"request_id": request_id, "api": api, "address": ADDRESS.get()}
+        self._add(_stamp() | sender | {"operation": OTHER, "status": status, "error": code, "cause": code})
+
+    def _add(self, fields: Fields) -> None:
+        if self.writer is not None:
+            self.writer.add(_line(fields))
+
+
+ACCESS_LOG = AccessLog()
+
+
+def check_target(path: str) -> None:
+    """Raise StartupError if the log cannot be written there. Creates nothing."""
+    if path in ("", STDOUT):
+        return
+    folder = os.path.dirname(path) or "."
+    if not os.access(f"{folder}/", os.X_OK):
+        raise _unwritable(path, "its directory is missing or closed")
+    if os.access(f"{path}/", os.F_OK):
+        raise _unwritable(path, "it is a directory")
+    if not os.access(path if os.access(path, os.F_OK) else folder, os.W_OK):
+        raise _unwritable(path, "no permission, or a read-only file system")
+
+
+def _unwritable(path: str, reason: str | None) -> StartupError:
+    return StartupError(f"the access log {path!r} cannot be written ({reason}); choose another --access-log")
+
+
+def _stamp() -> Fields:
+    return {"time": datetime.now(UTC), "peer": PEER.name}
+
+
+def _subject(call: Call[Context]) -> Subject:
+    bucket, key = getattr(call, "bucket", ""), getattr(call, "key", None)
+    if key is None:
+        return call.subject or (bucket, b"", None)
+    return bucket, key, call.query.get("versionId")
+
+
+def _fields(call: Call[Context], subject: Subject, status: int, error: BaseException | None) -> Fields:
+    (bucket, key, version), sender, action = subject, call.principal, call.action
+    fields: Fields = {
+        "time": datetime.now(UTC),
+        "peer": PEER.name,
+        "request_id": call.id,
+        "api": call.context.requests.api,
+        "user": call.signed_in if sender is ANONYMOUS else sender.name,
+        "key_id": sender.access_key or call.claimed_key,
+        "address": ADDRESS.get(),
+        "method": call.method,
+        "operation": call.operation,
+        "action": action._name_ if isinstance(action, Action) else action,
+        "bucket": bucket,
+        "key": "" if bucket in _API_PATH_ROOTS else _text(key),
+        "version": version,
+        "status": status,
+    }
+    if call.link_id:
+        fields.update(user="", link=call.link_id, link_user=fields["user"])
+    if isinstance(error, AtollError):
+        fields.update(error=error.code, cause=_cause(error, bucket))
+    elif error is not None:
+        fields.update(error=AtollError.code, cause=type(error).__name__)
+    if error is not None and sender is ANONYMOUS:
+        _omit_signatures(fields, "bucket", "key", "version", "cause")
+    return fields
+
+
+def _omit_signatures(fields: Fields, *names: str) -> None:
+    for name in names:
+        fields[name] = fields[name] and _SIGNED_QUERY.sub(r"\1...", str(fields[name]))
+
+
+def _text(key: bytes) -> str:
+    return key.decode("utf-8", "backslashreplace")
+
+
+def _cause(error: AtollError, bucket: str) -> str:
+    """Return why a request failed, in more detail than the client may get: an error's notes are only logged."""
+    if isinstance(error.__context__, Denied):
+        error = error.__context__
+    if notes := getattr(error, "__notes__", None):
+        return "; ".join(notes)
+    if isinstance(error, Denied):
+        return str(error)
+    if bucket or error.status >= 500:  # other requests carry passwords and tokens in many places
+        return _CLIENT_TEXT.sub("...", str(error).replace(f"bucket {bucket!r}", "the bucket"))
+    return error.code
+
+
+def _line(fields: Fields) -> bytes:
+    """Encode a line as ASCII, so that names cannot inject terminal escapes. Halves long fields until it fits."""
+    try:
+        line = msgspec.json.encode(fields)
+    except UnicodeEncodeError:
+        line = b"\x7f"
+    if not line.isascii() or 0x7F in line:
+        line = _escaped(fields)
+    while len(line) >= MAX_LINE_BYTES:
+        sizes = {name: len(_escaped(value)) for name, value in fields.items()}
+        name = "cause" if sizes.get("cause", 0) > 200 else max(sizes, key=sizes.__getitem__)
+        text = str(fields[name])
+        fields |= {name: text[: len(text) // 2], "truncated": True}
+        line = _escaped(fields)
+    return line + b"\n"
+
+
+def _escaped(value: object) -> bytes:
+    return json.dumps(value, separators=(",", ":"), default=msgspec.to_builtins).encode()
