@@ -23,8 +23,8 @@ keyring         seals datagrams
 errors          raised for bytes that cannot be used
 
 Nothing here imports another package of Atoll, reads a clock, opens a socket, starts a thread or draws randomness of its
-own. `peer/network/membership/service.py` runs it on real sockets; `tools/lab/sim/gossip` runs thousands of members in virtual
-time.
+own. `peer/network/membership/service.py` runs it on real sockets; `tools/lab/sim/gossip` runs thousands of members in
+virtual time.
 
 Gossip says which members are alive. It never decides which members own which partitions.
 """

@@ -1,34 +1,20 @@
 """One peer of an Atoll cluster: its disk, its connections, its replication and its HTTP surfaces.
 
-Layers, upper ones import lower ones only (tests/repo/test_layers.py keeps it so):
+The folders are its layers. Each imports only those below it (tests/repo/test_layers.py):
 
-    machine                      one machine: a peer for each disk, and their supervisor
-    runtime                      one running peer: settings, start, assembly, joining, coming back
-    api  s3  metrics             what clients ask for, and Prometheus
-    console                      the page for browsers
-    alerts                       tells the operator of faults
-    status                       what a peer knows and reports of the cluster
-    rewind                       objects at an earlier time
-    moves                        moves of files and folders, which the cluster finishes
-    clusterkey                   which cluster keys a peer uses, and how the key is replaced
-    http                         what every HTTP surface shares
-    backup                       keeps a copy elsewhere, and takes in what a restore sends
-    bucketsettings               the table of the settings of buckets
-    access                       who may do what: the gate that every request passes
-    oidc                         signs people in through providers, and checks their tokens
-    notifications                tells targets what happens to objects
-    accounts                     users and access keys: who sends a request
-    recovery                     reads the disks of stopped peers
-    objects                      buckets, objects, listings
-    replication                  registers, chunks, epochs, identity, copying, healing: a package each
-    outgoing                     requests to other services, and the guard on their addresses
-    membership  storage  rpc  tls     gossip on real sockets | one disk | one connection | certificates
-    jobs                         background work: workers and supervised loops
-    base  errors  reports        for all packages; `reports` has the records of the cluster's state
+    runtime      starts and stops a peer, or a machine with a peer for each disk; reads the disks of stopped peers
+    gateway      what clients talk to: the HTTP API, S3, WebDAV, the web UI and the metrics
+    health       judges the state of the cluster, and sends alerts
+    services     what is built on objects: backups, rewinds, moves, notifications, settings of buckets, the cluster key
+    identity     who sends a request, and whether it is allowed
+    objects      buckets, objects, versions and listings
+    replication  keeps copies of metadata and chunks on several peers, and heals them
+    network      connections between peers, gossip, certificates, and requests to other services
+    storage      one disk: its database and its chunk files
+    base         what all layers share
 
-Beside the layers:
-
-    client                       the public client: speaks HTTP with peers, and imports no other package
+A put arrives in `gateway`, is authorized by `identity.access.gate`, becomes a head and chunks in `objects.store`, is sent to
+its owners by `replication`, and is written by `storage`.
 
 Start reading at `peer.replication.registers.coordinator`, the one primitive that holds all metadata.
 """

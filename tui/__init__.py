@@ -17,7 +17,7 @@ logs/        page 6: the journals of all peers
 browser/     page 7: buckets, objects and downloads
 
 Requests go through the public client. The peers judge the cluster's state; for the answers of an older one, this package
-calls the same functions in `peer.health.status`.
+calls the same functions in `peer.base.reports`.
 """
 
 from contextlib import suppress

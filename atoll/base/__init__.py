@@ -1,0 +1,10 @@
+"""What the client shares with peers and commands. Not part of the public interface.
+
+addresses  hosts and networks
+backoff    pauses that grow
+batches    the limits of a request for many small objects
+documents  the reader of the JSON and TOML that people write
+etag       the ETag of bytes
+textfile   reads the files that people write
+uncoded    the words of other programs and released peers that stand for a code
+"""

@@ -1,7 +1,7 @@
 """Histograms of durations: how many fell into each class.
 
-They are plain integers, so counting a duration takes a fraction of a microsecond. `peer.gateway.metrics` turns them into Prometheus
-histograms when it is asked.
+They are plain integers, so counting a duration takes a fraction of a microsecond. `peer.gateway.metrics` turns them into
+Prometheus histograms when it is asked.
 """
 
 from __future__ import annotations

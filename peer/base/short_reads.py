@@ -3,7 +3,8 @@
 The event loop reads up to 256 KiB before a protocol can pause it. With TLS, the connection then keeps more than twice that
 much memory until it closes. asyncio has no setting for this, but lets a `BufferedProtocol` choose the size of each read.
 
-With TLS this relies on more than asyncio documents, and `tests/cluster/gateway/http/test_http_short_reads.py` checks each point:
+With TLS this relies on more than asyncio documents, and `tests/cluster/gateway/http/test_http_short_reads.py` checks each
+point:
 
 - `start_tls` replaces the protocol of the socket's transport before it first waits, and starts the new one with `call_soon`.
 - The socket's transport can still be paused, and given another protocol.

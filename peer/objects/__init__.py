@@ -41,7 +41,7 @@ register. It is the commit point: the bytes, manifests and references are durabl
 
 These names mean the same throughout:
 
-- `known` is the bucket's record as this peer has it. Owners raise GateRefused if it is outdated (`Writes.in_bucket`).
+- `known` is the bucket's record as this peer has it. Owners raise ShardGateRefused if it is outdated (`Writes.in_bucket`).
 - `side` is an object's inline bytes, `more` a record's optional fields, and `back` the back pointer of chunk references.
 - `operation` is an id that makes a change idempotent. `attempts` keeps a request's attempts open until it closes.
 - A `judge` gets a register's current value, and returns the new one, Keep, or an error.

@@ -1,7 +1,7 @@
 """Checks a write against the quotas of its bucket, tenant and user, before it stores bytes.
 
-`peer.identity.accounts.quotas.enforcement` implements the check. Deletions are never limited, nor is a peer's own work, such as
-upkeep.
+`peer.identity.accounts.quotas.enforcement` implements the check. Deletions are never limited, nor is a peer's own work,
+such as upkeep.
 """
 
 from __future__ import annotations

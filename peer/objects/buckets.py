@@ -46,7 +46,7 @@ from peer.replication.keys import GATE, SYSTEM, Space, prefix_end, shard_prefix
 from peer.replication.messages import NO_GATE
 from peer.replication.registers import judges
 from peer.replication.registers.coordinator import Assign, Current, Keep
-from peer.replication.registers.shard_gates import BEHIND, CLOSED, OPEN, GateRefused, gate_payload
+from peer.replication.registers.shard_gates import BEHIND, CLOSED, OPEN, ShardGateRefused, gate_payload
 from peer.replication.replica import Replica
 from peer.replication.value import REMOVING
 
@@ -503,7 +503,7 @@ class Buckets:
             await self._set_gates(marked, CLOSED, closed)
             try:
                 return await self._is_empty(marked, BEHIND - closed)
-            except GateRefused as refused:
+            except ShardGateRefused as refused:
                 tries += 1
                 if refused.generation >= closed or tries == MAX_CLOSINGS:
                     raise
@@ -512,7 +512,7 @@ class Buckets:
         """Check for versions while the gates are open. False is not final, because clients can still write."""
         try:
             return not await self._is_empty(bucket, bucket.generation)
-        except GateRefused:
+        except ShardGateRefused:
             return False  # a peer died while it set the gates; the search with closed gates decides
 
     async def _is_empty(self, bucket: Bucket, gate: int) -> bool:

@@ -1,7 +1,7 @@
 """The identity of the current caller, and the buckets that it can see.
 
-By default it sees none. `peer.identity.access.gate` sets `CALLER` and `JUDGED` for a request, and the request's tasks inherit
-them. Background workers use `as_system`.
+By default it sees none. `peer.identity.access.gate` sets `CALLER` and `JUDGED` for a request, and the request's tasks
+inherit them. Background workers use `as_system`.
 """
 
 from __future__ import annotations

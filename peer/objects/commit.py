@@ -144,7 +144,7 @@ class Commit:
         """The share id of the object that the last proposal would have replaced."""
 
     async def run(self, known: Bucket, attempts: contextlib.ExitStack) -> CommitResult:
-        """Commit the head, and queue its event. After GateRefused, call this again with a fresh bucket record."""
+        """Commit the head, and queue its event. After ShardGateRefused, call this again with a fresh bucket record."""
         how = COMPLETE if self._head is not None and self._head.upload else self._head_change.how
         if not self._head_change.silent:
             self._announcement = self._events.of(known, self._key, self._head_change.operation, how)

@@ -11,12 +11,12 @@ EVENT-1  Before a head that matches a rule is accepted, the row of its event is 
 EVENT-2  An event has a **place**, a ballot that its coordinator issued. The new head is accepted only if the ballot of the
     old one is below the place, and only under a ballot above the place. So the events of a key, sorted by place, have the
     order of its heads, whatever clocks say. If another change was faster, the event is announced again at a higher place.
-EVENT-3  If the coordinator of an announced row is silent, the row is settled by the head (`peer.services.notifications.settling`).
-    First the present head is accepted again, above the place. By EVENT-2 the announced change cannot happen after that. If
-    it happened before, the history of the head names its operation. That history is short. So the row names earlier
-    operations and their digest, and while those are in the history, no later one was dropped. On a busy key they soon are
-    not, so a done row keeps the history as its change left it. If the outcome still cannot be known, the event is sent as
-    **unconfirmed**.
+EVENT-3  If the coordinator of an announced row is silent, the row is settled by the head
+    (`peer.services.notifications.settling`). First the present head is accepted again, above the place. By EVENT-2 the
+    announced change cannot happen after that. If it happened before, the history of the head names its operation. That
+    history is short. So the row names earlier operations and their digest, and while those are in the history, no later one
+    was dropped. On a busy key they soon are not, so a done row keeps the history as its change left it. If the outcome
+    still cannot be known, the event is sent as **unconfirmed**.
 EVENT-4  All events of one key for one target lie in one **lane**, which one peer at a time reads and sends
     (`peer.services.notifications.sender`).
 

@@ -27,7 +27,8 @@ class By(Flag):
     RENAME = auto()
     REWIND = auto()
     RESTORE = auto()
-    """A restore that makes an old version current again. `peer.services.backup.version_states` decides what a backup holds."""
+    """A restore that makes an old version current again. `peer.services.backup.version_states` decides what a backup
+    holds."""
     COMPLETION = auto()
     """The completion of a multipart upload, which takes the fields that the upload was created with."""
     REENCRYPTION = auto()

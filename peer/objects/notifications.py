@@ -1,7 +1,7 @@
 """Notification rules, which are stored in the bucket's record.
 
-A rule names a target, which an operator has allowed (`peer.services.notifications.targets`), and the changes of objects that are
-reported to it, by S3's names for them. At most one rule of a bucket matches a change, as in S3.
+A rule names a target, which an operator has allowed (`peer.services.notifications.targets`), and the changes of objects
+that are reported to it, by S3's names for them. At most one rule of a bucket matches a change, as in S3.
 
 Every peer must obey the rules, so a change of them raises the bucket's generation (BUCKET-3). Once it is answered, all
 further changes of objects are reported by the new rules, whichever peer makes them. Buckets without rules have no field

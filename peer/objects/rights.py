@@ -1,7 +1,7 @@
 """A bucket's **rights**: its access settings, such as policy and ACL.
 
-They are a map of strings, which `peer.identity.access.rules` interprets. This module stores the map, and makes sure that every
-peer obeys a change once it is answered.
+They are a map of strings, which `peer.identity.access.rules` interprets. This module stores the map, and makes sure that
+every peer obeys a change once it is answered.
 
 RIGHTS-1  The map with one id never changes. It is stored in a setting that has the id in its name, and the bucket's record
     names the id. So a peer that knows the record may cache the map.

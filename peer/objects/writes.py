@@ -27,7 +27,7 @@ from peer.objects.notifications import COPY
 from peer.objects.versions.history import GarbageSink, History
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.rows import split_names
-from peer.replication.registers.shard_gates import GateRefused
+from peer.replication.registers.shard_gates import ShardGateRefused
 from peer.replication.replica import Replica
 
 log = logging.getLogger(__name__)
@@ -66,7 +66,7 @@ class Writes:
             bucket = await self.buckets.find(name, cached=not tries)
             try:
                 return await act(bucket)
-            except GateRefused as refused:
+            except ShardGateRefused as refused:
                 tries += 1
                 if tries >= (MAX_CHANGES if refused.state == "newer" else GATE_TRIES):
                     raise
@@ -212,7 +212,8 @@ class Writes:
         return replace(change, head=head, inline=side), head
 
     async def delete_plain(self, known: Bucket, key: bytes, conditions: Conditions | None) -> CommitResult:
-        """Delete from an unversioned bucket. Raises GateRefused if it is versioned by now, and so needs a delete marker."""
+        """Delete from an unversioned bucket. Raises ShardGateRefused if it is versioned by now, and so needs a delete
+        marker."""
         with contextlib.ExitStack() as attempts:
             commit = Commit(
                 self.replica, self.refer, self.garbage, self.events, key, HeadChange(None, None, conditions)

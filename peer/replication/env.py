@@ -1,4 +1,5 @@
-"""What replication uses of its surroundings: network and rows, beside the clock, randomness and tasks of `peer.base.jobs.env`.
+"""What replication uses of its surroundings: network and rows, beside the clock, randomness and tasks of
+`peer.base.jobs.env`.
 
 A real peer (`peer.runtime.realenv`) and the simulator each implement these protocols. No other module here uses clocks,
 sockets, threads or randomness, so the simulator runs the same code as a peer.

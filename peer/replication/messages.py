@@ -120,7 +120,7 @@ class NotOwner(Refusal, code=NOT_OWNER):
     """The replier does not own the row."""
 
 
-class GateRefusal(Refusal, code=GATE_REFUSED):
+class ShardGateRefusal(Refusal, code=GATE_REFUSED):
     state: Literal["absent", "closed", "newer", "open"]
     generation: int
 

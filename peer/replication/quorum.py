@@ -40,7 +40,7 @@ _CONFLICTS = messages.Conflict, messages.Queued
 def _knows_newer(tag: int, refusal: Refusal) -> bool:
     if isinstance(refusal, messages.Stale):
         return refusal.tag > tag
-    if isinstance(refusal, messages.GateRefusal):
+    if isinstance(refusal, messages.ShardGateRefusal):
         return refusal.state == "newer"
     return isinstance(refusal, _CONFLICTS)
 

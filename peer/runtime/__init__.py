@@ -45,4 +45,7 @@ resignation     ends a peer whose disk is read-only or hangs, if it is not neede
 advertise       changes the advertised address when that of the machine has changed
 faults          simulates a cut network or a full disk for `atoll dev`
 notify          reports the state of the process to systemd, or another supervisor
+
+machine/        one machine: a peer for each disk, and their supervisor
+recovery/       reads the disks of stopped peers: `atoll recover`
 """

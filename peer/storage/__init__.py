@@ -1,6 +1,6 @@
 """One machine's disk: metadata rows and chunk segments.
 
-Knows nothing of rings, peers or the network. May import only the modules at the top of `peer/`.
+Knows nothing of rings, peers or the network. May import only the base.
 
 Start reading with `rows`, the key-value interface that everything above uses, and `segments`, the life of a chunk's bytes as
 a state machine without I/O.

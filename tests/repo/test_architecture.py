@@ -52,10 +52,9 @@ def defined(path: Path) -> frozenset[str]:
     return frozenset(found)
 
 
-def test_the_table_of_packages_lists_exactly_the_folders_of_peer() -> None:
-    """Goal: the table of packages has one row for each folder of `peer/`."""
-    told = re.findall(r"^\| `(\w+)/` \|", section("## Packages"), re.MULTILINE)
-    assert sorted(told) == sorted(path.parent.name for path in (ROOT / "peer").glob("*/__init__.py"))
+def test_the_picture_has_exactly_the_layers_of_peer_in_their_order() -> None:
+    layers = re.findall(r"^    (\w+)  ", sources()["peer/__init__.py"], re.MULTILINE)
+    assert re.findall(r"^(?:│  |┌─ peer/)(\w+)", ARCHITECTURE.read_text(), re.MULTILINE) == layers
 
 
 def test_traced_functions_exist() -> None:
@@ -78,7 +77,7 @@ def test_files_and_folders_that_a_page_names_exist() -> None:
         for page in PAGES
         for span in SPAN.findall(page.read_text())
         if (re.fullmatch(r"[\w/]+\.py", span) and not files_named(span))
-        or (re.fullmatch(r"(peer|ring|gossip|tools|tui)/[\w/]*", span) and not (ROOT / span).exists())
+        or (re.fullmatch(r"(atoll|peer|ring|gossip|tools|tui)/[\w/]*", span) and not (ROOT / span).exists())
     )
 
 
@@ -116,7 +115,16 @@ def in_table(text: str) -> set[str]:
 
 def test_a_package_docstring_lists_exactly_its_modules() -> None:
     wrong = []
-    for top in ("peer", "ring", "gossip", "tools/lab/chaos", "tools/lab/churn", "tools/lab/sim"):
+    for top in (
+        "atoll/base",
+        "atoll/client",
+        "peer",
+        "ring",
+        "gossip",
+        "tools/lab/chaos",
+        "tools/lab/churn",
+        "tools/lab/sim",
+    ):
         for init in (ROOT / top).rglob("__init__.py"):
             listed = in_table(ast.get_docstring(ast.parse(init.read_text())) or "")
             present = {path.stem for path in init.parent.glob("*.py") if path != init}

@@ -5,9 +5,19 @@ from __future__ import annotations
 import pytest
 
 from tests import ROOT
-from tests.support.changed import ALSO, concerned_tests, folders_of
+from tests.support.changed import ALSO, GROUPS, concerned_tests, folders_of
 
-PACKAGES = ("peer/*", "tools/*", "atoll", "gossip", "ring", "tui")
+PACKAGES = (
+    *(f"peer/{group}/*" for group in GROUPS),
+    "peer/*",
+    "peer/base/*",
+    "tools/*",
+    "atoll/*",
+    "atoll",
+    "gossip",
+    "ring",
+    "tui",
+)
 INITS = [str(path.relative_to(ROOT)) for name in PACKAGES for path in ROOT.glob(f"{name}/__init__.py")]
 
 

@@ -1,5 +1,5 @@
-"""Goal: each package imports only the packages below it, and the pure packages stay pure (docs/internals/architecture.md,
-Packages)."""
+"""Goal: each package imports only the packages below it, and the pure packages stay pure
+(docs/internals/architecture.md)."""
 
 from __future__ import annotations
 
@@ -13,30 +13,21 @@ from graphlib import TopologicalSorter
 from tests.support.sources import PACKAGES, assert_none, sources
 from tools.cli.root import COMMANDS, LINUX_ONLY
 
-BASE = ("atoll.errors", "peer.base", "peer.base.reports")
+LAYERS = (
+    "base", "storage", "network", "replication", "objects", "identity", "services", "health", "gateway", "runtime",
+)  # fmt: skip
+"""The folders of `peer/`, the lowest first."""
+BASE = ("atoll.errors", "atoll.base", "peer.base")
 """Every package may import these, and they import no others."""
-
-JUDGES = (
-    "peer.base.reports.node_status",
-    "peer.base.reports.answers",
-    "peer.base.reports.health_texts",
-    "peer.base.reports.summary",
-    "peer.base.reports.opinions",
-    "peer.base.reports.work",
-    "peer.base.reports.plans",
-    "peer.base.reports.partitions",
-)
-"""Pure judgements of the cluster's state, which clients also apply to the answers of older peers."""
 FOR_CLIENTS = (
+    "atoll.base",
     "peer.base.reports",
     "peer.base.words",
-    "atoll.base.uncoded",
     "peer.base.rootkey",
     "peer.base.bandwidths",
-    *JUDGES,
 )
 
-BELOW_REPLICATION = ("ring", *BASE, "peer.base.jobs", "peer.storage.records")
+BELOW_REPLICATION = ("ring", *BASE, "peer.storage.records")
 REPLICATION_BASE = tuple(
     f"peer.replication.{module}"
     for module in (
@@ -62,33 +53,15 @@ def replication(*packages: str) -> tuple[str, ...]:
     return (*BELOW_REPLICATION, *REPLICATION_BASE, *(f"peer.replication.{package}" for package in packages))
 
 
-def peer_layer(*packages: str) -> tuple[str, ...]:
-    """What a package of `peer/` may import: the base, the format levels, `jobs` and these packages."""
-    return (*BASE, "ring.levels", "peer.base.jobs", *(f"peer.{package}" for package in packages))
-
-
 # The project's modules that each package may import. The longest matching prefix counts.
 ALLOWED: dict[str, tuple[str, ...]] = {
     "ring": ("ring",),
     "gossip": ("gossip",),
-    **dict.fromkeys(BASE, BASE),
-    "atoll.client": (
-        "atoll.client",
-        "atoll.errors",
-        "atoll.base.addresses",
-        "atoll.base.backoff",
-        "atoll.base.batches",
-        "atoll.base.documents",
-        "atoll.base.etag",
-        "atoll.base.textfile",
-        "atoll.base.uncoded",
-    ),
-    "peer.base.jobs": peer_layer(),
-    "peer.storage": peer_layer("storage"),
-    "peer.network.rpc": peer_layer("rpc"),
-    "peer.network.outgoing": peer_layer("outgoing", "rpc.resolver"),
-    "peer.network.tls": peer_layer("tls"),
-    "peer.network.membership": (*peer_layer("membership", "rpc.resolver"), "gossip"),
+    "atoll": ("atoll",),
+    "peer.base": BASE,
+    "peer.base.jobs": (*BASE, "ring.levels"),
+    "peer.storage": (*BASE, "ring.levels", "peer.storage"),
+    "peer.network": (*BASE, "ring.levels", "peer.network", "gossip"),
     "peer.replication": replication(),
     "peer.replication.agreement": replication("agreement"),
     "peer.replication.registers": replication("registers"),
@@ -100,87 +73,23 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.replication.timekeeper": replication("replica"),
     "peer.replication.ownrows": (*BELOW_REPLICATION, "peer.replication"),
     "peer.replication.healing": (*BELOW_REPLICATION, "peer.replication"),
-    "peer.objects": peer_layer("objects", "replication"),
-    "peer.identity.accounts": (*peer_layer("accounts", "objects", "replication"), "ring"),
-    "peer.services.notifications": peer_layer(
-        "notifications", "objects", "accounts", "replication", "outgoing"
+    "peer": (*BASE, "peer", "ring"),  # in the order of LAYERS
+    "peer.objects": (*BASE, "ring.levels", "peer.objects", "peer.replication"),
+    "peer.runtime": (*BASE, "peer", "ring", "gossip"),
+    # Commands read backups and show reports without a peer's code.
+    "peer.services.backup.target": (
+        *BASE,
+        "ring.levels",
+        "peer.services.backup.target",
+        "peer.storage.scratch",
     ),
-    "peer.identity.oidc": peer_layer("oidc", "outgoing", "accounts", "objects", "replication"),
-    "peer.runtime.recovery": (*peer_layer("recovery", "storage", "replication", "objects"), "ring"),
-    "peer.identity.access": peer_layer("access", "accounts", "objects", "replication"),
-    "peer.services.bucketsettings": peer_layer(
-        "bucketsettings", "access", "notifications", "accounts", "objects", "replication"
-    ),
-    "peer.services.backup.target": peer_layer("backup.target", "storage.scratch"),
-    "peer.services.backup": (
-        *peer_layer(
-            "backup",
-            "bucketsettings",
-            "access",
-            "notifications.targets",
-            "outgoing",
-            "accounts",
-            "objects",
-            "replication",
-        ),
-        "ring",
-    ),
-    "peer.gateway.http": peer_layer(
-        "http", "tls", "access", "oidc", "objects", "accounts", "replication.replica"
-    ),
-    "peer.health.status": (
-        *peer_layer("status", "membership", "objects", "replication", "storage", "tls"),
-        "ring",
-    ),
-    **dict.fromkeys(JUDGES, (*FOR_CLIENTS, "peer.base.remedies", "peer.base.times")),
-    "peer.health.alerts": peer_layer("alerts", "status", "accounts", "outgoing", "replication"),
-    "peer.services.rewind": peer_layer(
-        "rewind", "http.accesslog", "http.context", "access", "objects", "replication.replica"
-    ),
-    "peer.services.moves": peer_layer("moves", "access", "accounts", "objects", "replication"),
-    "peer.services.clusterkey": (
-        *peer_layer("clusterkey", "backup", "accounts", "objects", "replication", "storage"),
-        "ring",
-    ),
-    "peer.gateway.console": peer_layer("console"),
-    "peer.gateway.api": (
-        *peer_layer(
-            "api",
-            "alerts",
-            "clusterkey",
-            "rewind",
-            "moves",
-            "http",
-            "backup",
-            "bucketsettings",
-            "access",
-            "status",
-            "objects",
-            "replication",
-            "accounts",
-            "console",
-            "notifications",
-            "oidc",
-        ),
-        "ring",
-    ),
-    "peer.gateway.s3": (
-        *peer_layer(
-            "s3", "http", "bucketsettings", "access", "objects", "replication", "accounts", "notifications"
-        ),
-        "ring",
-    ),
-    "peer.gateway.metrics": ("peer", "ring"),
-    "peer.runtime": ("peer", "ring", "gossip"),
-    "peer.runtime.machine": ("peer", "ring", "gossip"),
-    "atoll": ("atoll.client",),
+    "peer.base.reports": (*FOR_CLIENTS, "peer.base.remedies", "peer.base.shapes", "peer.base.times"),
     "atoll.__main__": ("tools.cli", "tools.dev.supervisor", "peer.base.imports"),
     "atoll.testing": ("atoll.__main__",),
     **dict.fromkeys(("tools.dev.founding", "tools.dev.supervisor"), ("tools", "peer", "ring.hashing")),
     "tui": (
         "tui",
         "atoll.client",
-        "atoll.errors",
         "peer.base.remedies",
         "peer.base.system",
         *FOR_CLIENTS,
@@ -202,33 +111,30 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     "tools.lab.sim.ring_table": ("ring", "tools.lab.sim.space_table", "tools.clikit.rules"),
     "tools.lab.sim.space_table": ("ring",),
-    "tools.lab.chaos": ("tools", "atoll.client", "peer.runtime.recovery", "atoll.errors", "peer.base.words"),
+    "tools.lab.chaos": ("tools", "atoll.client", "peer.runtime.recovery", "peer.base.words"),
     "tools.cli.machine.recover": (
         "tools.cli",
         "tools.clikit",
         "peer.runtime.recovery",
-        "atoll.errors",
         "peer.base.system",
         "peer.base.filetimes",
     ),
     "tools.cli.machine.peer_command": (
         "tools",
         "peer.base.rootkey",
-        "atoll.base.addresses",
         "peer.base.imports",
         "peer.base.system",
         "peer.runtime.founding",
         "peer.runtime.local_keys",
         "peer.runtime.option",
         "peer.runtime.settings",
-        "atoll.errors",
         "peer.runtime.run",
     ),
     **dict.fromkeys(
         ("tools.cli.cluster.doctor", "tools.cli.cluster.checkup", "tools.cli.cluster.probes"),
         (
             "peer.base.sigv4",
-            *("tools", "tui", "atoll.client", "atoll.errors", "peer.base.remedies", "peer.runtime.settings"),
+            *("tools", "tui", "atoll.client", "peer.base.remedies", "peer.runtime.settings"),
             "peer.runtime.examine",
             *FOR_CLIENTS,
         ),
@@ -237,8 +143,6 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "tools.clikit.local_peer": (
         *(
             "atoll.client",
-            "atoll.errors",
-            "atoll.base.addresses",
             "peer.base.remedies",
             "peer.runtime.settings",
             "peer.storage.datadir",
@@ -246,37 +150,33 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         *("peer.identity.accounts.machine", "peer.identity.accounts.sealing", "peer.runtime.local_keys"),
     ),
     "tools.cli.machine.serve_command": (
-        *("tools", "atoll.errors", "peer.base.imports"),
+        *("tools", "peer.base.imports"),
         *("peer.runtime.settings", "peer.runtime.machine.settings", "peer.runtime.machine.supervisor"),
     ),
     "tools.cli.machine.move_databases": (
         "tools",
-        "atoll.errors",
         "peer.runtime.machine",
         "peer.runtime.summary",
         "peer.storage",
     ),
     # They check a file by the peers' own rules, before a peer runs.
     **{
-        f"tools.apply.{name}": ("tools", "peer", "ring.levels")
+        f"tools.apply.{name}": ("tools", "atoll.client", "peer", "ring.levels")
         for name in ("wishes", "settings", "changes", "rights")
     },
-    "tools.setup": ("tools", "peer", "ring"),
+    "tools.setup": ("tools", "atoll.client", "peer", "ring"),
     "tools.setup.kit": (
-        "atoll.errors",
-        "atoll.base.textfile",
         "peer.services.backup.target",
         "tools.setup.unwrap",
     ),
-    "tools.cli.admin.keys": ("tools", "atoll.client", "atoll.errors", "peer.identity.access.actions"),
+    "tools.cli.admin.keys": ("tools", "atoll.client", "peer.identity.access.actions"),
     "tools.cli.cluster.ringchange": (
-        *("tools", "atoll.client", "atoll.errors", "peer.base.words", "peer.runtime.option", "ring.levels"),
+        *("tools", "atoll.client", "peer.base.words", "peer.runtime.option", "ring.levels"),
     ),
     "tools.container": ("tools.container",),  # probes run often, so they import nothing large
     "tools.container.keys": (
         "tools.cli",
         "tools.clikit",
-        "atoll.errors",
         "peer.base",
         "peer.storage",
         "peer.runtime.local_keys",
@@ -289,30 +189,21 @@ ALLOWED: dict[str, tuple[str, ...]] = {
             "peer.services.backup.takeover",
             "peer.services.backup.takeover_text",
             "peer.services.backup.target",
-            "atoll.errors",
-            "atoll.base.batches",
             "peer.base.filetimes",
-            "atoll.base.textfile",
             "ring.levels",
         ),
     ),
     **dict.fromkeys(  # a dry run says which names and policies the peers would refuse
         ("tools.importing.users", "tools.importing.minio_accounts", "tools.importing.minio_policies"),
-        ("tools.importing", "atoll.client", "atoll.errors", "peer.identity.access", "peer.identity.accounts"),
+        ("tools.importing", "atoll.client", "peer.identity.access", "peer.identity.accounts"),
     ),
-    "tools.cli.root": ("tools", "atoll.errors", "peer.base.imports"),
+    "tools.cli.root": ("tools", "peer.base.imports"),
     "tools.cli.machine.init_command": ("tools", "peer.runtime.bootstrap"),
     "tools": (
         "tools",
         "tui",
         "atoll.client",
-        "atoll.errors",
-        "atoll.base.addresses",
-        "atoll.base.backoff",
-        "atoll.base.batches",
         "peer.base.denials",
-        "atoll.base.documents",
-        "atoll.base.etag",
         "peer.base.filetimes",
         "peer.base.labels",
         "peer.base.lifecycle_names",
@@ -322,7 +213,6 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.runtime.option",
         "peer.runtime.settings",
         "peer.base.system",
-        "atoll.base.textfile",
         *FOR_CLIENTS,
     ),
 }
@@ -334,25 +224,38 @@ LOOPLESS = ("ring", "gossip")
 """These packages have only functions and state machines, without even an event loop."""
 
 TOOLS = ("clikit", "restoring", "importing", "cli", "container", "dev", "lab")
-"""The packages of `tools/`, the lowest first."""
+"""The packages of `tools/`, the lowest first. `setup` and `apply` have the rank of `cli`, and share options with it."""
 
 GATE = {
-    r"\bPermit\(|\b(CALLER|JUDGED)\.set\(": ("access/gate.py", "objects/callers.py"),
+    r"\bPermit\(|\b(CALLER|JUDGED)\.set\(": ("identity/access/gate.py", "objects/callers.py"),
     r"\b(as_system|acting_for)\b": (
-        *("access/", "objects/callers.py"),
-        "backup/objects.py",  # no caller's rights may make a key look deleted
+        *("identity/access/", "objects/callers.py"),
+        "services/backup/objects.py",  # no caller's rights may make a key look deleted
         *(
-            "backup/configurator.py",
-            "backup/target_checks.py",
+            "services/backup/configurator.py",
+            "services/backup/target_checks.py",
         ),  # whether a bucket or a trial's file exists, for operators
         "objects/renames.py",  # it finishes what the gate has allowed (RENAME-5)
         "objects/multipart/completion.py",  # it cleans up after what the gate has allowed
         "runtime/peer.py",  # workers
-        *("accounts/quotas/enforcement.py", "accounts/quotas/reports.py"),  # limits and sums of buckets
+        *(
+            "identity/accounts/quotas/enforcement.py",
+            "identity/accounts/quotas/reports.py",
+        ),  # limits and sums of buckets
     ),
-    r"\b(Objects|Gate)\(": ("access/gate.py", "objects/", "access/received.py", "runtime/assembly.py"),
-    r"\bcontext\.objects\b": ("http/sending.py",),  # it sends what a handler has found through a permit
-    r"\bprincipal\.(need|need_no_grants|need_unlock|may|sees_bucket)\b": ("access/gate.py", "accounts/"),
+    r"\b(Objects|Gate)\(": (
+        "identity/access/gate.py",
+        "objects/",
+        "identity/access/received.py",
+        "runtime/assembly.py",
+    ),
+    r"\bcontext\.objects\b": (
+        "gateway/http/sending.py",
+    ),  # it sends what a handler has found through a permit
+    r"\bprincipal\.(need|need_no_grants|need_unlock|may|sees_bucket)\b": (
+        "identity/access/gate.py",
+        "identity/accounts/",
+    ),
 }
 """What only these files of `peer/` may do."""
 
@@ -390,16 +293,19 @@ def may_import(module: str, name: str) -> bool:
     """By the rule of the nearest package. The packages around an allowed module are allowed, too."""
     while module and module not in ALLOWED:
         module = module.rpartition(".")[0]
+    if within(name, ("atoll.errors", "atoll.base")) and module not in ("ring", "gossip", "tools.container"):
+        return True
     return not module or any(
         within(name, (package,)) or within(package, (name,)) for package in ALLOWED[module]
     )
 
 
 def users_of(pattern: str, *, besides: tuple[str, ...]) -> list[str]:
-    """The files of `peer/` that match, without the client."""
-    files = [file.removeprefix("peer/") for file, text in sources("peer").items() if re.search(pattern, text)]
+    """The files of `peer/` and `atoll/base/` that match."""
+    texts = sources("peer") | {file: text for file, text in sources("atoll").items() if "/base/" in file}
+    files = [file.partition("/")[2] for file, text in texts.items() if re.search(pattern, text)]
     assert files, f"nothing matches {pattern} any more"
-    return [file for file in files if not file.startswith((*besides, "client/"))]
+    return [file for file in files if not file.startswith(besides)]
 
 
 def test_imports_go_down_only() -> None:
@@ -409,12 +315,30 @@ def test_imports_go_down_only() -> None:
     assert_none(f"{module} imports {name}" for module, name in own if not may_import(module, name))
 
 
+def test_the_folders_of_peer_are_its_layers() -> None:
+    """Goal: a folder imports only those below it, and `peer/__init__.py` lists them in their order."""
+    assert {file.split("/")[1] for file in sources("peer")} == {*LAYERS, "__init__.py"}
+    assert tuple(re.findall(r"^    (\w+)  ", sources()["peer/__init__.py"], re.MULTILINE)) == LAYERS[::-1]
+    packages = tuple(f"peer.{layer}" for layer in LAYERS)
+    assert_none(upward_imports(packages))
+
+
+def upward_imports(packages: tuple[str, ...]) -> list[str]:
+    """The imports that break the order of these packages, of which the lowest is first."""
+    return [
+        f"{module} imports {name}"
+        for height, package in enumerate(packages)
+        for module, name in imports()
+        if within(module, (package,)) and within(name, packages[height + 1 :])
+    ]
+
+
 def test_commands_that_only_ask_a_cluster_import_no_server() -> None:
     """Goal: they start about as fast as `ls`. That is every command which is not declared to need a peer's code."""
     modules = {target.partition(":")[0] for name, target in COMMANDS.items() if name not in LINUX_ONLY}
     script = f"import sys, {', '.join(modules)}; print(*sys.modules)"
     loaded = set(subprocess.check_output([sys.executable, "-c", script], text=True, timeout=120).split())
-    light = (*BASE, *JUDGES, "atoll.client", "peer.runtime.option", "peer.identity.access.actions", "ring")
+    light = (*BASE, "atoll.client", "peer.runtime.option", "peer.identity.access.actions", "ring")
     heavy = ("peer", "gossip", "aiohttp", "botocore", "cryptography", "sqlite3", "textual")
 
     def is_heavy(name: str) -> bool:
@@ -440,13 +364,8 @@ def test_only_commands_that_follow_events_import_asyncio() -> None:
 
 
 def test_a_tool_imports_no_tool_above_it() -> None:
-    packages = tuple(f"tools.{package}" for package in TOOLS)
-    assert_none(
-        f"{module} imports {name}"
-        for height, package in enumerate(packages)
-        for module, name in imports()
-        if within(module, (package,)) and within(name, packages[height + 1 :])
-    )
+    for commands in ("cli", "setup", "apply"):
+        assert_none(upward_imports(tuple(f"tools.{commands if name == 'cli' else name}" for name in TOOLS)))
 
 
 def test_no_circle_of_imports() -> None:
@@ -473,22 +392,33 @@ def test_handlers_reach_objects_only_through_the_gate() -> None:
 def test_handlers_parse_json_only_through_the_strict_reader() -> None:
     """Goal: no request bypasses `atoll.base.documents`. The two exceptions parse what Atoll has written."""
     parser = r"json\.(loads?|decode|Decoder|JSONDecoder)\b|request\.json\(|from (msgspec\.)?json import"
-    files = users_of(parser, besides=("api/description.py", "s3/subresources/lifecycle.py"))
-    assert_none(file for file in files if file.startswith(("api/", "http/", "s3/")))
+    files = users_of(parser, besides=("gateway/api/description.py", "gateway/s3/subresources/lifecycle.py"))
+    assert_none(
+        file
+        for file in files
+        if file.startswith(("gateway/api/", "gateway/dav/", "gateway/http/", "gateway/s3/"))
+    )
 
 
 def test_xml_and_toml_are_parsed_only_by_the_strict_readers() -> None:
     parser = r"import tomllib|from tomllib|fromstring|XML(Pull)?Parser|ParserCreate|iterparse|parseString|Tree\.(parse|XML)"
-    readers = ("base/documents.py", "s3/xml.py", "api/dav/documents.py")
-    assert_none(users_of(parser, besides=(*readers, "backup/target/s3_")))  # these read other stores' answers
+    readers = ("base/documents.py", "gateway/s3/xml.py", "gateway/dav/documents.py")
+    assert_none(
+        users_of(parser, besides=(*readers, "services/backup/target/s3_"))
+    )  # these read other stores' answers
 
 
 def test_only_stored_secrets_are_opened_with_former_cluster_keys() -> None:
     """Goal: a token that a client presents is opened by `open_token`, so that it ends when the key is replaced."""
     accounts = (
-        f"accounts/{name}.py" for name in ("keys", "links", "providers", "signin/factors", "signin/proofs")
+        f"identity/accounts/{name}.py"
+        for name in ("keys", "links", "providers", "signin/factors", "signin/proofs")
     )
-    assert_none(users_of(r"sealer\.open\(", besides=(*accounts, "backup/", "notifications/targets.py")))
+    assert_none(
+        users_of(
+            r"sealer\.open\(", besides=(*accounts, "services/backup/", "services/notifications/targets.py")
+        )
+    )
 
 
 def test_no_test_imports_another() -> None:

@@ -9,8 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from peer.replication.copying import reconcile
-from peer.replication.healing import antientropy, transition
-from peer.replication.healing import override_merge as recovery
+from peer.replication.healing import antientropy, override_merge, transition
 from peer.replication.registers import scan
 from tools.lab.sim.command import sim
 from tools.lab.sim.limits import MERGED_PAGES, Limit, shrunk
@@ -26,10 +25,10 @@ def test_a_limit_that_was_renamed_fails_at_once() -> None:
 
 
 def test_a_limit_is_tiny_also_where_it_was_imported_and_only_during_the_run() -> None:
-    before = reconcile.PARTITIONS_MOST, recovery.BATCH
+    before = reconcile.PARTITIONS_MOST, override_merge.BATCH
     with shrunk({Limit(reconcile, "PARTITIONS_MOST"): 3, Limit(antientropy, "BATCH"): 2}, Counter(), STORY):
-        assert (3, before[1]) == (transition.PARTITIONS_MOST, recovery.BATCH)
-    assert before == (transition.PARTITIONS_MOST, recovery.BATCH)
+        assert (3, before[1]) == (transition.PARTITIONS_MOST, override_merge.BATCH)
+    assert before == (transition.PARTITIONS_MOST, override_merge.BATCH)
 
 
 @pytest.mark.parametrize(

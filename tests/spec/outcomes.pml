@@ -184,7 +184,7 @@ proctype Change(byte me) {
     :: atomic {
         if
         :: last_ballot <= BALLOTS -> last_ballot++
-        :: in_doubt == NONE || !ON(REG_3_GIVE_UP) -> goto unchanged  /* Unavailable, Full, ReadOnly, GateRefused */
+        :: in_doubt == NONE || !ON(REG_3_GIVE_UP) -> goto unchanged  /* Unavailable, Full, ReadOnly, ShardGateRefused */
         :: last_sent != NONE ->                                      /* _look_for_outcome */
             ask_majority();
             WHEN(!chosen || TOO_SHORT || ON(REG_3_SUPERSEDE) && best.ballot < last_sent, goto retry);

@@ -16,33 +16,42 @@ from tests import ROOT
 from tests.support.sources import sources
 
 SOURCE = ("atoll", "deploy", "gossip", "peer", "ring", "tools", "tui")
-EVERYTHING = ("pyproject.toml", "requirements", "peer/base/", "atoll/errors.py", "peer/__init__.py")
+EVERYTHING = (
+    "pyproject.toml",
+    "requirements",
+    "peer/base/",
+    "atoll/errors.py",
+    "atoll/base/",
+    "peer/__init__.py",
+)
 """Changes of these concern all tests."""
+GROUPS = ("gateway", "health", "identity", "network", "runtime", "services")
+"""The layers of `peer/` whose packages have tests of their own."""
 ALSO = {
     "browser": "console api",
     "terminal": "tui reports",
     "repo": "atoll container deploy",
     "sim": "backup gossip jobs lab objects replication ring",
     "spec": "replication",
-    "cluster/access": "api s3",
-    "cluster/accounts": "access oidc",
-    "cluster/api": "access accounts bucketsettings console http moves objects rewind",
-    "cluster/backup": "restoring",
-    "cluster/cli": "client clikit tools",
+    "cluster/identity/access": "api s3",
+    "cluster/identity/accounts": "access oidc",
+    "cluster/gateway/api": "access accounts bucketsettings console http moves objects rewind",
+    "cluster/services/backup": "restoring",
+    "cluster/cli": "apply client clikit setup tools",
     "cluster/containers": "container deploy",
-    "cluster/dav": "access api http moves objects",
+    "cluster/gateway/dav": "access api http moves objects",
     "cluster/deploy": "atoll container metrics",
-    "cluster/machine": "runtime status",
+    "cluster/runtime/machine": "runtime status",
     "cluster/model": "access accounts api backup moves objects restoring rewind s3",
-    "cluster/notifications": "outgoing",
-    "cluster/offsite": "backup outgoing",
+    "cluster/services/notifications": "outgoing",
+    "cluster/services/offsite": "backup outgoing",
     "cluster/peers": "clusterkey gossip membership objects recovery replication ring rpc runtime storage tls",
-    "cluster/s3": "access bucketsettings http objects",
-    "cluster/status": "reports",
+    "cluster/gateway/s3": "access bucketsettings http objects",
+    "cluster/health/status": "reports",
     "cluster/tools": "lab",
-    "unit/cli": "clikit",
-    "unit/dav": "access api http moves objects",
-    "unit/offsite": "backup",
+    "unit/cli": "apply clikit setup",
+    "unit/gateway/dav": "access api http moves objects",
+    "unit/services/offsite": "backup",
     "unit/tools": "lab",
 }
 """A folder of tests -> the packages of other names that it tests."""
@@ -68,9 +77,12 @@ def folders_of(file: str) -> list[str]:
         return [file.rpartition("/")[0]]
     if top not in SOURCE:
         return []
-    package = rest[0] if top in ("peer", "tools") and len(rest) > 1 else top
+    package = rest[0] if top in ("atoll", "peer", "tools") and len(rest) > 1 else top
+    mirror = package
+    if package in GROUPS and len(rest) > 2:
+        package, mirror = rest[1], f"{package}/{rest[1]}"
     others = [folder for folder, packages in ALSO.items() if package in packages.split()]
-    return [f"tests/{folder}" for folder in (f"unit/{package}", f"cluster/{package}", *others)]
+    return [f"tests/{folder}" for folder in (f"unit/{mirror}", f"cluster/{mirror}", *others)]
 
 
 def concerned_tests(changed: Iterable[str]) -> list[str]:

@@ -1,4 +1,5 @@
-"""The curl examples of the HTTP API's reference. `tests/cluster/gateway/api/test_api_examples.py` runs them in this order."""
+"""The curl examples of the HTTP API's reference. `tests/cluster/gateway/api/test_api_examples.py` runs them in this
+order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""Reaches the peer of a data directory from its own machine, with the pass of that machine (`peer.identity.accounts.machine`)."""
+"""Reaches the peer of a data directory from its own machine, with the pass of that machine
+(`peer.identity.accounts.machine`)."""
 
 from __future__ import annotations
 

@@ -41,8 +41,8 @@ class Shortcut:
     def ask(self, client: Any, operation: str, arguments: Json) -> Json | None:
         """Return the text fields of boto3's response, with its `ContentLength`, `Body` and headers; or None.
 
-        A put gets further `arguments`, by which Atoll recognizes boto3's request as a repeat (`peer.gateway.s3.retries`). A get
-        does not verify its checksum; the put that passes it on does.
+        A put gets further `arguments`, by which Atoll recognizes boto3's request as a repeat (`peer.gateway.s3.retries`). A
+        get does not verify its checksum; the put that passes it on does.
         """
         if operation not in _OPERATIONS or time.monotonic() < self._paused_until_s:
             return None

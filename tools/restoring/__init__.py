@@ -4,8 +4,9 @@ They read the backup directly from its target (a folder or an S3 bucket). They r
 never reaches a peer. A restore keeps no state of its own: it asks the cluster which versions are missing, and reads only
 their contents. That is also how a second run resumes.
 
-Start reading at `command`, then `plan` and `sending/`. `peer.services.backup` defines claim, area, full restore, run and takeover.
-`peer.services.backup.target` defines the stored files, and its `claims.Cover` the covered and the exact time. Further terms:
+Start reading at `command`, then `plan` and `sending/`. `peer.services.backup` defines claim, area, full restore, run and
+takeover. `peer.services.backup.target` defines the stored files, and its `claims.Cover` the covered and the exact time.
+Further terms:
 
 - `at_us` (--at) is the **restored time**; None means the newest state. It cannot be before the first claim.
 - `target_at_us` (--target-at) reads the backup's own files as they were then, from a versioned S3 bucket, for example

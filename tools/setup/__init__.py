@@ -18,7 +18,7 @@ cluster, join one, start old disks on a reinstalled system, restore a backup, or
 command        the command and its flags; start reading here
 questions      asks for the answers that no flag gave
 run            runs setup: plan, confirm, apply, verify
-recovery       restores a backup, and takes it over when the drill ends
+from_backup    restores a backup, and takes it over when the drill ends
 
 Observe:
 host           reads this machine's options, keys and disks

@@ -12,8 +12,7 @@ from ring.space import survives
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import clean_lines
 from tools.restoring.command import RestoreCommand
-from tools.setup import checks, messages, plan_backups, plan_kit, steps, summary, verify
-from tools.setup import from_backup as recovery
+from tools.setup import checks, from_backup, messages, plan_backups, plan_kit, steps, summary, verify
 from tools.setup.backup_rules import BackupChange
 from tools.setup.drill_rules import concerns_restore
 from tools.setup.facts import BackupAtPlace, PlaceStatus, observe_cluster, observe_kits, observe_place
@@ -52,11 +51,11 @@ class SetupRun(ExitStack):
         plan.check_zone()
         plan_backups.apply_backup_option(plan, self._probe_requested_place())
         if plan.task is Task.RESTORE:
-            self._restore = recovery.prepare_restore(plan, self._preflight.planned_ring, resources=self)
-        recovery.prepare_takeover(plan)
+            self._restore = from_backup.prepare_restore(plan, self._preflight.planned_ring, resources=self)
+        from_backup.prepare_takeover(plan)
         self._concerns_restore = concerns_restore(plan.state, plan.facts.given_kit, plan.answers.drill)
         if self._concerns_restore:
-            recovery.warn_of_gaps(plan)
+            from_backup.warn_of_gaps(plan)
         used_folders = set(plan.state.folders)  # the backup folders before this run adds any
         for folder in plan_backups.assign_folders(plan):
             self._preflight.check_folder(folder)
@@ -146,9 +145,9 @@ class SetupRun(ExitStack):
         if plan.answers.rows and database_moves.outside(plan.answers.rows, host.disks):  # a warning says why
             exit_codes.append(PARTLY)
         if self._restore:
-            exit_codes.append(recovery.run_restore(plan, self._restore, host))
+            exit_codes.append(from_backup.run_restore(plan, self._restore, host))
         exit_codes.append(self._set_up_backup(host))
-        exit_codes.append(recovery.take_over_if_due(plan, host))
+        exit_codes.append(from_backup.take_over_if_due(plan, host))
         if self._concerns_restore and not state.is_restore_complete:  # it partly failed, or left data out
             exit_codes.append(PARTLY)
         sign_in_link = steps.make_operator(host, work.operator) if work.operator else ""

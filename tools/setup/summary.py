@@ -10,8 +10,7 @@ from peer.runtime.tls_options import links_url
 from ring.epoch import Epoch
 from ring.space import survives
 from tools.clikit.output import size_text
-from tools.setup import checks, messages, steps, system
-from tools.setup import from_backup as recovery
+from tools.setup import checks, from_backup, messages, steps, system
 from tools.setup.host import Host
 from tools.setup.kit import MASTER, toml_assignment
 from tools.setup.options import KEY_COMMAND
@@ -75,7 +74,7 @@ def _protection_rows(plan: SetupPlan) -> Iterator[tuple[str, str]]:
     yield "alerts", "on" if "alert" in kit.secrets and not plan.state.drill else "none"
     if plan.state.drill:
         yield "drill", "only reads the backup; no alerts, mails or webhooks"
-    if recovery.takes_over(plan):
+    if from_backup.takes_over(plan):
         yield "takes over", "the backup; if the old cluster still runs, it loses it"
 
 

@@ -34,7 +34,7 @@ IDLE = "/"
 @cache
 def descriptions() -> dict[str, dict[str, str]]:
     """Each worker's `title` and description (`says`), by its name. The table is the web UI's."""
-    module = files("peer").joinpath("console/web/control/repair/work.js").read_text("utf-8")
+    module = files("peer").joinpath("gateway/console/web/control/repair/work.js").read_text("utf-8")
     return dict(json.loads(module.partition("export const WORK =")[2].rstrip(";\n")))
 
 

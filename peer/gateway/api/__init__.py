@@ -17,7 +17,6 @@ headers       headers about objects
 
 data/         buckets and objects
 sharing/      share links, and shares with people
-dav/          WebDAV, under /dav/
 accounts/     signing in; users, their keys, rights and usage
 operators/    the cluster's state, ring, keys and backups
 

@@ -144,9 +144,10 @@ IN_PATH: Final = {
 _AUDIENCE: Final = {Action.Operate: "For operators.", Action.ViewCluster: "For operators and viewers."}
 _SCHEMAS: Final = "#/components/schemas/"
 _RELEASED_NAMES: Final = {
-    "peer.api.sharing.moves.Step": "peer.api.shares.Step",
-    "peer.api.accounts.usage.Used": "peer.api.usage.Used",
-    "peer.api.accounts.users.Used": "peer.api.users.Used",
+    "peer.gateway.api.sharing.moves.Step": "peer.api.shares.Step",
+    "peer.gateway.api.accounts.usage.Used": "peer.api.usage.Used",
+    "peer.identity.accounts.schema.Used": "peer.api.users.Used",
+    "peer.services.backup.restore.steps.Step": "peer.backup.restore.steps.Step",
 }
 """msgspec qualifies types of the same name with their modules. These have moved, and keep their released names."""
 
@@ -327,7 +328,11 @@ def _complete(schema: dict[str, Any], record: Any, *, in_request: bool) -> None:
 
 def _field_texts(kind: type) -> dict[str, str]:
     """Field -> its docstring, including inherited fields. A TypedDict's bases are known only from its source."""
-    class_node = _classes(kind.__module__).get(kind.__name__) if kind.__module__.startswith("peer.") else None
+    class_node = (
+        _classes(kind.__module__).get(kind.__name__)
+        if kind.__module__.startswith(("peer.", "atoll."))
+        else None
+    )
     if class_node is None:
         return {}
     texts: dict[str, str] = {}

@@ -1,7 +1,7 @@
 """Errors as S3 sends them: its codes, statuses and XML.
 
-Code in `peer.gateway.s3` raises `S3Error`. `error_response` translates the errors of lower layers, so handlers need not catch
-them.
+Code in `peer.gateway.s3` raises `S3Error`. `error_response` translates the errors of lower layers, so handlers need not
+catch them.
 """
 
 from __future__ import annotations

@@ -24,24 +24,22 @@ stopping         whether members can be stopped without harm
 poller           asks the members for their reports about themselves
 deltas           compresses a report against the previous one
 disks            the disks of machines under `atoll serve`, and their faults
-node_status      sums up one peer's state in a word and a severity
 backups          the state of each backup, with warnings and remedies
 precautions      notes that no backup or alert is set up, or that a former member's database is left
 restores         the status of an unfinished restore
 reasons          the health rules that need only the peers' own reports
-health_texts     the wording of every health code
 distances        the round-trip times between machines
 endpoints        the addresses at which clients reach the members
 self_healing     sums up and words hinted handoff, read repair, anti-entropy and moving data
 workers          lists and controls the background workers of all peers
 
 verdict/         whether the cluster is healthy, why, and what to do
-summary/         the title, the four questions and the advice that `atoll status` shows
 tolerance/       which disks, machines and links may fail
 capacity/        free space, now and after a change of the ring
 placement/       which peers own what, and changes of the ring
 timeline/        events, journals, and figures over time
 local/           what this peer reports about itself
 
-May import `ring`, `peer.network.membership`, `peer.objects`, `peer.replication`, `peer.storage`, `peer.network.tls` and the base.
+May import `ring`, `peer.network.membership`, `peer.objects`, `peer.replication`, `peer.storage`, `peer.network.tls` and the
+base.
 """

@@ -2,8 +2,8 @@
 
 The *sender* is a request's principal, and an `Ask` is its authorization request. A bucket's *rights*, or *rules*, are
 its policy, ACL, public access block and object ownership. A permit *opens* its bucket: `peer.objects` finds no other
-bucket for the running request (`peer.objects.callers`). `peer.identity.accounts` authenticates, and defines grants, layers and
-shares.
+bucket for the running request (`peer.objects.callers`). `peer.identity.accounts` authenticates, and defines grants, layers
+and shares.
 
 gate         issues a `Permit`, the only way to objects and buckets, or raises Denied
 restarts     starts a request, or the rest of a bulk deletion, again after the bucket has changed

@@ -1,7 +1,7 @@
 """Finds the sender of a request by its credentials: the root key, an access key, or the token of a session.
 
-Records are cached for a few seconds (`peer.identity.accounts.fresh`). So a revoked credential works nowhere after `fresh.TTL_S`, and
-requests with one in steady use wait for no message.
+Records are cached for a few seconds (`peer.identity.accounts.fresh`). So a revoked credential works nowhere after
+`fresh.TTL_S`, and requests with one in steady use wait for no message.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """The records of accounts, as versioned msgpack arrays: [1, fields in their order ...].
 
 The last field is a map of further fields, or nil. Fields in it that this version does not know are kept. Times are
-microseconds since 1970; 0 as `until_us` means never. `peer.identity.accounts.tables` says under which keys the records are stored.
+microseconds since 1970; 0 as `until_us` means never. `peer.identity.accounts.tables` says under which keys the records are
+stored.
 """
 
 from __future__ import annotations
@@ -251,7 +252,8 @@ class AccessKey(NamedTuple):
     user: bytes
     number: bytes
     sealed: bytes
-    """The secret, sealed (`peer.identity.accounts.sealing`). It is needed in clear to check the signatures of S3 requests."""
+    """The secret, sealed (`peer.identity.accounts.sealing`). It is needed in clear to check the signatures of S3
+    requests."""
     label: str
     created_us: int
     until_us: int = 0

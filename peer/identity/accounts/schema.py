@@ -64,7 +64,6 @@ class Limits(Struct, frozen=True):
 class Used(Struct):
     """What a user has stored in all buckets, with old versions and unfinished uploads."""
 
-    __module__ = "peer.api.accounts.users"  # /openapi.json tells it from another Used by this released name
     bytes: int
     objects: int
 

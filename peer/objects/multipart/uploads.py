@@ -65,7 +65,7 @@ from peer.replication.ballot import counter_of
 from peer.replication.chunks.rows import split_names
 from peer.replication.keys import escaped, first_column, unescaped
 from peer.replication.registers.seek import FOLDER
-from peer.replication.registers.shard_gates import GateRefused
+from peer.replication.registers.shard_gates import ShardGateRefused
 
 log = logging.getLogger(__name__)
 
@@ -427,7 +427,7 @@ class Multipart:
         """Remove a completed upload's rows. Failures are left to upkeep."""
         try:
             await rows.remove()
-        except GateRefused:
+        except ShardGateRefused:
             raise  # the caller tries again with the bucket's new record
         except AtollError as error:
             log.debug("an upload is removed later: %s", error)

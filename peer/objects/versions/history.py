@@ -108,7 +108,7 @@ class _Contended(Unavailable):
 
 
 class History:
-    """Reads and changes the versions of one key, for one request. Raises GateRefused if `known` is outdated."""
+    """Reads and changes the versions of one key, for one request. Raises ShardGateRefused if `known` is outdated."""
 
     def __init__(
         self, replica: Replica, known: Bucket, key: bytes, garbage: GarbageSink | None = None

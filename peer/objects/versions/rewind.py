@@ -1,5 +1,5 @@
-"""The two writes of a rewind (`peer.services.rewind`). Both get a version id also while versioning is suspended, so that they
-replace no null version (REWIND-1)."""
+"""The two writes of a rewind (`peer.services.rewind`). Both get a version id also while versioning is suspended, so that
+they replace no null version (REWIND-1)."""
 
 from __future__ import annotations
 

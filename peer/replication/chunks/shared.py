@@ -68,7 +68,8 @@ class ChunkRing(Cluster, Protocol):
 
 
 class Bulk(Protocol):
-    """Transfers of chunk bytes, each on a connection and in a thread of its own (`peer.network.rpc.bulkclient.BulkClient`)."""
+    """Transfers of chunk bytes, each on a connection and in a thread of its own
+    (`peer.network.rpc.bulkclient.BulkClient`)."""
 
     on_progress: Callable[[str], None]
     """Called with a member's id several times a second while bytes move to or from it. `Shared` sets it."""

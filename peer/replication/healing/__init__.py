@@ -24,7 +24,7 @@ former          records why a member has left, so that one that was removed on r
 departure       stops this peer when the ring has removed it
 mirror          decides when one of two members may continue without the other
 release         decides when a peer whose disk is read-only or hangs may exit
-recovery        merges what the survivors hold, after an operator's override of a lost majority
+override_merge  merges what the survivors hold, after an operator's override of a lost majority
 
 service         builds and runs the workers of one peer; the entry point for the peer's process
 storage         the workers' interface to this peer's disks

@@ -1,4 +1,4 @@
-"""Recovery after an operator's override of a lost majority: this peer merges what all survivors hold before it votes.
+"""After an operator's override of a lost majority, this peer merges what all survivors hold before it votes.
 
 The override names the survivors and gives up the other members. A survivor may now own partitions of which it holds no
 rows. A majority of such owners would answer "absent" for a row that another survivor holds. So:
@@ -23,7 +23,7 @@ from peer.replication.replica import Replica
 BATCH = 128  # partitions pulled in one step
 
 
-class Recovery(Worker):
+class OverrideMerge(Worker):
     """Merges the registers, lets the replica vote, and then fetches chunks from all other members, owners or not. Last it
     rebuilds the fragments of its seats that other holders know of; misplaced ones are left to the coders."""
 

@@ -29,7 +29,7 @@ from peer.replication.healing.fragmentsync import FragmentDataset, fellow_holder
 from peer.replication.healing.handoff import Handoff
 from peer.replication.healing.indexing import Indexing
 from peer.replication.healing.mirror import Mirror
-from peer.replication.healing.override_merge import Recovery
+from peer.replication.healing.override_merge import OverrideMerge
 from peer.replication.healing.ratelimit import RateLimit
 from peer.replication.healing.release import Release
 from peer.replication.healing.scrub import EVERY_S, Scrub
@@ -131,7 +131,7 @@ class Healing:
         self.chunk_dataset.are_coded = self.coder.are_coded
 
         self.transition = Transition(replica, rows, self.to_fetch, self._fragment_state)
-        self.recovery = Recovery(replica)
+        self.recovery = OverrideMerge(replica)
         self.indexing = Indexing(replica, rows)
         self.eviction = Eviction(replica, seen, options.evict_after_s)
         self.mirror = Mirror(replica, self._has_all_of)

@@ -7,7 +7,7 @@ refusals        whether to retry a round without a majority, and which error to 
 judges          common change functions (a *judge* maps the current value to the next): delete, compare-and-swap
 acceptor        one owner: promises, accepts, answers reads
 promises        the acceptor's promises, in memory under one durable bound
-gates           the row that says whether a shard of a bucket takes requests
+shard_gates     the row that says whether a shard of a bucket takes requests
 sums            usage totals of the rows, by label and partition
 floors          the ballot below which the owners of a partition keep no tombstones
 scan            listings: ordered pages over the shards of a key space

@@ -34,7 +34,7 @@ from peer.replication.messages import ACK, BUSY, IS_FULL, OK, READ_ONLY, Ack, Ba
 from peer.replication.registers.floors import Floors
 from peer.replication.registers.index import Index
 from peer.replication.registers.promises import Entry, Promises
-from peer.replication.registers.shard_gates import Gates, is_gate
+from peer.replication.registers.shard_gates import ShardGates, is_gate
 from peer.replication.registers.sums import UNKNOWN, Sums, Weigh, Weight
 from peer.replication.value import (
     REMOVING,
@@ -101,7 +101,7 @@ class Acceptor:
         self._now = now
         self._full_until_s = 0.0
         self.promises = Promises(rows)
-        self.gates = Gates(rows, self._pending_value, may_lack)
+        self.gates = ShardGates(rows, self._pending_value, may_lack)
         self.floors = Floors(rows)
         self.index = Index(rows)
         self._purging: set[bytes] = set()  # tombstones whose removal is queued

@@ -62,7 +62,7 @@ from peer.replication.registers.refusals import (
     wait_for_floor,
     wait_to_retry,
 )
-from peer.replication.registers.shard_gates import GateRefused
+from peer.replication.registers.shard_gates import ShardGateRefused
 from peer.replication.registers.tickets import Ticket
 from peer.replication.registers.turns import Turn, busy_key
 from peer.replication.selection import DISK_ANSWER_S, SILENT_S
@@ -191,7 +191,7 @@ class Registers:
         tried (see `names_operation`). If the history may have dropped `operation` since, Forgotten is raised.
         With `follows` None, `judge` is called whenever the history lacks `operation`.
 
-        Raises Unavailable, ReadOnly, GateRefused or Full (nothing changed), or UnknownOutcome (503; the change may be
+        Raises Unavailable, ReadOnly, ShardGateRefused or Full (nothing changed), or UnknownOutcome (503; the change may be
         chosen later).
         """
         if self._spin_ups.idle:
@@ -224,7 +224,8 @@ class Registers:
         One owner sends the value, and the rest of a majority send their ballots; in a joint epoch all are asked for the
         value. If the ballots differ, an identity change runs first, so that no later read returns an older value (REG-2).
 
-        Raises Unavailable or GateRefused; Full or ReadOnly if no majority agrees and the owners cannot store the repair.
+        Raises Unavailable or ShardGateRefused; Full or ReadOnly if no majority agrees and the owners cannot store the
+        repair.
         """
         self.counts["reads"] += 1
         if not self._spin_ups.idle:
@@ -604,7 +605,9 @@ class _Change:
     async def _recover_from(self, answers: Answers) -> bool:
         """Remove or wait out the cause of a failed round. Return False if a retry would not help."""
         shared = self.shared
-        newer = [gate.generation for gate in answers.refused(messages.GateRefusal) if gate.state == "newer"]
+        newer = [
+            gate.generation for gate in answers.refused(messages.ShardGateRefusal) if gate.state == "newer"
+        ]
         if newer and self.in_doubt:
             self._adopt_generation(max(newer))
             return True
@@ -653,7 +656,7 @@ class _Change:
                 self.key, self.gate, self.want_side, env.awake.now() + CHECK_S
             )
         except AtollError as error:
-            if isinstance(error, GateRefused) and error.state == "newer":
+            if isinstance(error, ShardGateRefused) and error.state == "newer":
                 self._adopt_generation(error.generation)
             chosen = NONE
         if (
@@ -678,7 +681,7 @@ class _Change:
         """Adopt the bucket's newer generation, but only to resolve an accept in doubt (REG-3). The change itself is now
         refused, because the caller must apply the new settings."""
         self.gate = generation
-        self.judge = lambda _: GateRefused("newer", generation)
+        self.judge = lambda _: ShardGateRefused("newer", generation)
 
     async def _back_off(self) -> None:
         env = self.shared.env

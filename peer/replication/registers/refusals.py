@@ -10,7 +10,7 @@ from peer.replication import messages
 from peer.replication.env import Cluster, Env
 from peer.replication.messages import ABSTAIN, FENCED, IS_FULL, NOT_READY, READ_ONLY
 from peer.replication.quorum import Answers, Owners
-from peer.replication.registers.shard_gates import GateRefused
+from peer.replication.registers.shard_gates import ShardGateRefused
 from peer.replication.spinup import SpinUps
 
 PAUSE_S = 0.05
@@ -82,11 +82,11 @@ def _may_answer_soon(env: Env, ring: Ring, rounds: Sequence[Answers]) -> bool:
 
 
 def error_of(rounds: Sequence[Answers], owners: str = "the owners of this key") -> AtollError:
-    """The error for rounds that changed nothing: GateRefused, SomeFull, ReadOnly, Abstained or Unavailable."""
+    """The error for rounds that changed nothing: ShardGateRefused, SomeFull, ReadOnly, Abstained or Unavailable."""
     refusals = [reply for answers in rounds for _, reply in answers.refusals if reply not in NOT_READY]
-    if gates := [reply for reply in refusals if isinstance(reply, messages.GateRefusal)]:
+    if gates := [reply for reply in refusals if isinstance(reply, messages.ShardGateRefusal)]:
         newest = max(gates, key=lambda gate: gate.generation)
-        return GateRefused(newest.state, newest.generation)
+        return ShardGateRefused(newest.state, newest.generation)
     statuses = {reply.status for reply in refusals}
     summary = "; ".join(dict.fromkeys(answers.summary() for answers in rounds))
     if IS_FULL in statuses:

@@ -50,7 +50,7 @@ from peer.replication.record import Array
 from peer.replication.registers.coordinator import BUDGET_S, Current, Registers
 from peer.replication.registers.refusals import Ring, error_of, wait_to_retry
 from peer.replication.registers.seek import READING_S, WALK_S, DigestsDiffer, Seek, View, is_proven
-from peer.replication.registers.shard_gates import Gates
+from peer.replication.registers.shard_gates import ShardGates
 from peer.replication.value import (
     BALLOT_SLICE,
     KIND_SLICE,
@@ -95,7 +95,7 @@ class _NoMajority(Exception):
 
 
 def answer_scan(
-    rows: RowStore, gates: Gates, waits_for: Callable[[bytes, Callable[[], None]], bool], message: messages.Scan,
+    rows: RowStore, gates: ShardGates, waits_for: Callable[[bytes, Callable[[], None]], bool], message: messages.Scan,
     reply: Reply[Items[Array]], again: Callable[[], None] | None = None,
 ) -> None:  # fmt: skip
     """Answer with a page of rows, or its digest, for each of the first MAX_SHARDS shards. Raises Cold.
@@ -110,7 +110,7 @@ def answer_scan(
 
 
 def shards_admit(
-    rows: RowStore, gates: Gates, waits_for: Callable[[bytes, Callable[[], None]], bool],
+    rows: RowStore, gates: ShardGates, waits_for: Callable[[bytes, Callable[[], None]], bool],
     prefixes: Sequence[bytes], generation: int, reply: Reply[Refusal], again: Callable[[], None],
 ) -> bool:  # fmt: skip
     """Whether the gates of all these shards admit a listing now. If not, the refusal was sent (SCAN-3), or `again` is
@@ -326,8 +326,8 @@ class Scans:
         then omit what the view does not show, and have one witness in place of the keys of a folder (`seek.FOLDER`).
 
         `gate` is the generation of the bucket's configuration, or BEHIND - g to list behind gates that were closed at
-        generation g. Raises Unavailable, or GateRefused if a gate is absent or does not admit `gate`. A key on which owners
-        differ is read with `Registers.read`, which may repair it, or raise Full or ReadOnly.
+        generation g. Raises Unavailable, or ShardGateRefused if a gate is absent or does not admit `gate`. A key on which
+        owners differ is read with `Registers.read`, which may repair it, or raise Full or ReadOnly.
         """
         self.counts["pages"] += 1
         start, end = start[:MAX_BOUND_BYTES], end[:MAX_BOUND_BYTES]

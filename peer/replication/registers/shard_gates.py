@@ -1,4 +1,4 @@
-"""Gates: one row for each shard of a bucket, which says whether the shard takes requests.
+"""Shard gates: one row for each shard of a bucket, which says whether the shard takes requests.
 
 A gate is a register like any other. Its value is (state, configuration generation). An owner checks the gate in the
 same turn of the event loop in which it queues a write to the shard, and writes commit in queue order. So once a
@@ -16,7 +16,7 @@ import msgpack
 from atoll.errors import Corrupt, Refused
 from peer.replication.env import RowStore
 from peer.replication.keys import OBJECT, gate_key_of
-from peer.replication.messages import NO_GATE, Abstain, GateRefusal, Refusal
+from peer.replication.messages import NO_GATE, Abstain, Refusal, ShardGateRefusal
 from peer.replication.value import decode_row, payload_of
 
 OPEN, CLOSED = 1, 2
@@ -28,7 +28,7 @@ MAX_ADMITTED = 128
 _DAMAGED = (-1, -1)
 
 
-class GateRefused(Refused):
+class ShardGateRefused(Refused):
     """The bucket's gate refused the request, and nothing changed. `state` is "absent", "closed", "open" or "newer"."""
 
     def __init__(self, state: str, generation: int) -> None:
@@ -53,7 +53,7 @@ def is_gate(value: bytes) -> bool:
     return _decode(value) is not _DAMAGED
 
 
-class Gates:
+class ShardGates:
     """The gates of the shards that this peer owns, with a cache."""
 
     def __init__(
@@ -89,16 +89,20 @@ class Gates:
         except KeyError:
             gate = self._load(gate_key)
         if gate is None:
-            return None if self._may_lack(gate_key) else GateRefusal("absent", 0)
+            return None if self._may_lack(gate_key) else ShardGateRefusal("absent", 0)
         if gate is _DAMAGED:
             return Abstain("the gate's row does not match its checksum")
         state, current = gate
         if generation <= BEHIND:
-            return None if state != OPEN and current == BEHIND - generation else GateRefusal("open", current)
+            return (
+                None
+                if state != OPEN and current == BEHIND - generation
+                else ShardGateRefusal("open", current)
+            )
         if state != OPEN:
-            return GateRefusal("closed", current)
+            return ShardGateRefusal("closed", current)
         if current > generation:
-            return GateRefusal("newer", current)
+            return ShardGateRefusal("newer", current)
         return None
 
     def generation_for(self, row_key: bytes) -> int:

@@ -1,6 +1,6 @@
 """Recovers data when the cluster itself cannot: reads the disks of stopped peers, and installs an operator's override.
 
-May import `peer.storage`, `peer.replication`, `peer.objects`, `ring` and the modules at the top of `peer/`. `atoll recover`
+May import `peer.storage`, `peer.replication`, `peer.objects`, `ring` and the base. `atoll recover`
 uses `export` and `override`, `atoll chaos` uses `audit`.
 
 Start reading with `disks`.

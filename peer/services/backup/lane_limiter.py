@@ -1,8 +1,9 @@
 """Limits how many keys the backup worker copies at once, without counting those that only wait for an fsync.
 
-The worker uses this limiter only where files are flushed in batches (`peer.services.backup.target.batches`), which takes a folder as
-the target, and no limit on the rate. A key that waits for its batch gives up its turn, so that the next key can start and
-add to the same batch. A key holds buffers and threads only during its turn, so the lane's width still limits those.
+The worker uses this limiter only where files are flushed in batches (`peer.services.backup.target.batches`), which takes a
+folder as the target, and no limit on the rate. A key that waits for its batch gives up its turn, so that the next key can
+start and add to the same batch. A key holds buffers and threads only during its turn, so the lane's width still limits
+those.
 """
 
 from __future__ import annotations

@@ -8,6 +8,7 @@
     website    a website's documents and redirects: their check, and which rule applies
     rules      the JSON of lifecycle and notification rules
 
-`peer.gateway.api.data.settings` and `peer.gateway.s3.subresources.settings` make their routes and operations from the table. The
-command line and the page use those routes. May import `peer.identity.access`, `peer.services.notifications` and everything below them.
+`peer.gateway.api.data.settings` and `peer.gateway.s3.subresources.settings` make their routes and operations from the
+table. The command line and the page use those routes. May import `peer.identity.access`, `peer.services.notifications` and
+everything below them.
 """

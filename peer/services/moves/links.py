@@ -1,4 +1,5 @@
-"""Records in the links and shares of all users that their files are being moved or deleted (`peer.identity.access.following`)."""
+"""Records in the links and shares of all users that their files are being moved or deleted
+(`peer.identity.access.following`)."""
 
 from __future__ import annotations
 

@@ -5,6 +5,6 @@
     sender       the worker that sends events
     settling     finds out whether a change happened, if its coordinator died
 
-May import `peer.identity.accounts`, `peer.objects`, `peer.replication`, `peer.network.outgoing`. Coordinators put events into the queue
-(`peer.objects.events`). Start at `sender`.
+May import `peer.identity.accounts`, `peer.objects`, `peer.replication`, `peer.network.outgoing`. Coordinators put events
+into the queue (`peer.objects.events`). Start at `sender`.
 """

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from atoll.errors import AtollError, Conflict, Denied, Invalid, NotFound, invalid_argument
 from peer.base.times import SECOND_US, iso_time
-from peer.gateway.http.context import Call, Context
 from peer.identity.access.actions import Action
-from peer.identity.access.facts import Params
-from peer.identity.access.gate import Permit, separate_permits
+from peer.identity.access.facts import Facts, Params
+from peer.identity.access.gate import Gate, Permit, separate_permits
+from peer.identity.accounts.principal import Principal
 from peer.objects.heads import NEVER, NULL, Bucket, Destination, Head
 from peer.objects.lifecycle import rules as lifecycle
 from peer.objects.pages import MAX_LIMIT, PageBuilder
@@ -42,12 +42,23 @@ class Earlier(NamedTuple):
     next: bytes | None
 
 
+class Request(Facts, Protocol):
+    """The client's request, with whose rights the past is read and restored."""
+
+    principal: Principal
+
+    def need(
+        self, action: Action, bucket: str = "", key: bytes = b"", version: str | None = None, params: Params = ...
+    ) -> Awaitable[Permit]: ...  # fmt: skip
+
+
 class Past:
     """The objects at one time, for one request."""
 
-    def __init__(self, call: Call[Context], replica: Replica, at_us: int, time: str) -> None:
+    def __init__(self, call: Request, gate: Gate, replica: Replica, at_us: int, time: str) -> None:
         """`time` is `at_us` as the client wrote it."""
         self.call = call
+        self._gate = gate
         self._replica, self._env = replica, replica.env
         self._until_s = self._env.now() + PAGE_S
         self.now_us = self._env.wall_us()
@@ -122,7 +133,7 @@ class Past:
     async def may_read(self, name: Name, head: Head) -> bool:
         call = self.call
         with separate_permits():
-            ask = call.context.gate.offer(
+            ask = self._gate.offer(
                 call.principal, Action.GetObject, *name, head.version, call, Params(head=head)
             )
             return await ask is not None

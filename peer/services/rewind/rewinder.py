@@ -15,11 +15,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import defaultdict
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Final
 
 from atoll.errors import AtollError, Conflict, Denied, Invalid, NotFound
-from peer.gateway.http.accesslog import ACCESS_LOG
 from peer.identity.access.actions import Action
 from peer.identity.access.facts import Params
 from peer.identity.access.public import is_public_object
@@ -62,11 +62,14 @@ class Rewinder:
         is_prefix: bool,
         as_of_us: int | None,
         lines: list[Timeline],
-        progress: Progress | None = None,
+        progress: Progress | None,
+        log_change: Callable[[tuple[str, bytes, None], int], None],
     ) -> None:
+        """`log_change` gets the bucket and key of each object that is changed, and a status for the access log."""
         self.changes: dict[Name, Change] = {}
         self._past = past
         self._call = past.call
+        self._log_change = log_change
         self._start = start
         self._is_prefix = is_prefix
         self._as_of_us = as_of_us
@@ -288,7 +291,7 @@ class Rewinder:
         if self._writes:
             batch = f"rewind-{self._as_of_us}"
             await permit.objects.rewinding.hide(*line.name, Conditions(judged=line.now), batch, paired)
-            ACCESS_LOG.item(self._call, (*line.name, None), 204)
+            self._log_change((*line.name, None), 204)
 
     async def _restore(self, line: Timeline, then: Located, paired: Name | None) -> None:
         call, version = self._call, then.head.version
@@ -308,7 +311,7 @@ class Rewinder:
             raise _changed()
         conditions = _IF_ABSENT if line.now is None else Conditions(judged=line.now)
         await target.objects.rewinding.restore(obj, *line.name, conditions, paired)
-        ACCESS_LOG.item(call, (*line.name, None), 200)
+        self._log_change((*line.name, None), 200)
 
 
 def _change(line: Timeline, then: Located | None) -> Change:

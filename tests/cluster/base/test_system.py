@@ -89,7 +89,9 @@ def test_a_path_that_cannot_be_examined_is_not_taken_for_missing(ask: Any, tmp_p
 
 def test_a_peer_asks_for_its_files_in_the_way_that_raises() -> None:
     paths = [
-        path for room in ("runtime", "storage", "recovery") for path in (ROOT / "peer" / room).glob("*.py")
+        path
+        for room in ("runtime", "storage", "runtime/recovery")
+        for path in (ROOT / "peer" / room).glob("*.py")
     ]
     assert (
         paths

@@ -57,7 +57,7 @@ FILES = {
     "wishes.toml": '[tenants.box]\nquota = "1GB"',
     "secret": "0123456789abcdef",
     "tree/a": "x",
-    "tree/b": "x",
+    "tree/b": "x" * 200_000,  # too large for a batch
     "more/a": "x",
 }
 OBJECT = {"key": "a", "size": 1, "etag": "e" * 32, "modified": LONG_AGO, "version": "1"}

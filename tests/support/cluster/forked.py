@@ -47,8 +47,10 @@ PR_SET_CHILD_SUBREAPER = 36
 MESSAGE_BYTES = 200_000
 MAX_ORIGINALS = 4
 IMPORTED = (
-    "uvloop", "cryptography.hazmat.backends.openssl", "peer.runtime.run", "peer.runtime.machine.supervisor", "peer.network.tls.authority",
-    "awscrt.checksums", "zxcvbn.frequency_lists", "peer.services.backup.target.s3_store", "peer.services.backup.target.folder_store",
+    "uvloop", "cryptography.hazmat.backends.openssl", "peer.runtime.run",
+    "peer.runtime.machine.supervisor", "peer.network.tls.authority",
+    "awscrt.checksums", "zxcvbn.frequency_lists", "peer.services.backup.target.s3_store",
+    "peer.services.backup.target.folder_store",
 )  # fmt: skip
 COMMANDS = ("peer", "serve", "status", "ring", "repair", "recover", "ls", "cat", "backup")
 """With IMPORTED, what peers and the most frequent commands of tests need. Commands import the rest themselves."""

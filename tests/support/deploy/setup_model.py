@@ -23,8 +23,19 @@ from peer.services.backup.takeover import RestoreState, TakeoverDecision, Target
 from peer.services.backup.target import ciphers
 from tools.restoring.choosing.choice import Verdict
 from tools.restoring.choosing.comparing import Comparison
-from tools.setup import checks, command, facts, messages, run, state, steps, summary, system, verify
-from tools.setup import from_backup as recovery
+from tools.setup import (
+    checks,
+    command,
+    facts,
+    from_backup,
+    messages,
+    run,
+    state,
+    steps,
+    summary,
+    system,
+    verify,
+)
 from tools.setup import kit as kits
 from tools.setup.host import Host
 from tools.setup.kit import CLUSTER, KEYS, MASTER, ROOT, Kit, KitTarget
@@ -262,7 +273,7 @@ class Edges:
                 "asyncio": SimpleNamespace(run=nothing),
             },
             summary: {"links_url": str},
-            recovery: {
+            from_backup: {
                 "check_takeover": self._check_takeover,
                 "compare": lambda *_, **__: Comparison(Verdict([], [])),
                 "choose_target": lambda kit, *_: (self._newest(kit), Verdict([], [])),

@@ -23,13 +23,14 @@ COVERED = {
     "records": r"(storage|backup\.target)\.records|objects\.heads",
     "backup_names": r"backup\.target\.names",
 }
-"""Target -> the modules of `peer` whose coverage guides it. To instrument all of them takes 20 seconds."""
+"""Target -> the ends of the names of the modules whose coverage guides it. To instrument all of them takes 20 seconds."""
 
 
 def main(name: str, corpus: str, *options: str) -> None:
-    modules = (".".join(path.relative_to(ROOT).with_suffix("").parts) for path in ROOT.glob("peer/**/*.py"))
-    others = [module for module in modules if not re.fullmatch(rf"peer\.({COVERED[name]})", module)]
-    with atheris.instrument_imports(include=["peer"], exclude=others):
+    files = [path for top in ("atoll", "peer") for path in ROOT.glob(f"{top}/**/*.py")]
+    modules = (".".join(path.relative_to(ROOT).with_suffix("").parts) for path in files)
+    others = [module for module in modules if not re.search(rf"\.({COVERED[name]})$", module)]
+    with atheris.instrument_imports(include=["atoll", "peer"], exclude=others):
         from tests.support.fuzz.target import mutated, targets
 
         target = targets()[name]

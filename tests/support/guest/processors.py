@@ -47,7 +47,7 @@ class Processor:
         script.write_text(f'#!/bin/sh\nulimit -c 0\nexec {command} "$@"\n')
         script.chmod(0o755)
         # Compiling under qemu would take minutes.
-        source = ("peer", "ring", "gossip", "tools")
+        source = ("atoll", "peer", "ring", "gossip", "tools")
         subprocess.run([sys.executable, "-m", "compileall", "-q", *source], cwd=ROOT, check=True, timeout=600)
         return script
 

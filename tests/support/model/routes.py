@@ -64,7 +64,9 @@ WITHOUT_STEP = {
     "another spelling of a put": "POST bucket, PUT /s/{token}",
     "stored and judged with the bucket's policy, which has a step; see test_s3_public.py": """PUT bucket acl,
         PUT bucket ownershipControls, DELETE bucket ownershipControls""",
-    "only holds off other WebDAV clients, or sets a file's time; see tests/unit/gateway/dav": "LOCK dav, UNLOCK dav, PROPPATCH dav",
+    "only holds off other WebDAV clients, or sets a file's time; see tests/unit/gateway/dav": (
+        "LOCK dav, UNLOCK dav, PROPPATCH dav"
+    ),
     "only leaves out the rest of a move; see test_cli_move_folder.py": "DELETE /v1/moves/{move}",
     "only refuses later puts with a client's key": "PUT ~/sse-c, DELETE ~/sse-c, DELETE bucket encryption",
     "needs a webhook; the simulator of objects judges events": """PUT ~/notifications, PUT bucket notification,

@@ -110,7 +110,16 @@ def read(page: str) -> Surface:
     found.has.update(
         f"exit code {number}: {name}" for name, number in vars(exits).items() if type(number) is int
     )
-    for path in sorted([*(ROOT / "peer").rglob("*.py"), *(ROOT / "tools").glob("cli*/**/*.py")]):
+    folders = (
+        "atoll/base",
+        "atoll/client",
+        "peer",
+        "tools/apply",
+        "tools/cli",
+        "tools/clikit",
+        "tools/setup",
+    )
+    for path in (ROOT / "atoll/errors.py", *(path for one in folders for path in (ROOT / one).rglob("*.py"))):
         text = path.read_text()
         found.has.update(f"environment {name}" for name in re.findall(r"\bATOLL_[A-Z_]*[A-Z]\b", text))
         found.has.update(f"error code {code}" for code in re.findall(r'\bcode ?= ?"([A-Z]\w*)"', text))

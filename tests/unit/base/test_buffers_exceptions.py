@@ -32,8 +32,8 @@ from tests.support.s3.inside import SimS3
 PACKAGES = tuple(
     str(Path(peer.__file__).parent / room)
     for room in (
-        "http/",
-        "s3/",
+        "gateway/http/",
+        "gateway/s3/",
         "objects/",
         "replication/chunks/",
         "replication/fragments/",

@@ -15,7 +15,7 @@ from peer.objects.store import Objects
 from peer.replication.chunks.rows import decode_reference
 from peer.replication.keys import GATE
 from peer.replication.messages import ACCEPT
-from peer.replication.registers.shard_gates import GateRefused
+from peer.replication.registers.shard_gates import ShardGateRefused
 from tests.support.objects.world import MANIFESTED, Body, objects_of, put, whole
 from tests.support.replication.chunks import LARGE, Store, simulate_stores
 from tests.support.replication.datasets import watch
@@ -123,7 +123,7 @@ def test_a_stray_head_of_a_deleted_bucket_is_invisible_in_the_recreated_bucket(
                 objects[store], store.peer.replica, "bucket", prefix=b"", delimiter=b"", after=b"", limit=10
             )
             assert not listing.objects
-            with pytest.raises(GateRefused, match="closed"):
+            with pytest.raises(ShardGateRefused, match="closed"):
                 await store.peer.replica.registers.read(stray, gate=old.generation)
         first = Conditions(if_none_match=frozenset("*"))
         await objects[c].put(

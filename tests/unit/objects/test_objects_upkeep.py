@@ -22,7 +22,7 @@ from peer.replication.ballot import NONE
 from peer.replication.keys import HISTORY, PART, UPLOAD, unescaped
 from peer.replication.messages import ACCEPT
 from peer.replication.registers.coordinator import Assign
-from peer.replication.registers.shard_gates import CLOSED, GateRefused
+from peer.replication.registers.shard_gates import CLOSED, ShardGateRefused
 from tests.support.objects.tended import DAY_S, UpkeepPeers, complete
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import LARGE, Store, simulate_stores
@@ -636,7 +636,7 @@ def test_a_pass_ends_and_expires_nothing_if_the_gates_of_the_bucket_are_closed(v
         assert cluster.count("expired") == 0
         gate = known.generation
         row = known.objects(POWER).row_key(b"key")
-        assert isinstance(await error_of(cluster.a._replica.registers.read(row, gate=gate)), GateRefused)
+        assert isinstance(await error_of(cluster.a._replica.registers.read(row, gate=gate)), ShardGateRefused)
 
     simulate(scenario, versioning)
 

@@ -44,7 +44,7 @@ RELEASED: dict[type[Record], tuple[str, str, str]] = {
     m.Queued: ("0c", "ballot", ""),
     m.Stale: ("02", "tag", ""),
     m.NotOwner: ("03", "", ""),
-    m.GateRefusal: ("04", "state generation", ""),
+    m.ShardGateRefusal: ("04", "state generation", ""),
     m.Abstain: ("06", "reason", ""),
     m.Fenced: ("07", "", ""),
     m.Missing: ("08", "", ""),

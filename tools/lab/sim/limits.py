@@ -35,8 +35,7 @@ from peer.replication.fragments import holder
 from peer.replication.garbage import attempt_state, attempts, audit, batches, garbage, orphans, purge
 from peer.replication.healing import adoption, antientropy, indexing, merging, scrub, transition
 from peer.replication.healing.coder import misplaced, worker
-from peer.replication.registers import promises, scan, seek
-from peer.replication.registers import shard_gates as gates
+from peer.replication.registers import promises, scan, seek, shard_gates
 from tools.lab.sim.control import Replaced, replacing, wrapped
 from tools.lab.sim.machine.story import Story
 
@@ -80,7 +79,7 @@ REGISTER_LIMITS = (
     *_of(antientropy, "BATCH", (32, 64)),
     *_of(antientropy, "GAINED_BATCH", (4, 8)),
     *_of(digests, "SLICE_ROWS"),
-    *_of(gates, "GATES_KEPT"),
+    *_of(shard_gates, "GATES_KEPT"),
     *_of(indexing, "ROWS_PER_STEP SHARDS_PER_STEP"),
     *_of(merging, "SETTLES_AT_ONCE", (1, 2)),
     *_of(meta, "_PAGE"),

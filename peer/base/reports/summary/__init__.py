@@ -1,4 +1,4 @@
-"""The parts of the summary that `atoll status` shows. `verdict.answers` puts them together; start there.
+"""The parts of the summary that `atoll status` shows. `reports.answers` puts them together; start there.
 
 All of it is computed from the answer to `GET /v1/cluster`, without I/O, so clients can do it for older peers.
 

@@ -1,8 +1,8 @@
 """Serves the web UI: its static files, its session, and signed download URLs.
 
 The session's token is in a cookie that scripts cannot read, and that only POST /v1/console accepts. There the
-page gets a pass (`peer.identity.accounts.passes`), which it sends with every other request, also to other peers. No other route
-accepts the cookie, so pages of other sites cannot use it.
+page gets a pass (`peer.identity.accounts.passes`), which it sends with every other request, also to other peers. No other
+route accepts the cookie, so pages of other sites cannot use it.
 """
 
 from __future__ import annotations

@@ -272,7 +272,7 @@ async def list_objects(
     follow.
     """
     if at is not None:
-        past = Past(call, call.context.replica, time_us(at, "at"), at)
+        past = Past(call, call.context.gate, call.context.replica, time_us(at, "at"), at)
         return Reply(await _listing_at(past, bucket, prefix, delimiter, after, limit, metadata))
     permit, page = await permitted_page(call, bucket, prefix, delimiter, after, limit)
     response = listing_of(page)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+from functools import partial
 from typing import Annotated, Final
 
 from msgspec import UNSET, Struct, UnsetType, msgpack
@@ -15,6 +16,7 @@ from peer.gateway.api.context import Call
 from peer.gateway.api.data.objects import text_of
 from peer.gateway.api.declare import route
 from peer.gateway.api.errors import KeyProblem, error_fields, member_names
+from peer.gateway.http.accesslog import ACCESS_LOG
 from peer.identity.access.actions import Action
 from peer.identity.access.facts import Params
 from peer.identity.accounts.quotas.usage import NOTHING
@@ -106,7 +108,7 @@ async def rewind_objects(call: Call, bucket: str, body: Rewind) -> Rewound:
     if (body.prefix is None) == (body.key is None):
         raise invalid_argument('give either key or prefix; the prefix "" is the whole bucket')
     start = (body.prefix or "").encode() if body.key is None else check_key(body.key.encode())
-    past = Past(call, call.context.replica, time_us(body.to, "to"), body.to)
+    past = Past(call, call.context.gate, call.context.replica, time_us(body.to, "to"), body.to)
     as_of_us = None if body.as_of is None else time_us(body.as_of, "as_of")
     if as_of_us is not None and as_of_us > past.now_us + AS_OF_SKEW_S * SECOND_US:
         raise invalid_argument("as_of is in the future; take it from the preview")
@@ -153,7 +155,7 @@ async def _advance(
     is_first_page = progress.after == progress.start
     while progress.measuring or progress.kinds:
         lines, next_key = await _read_timelines(past, start, is_prefix, progress.after)
-        page = Rewinder(past, start, is_prefix, as_of_us, lines, progress)
+        page = Rewinder(past, start, is_prefix, as_of_us, lines, progress, partial(ACCESS_LOG.item, call))
         if (looked := await past.each(lines, page.rewind)) < len(lines):
             next_key = lines[looked - 1].name.key
         differing = sum(line.name in page.changes for line in lines)

@@ -1,9 +1,9 @@
 """/s/TOKEN: serves share links without credentials. A link to an object is a download, and one to a prefix is a list.
 An upload link shows nothing, and accepts files instead (`receiving`).
 
-Browsers, which ask for text/html, get a page (`peer.gateway.console.linkpage`) that shows what the link opens, with a button to
-download it. Stored content never runs as a page of this origin: it is sent in a sandbox, as an attachment unless the
-page shows it, and browsers may not guess its type.
+Browsers, which ask for text/html, get a page (`peer.gateway.console.linkpage`) that shows what the link opens, with a
+button to download it. Stored content never runs as a page of this origin: it is sent in a sandbox, as an attachment unless
+the page shows it, and browsers may not guess its type.
 """
 
 from __future__ import annotations

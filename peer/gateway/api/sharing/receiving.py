@@ -1,4 +1,5 @@
-"""Stores the files that guests send to an upload link. `guests` has the route, and `peer.identity.accounts.intake` the quota.
+"""Stores the files that guests send to an upload link. `guests` has the route, and `peer.identity.accounts.intake` the
+quota.
 
 DROP-1  Such a link shows nothing of its folder, and no answer depends on the names in it. Its token is longer than those
     of other links, so older versions, which would open the link for reading, reject the token.

@@ -1,4 +1,5 @@
-"""Previews: small, harmless forms of what users stored, made in other processes. `peer.gateway.api.data.previews` sends them.
+"""Previews: small, harmless forms of what users stored, made in other processes. `peer.gateway.api.data.previews` sends
+them.
 
 kinds        which objects have a preview, and of which kind
 service      the peer's side: the queue, the cache, and the child processes

@@ -9,5 +9,4 @@ space           breaks the size of the disks down into files, redundancy, free s
 explain         adds titles and hints to that breakdown
 memory          notes databases that outgrow the memory
 forecast        estimates what a ring change writes, and the space and fault tolerance afterwards
-plans           adds an outlook to the plan of a ring change: how full the peers get, and what may fail
 """

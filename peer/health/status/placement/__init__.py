@@ -1,7 +1,6 @@
 """Shows which peers store which data, and changes the ring. Start at `ringview`.
 
 ringview    lists the owners of every partition for the API
-partitions  classifies each partition by the health of its copies, for maps of the ring
 lookup      finds the peers that store one object, and the copies that they hold
 ringadmin   plans and makes the changes of the ring that operators ask for
 rezoning    moves a disk into the zone of the machine on which it now runs

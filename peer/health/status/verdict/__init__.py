@@ -14,8 +14,5 @@ missing        adds steps to the reasons about missing machines and disks
 outages        the steps that bring back, replace or remove one missing machine or disk
 last_resort    the steps if data is unreachable, and the missing members do not come back
 stalled_disks  the steps for read-only and hanging disks
-answers        the summary: a title, four questions with answers, and what to do
 redundancy     whether every object has all its copies
-opinions       whether the peers agree on who is alive
-work           the state of the background workers
 """

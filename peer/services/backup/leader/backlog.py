@@ -1,4 +1,5 @@
-"""The backup leader's queue of keys to copy, and their distribution to the workers on all peers (`peer.services.backup.worker`).
+"""The backup leader's queue of keys to copy, and their distribution to the workers on all peers
+(`peer.services.backup.worker`).
 
 A `Job` tracks an order until its key is copied, and keeps its round open until then (BACKUP-1).
 

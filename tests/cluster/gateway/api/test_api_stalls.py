@@ -152,7 +152,7 @@ class Way(NamedTuple):
 @pytest.fixture(params=["uvloop", "uvloop TLS", "asyncio", "asyncio TLS", "uvloop crowd", "uvloop TLS crowd"])
 def way(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Way:
     if is_crowded := "crowd" in request.param:
-        for module in ("base.client_budget", "http.protocol", "tls.listener"):
+        for module in ("base.client_budget", "gateway.http.protocol", "network.tls.listener"):
             monkeypatch.setattr(f"peer.{module}.FEW_CONNECTIONS", 0)
         monkeypatch.setattr("peer.gateway.http.protocol.CROWD_CONNECTIONS", 0)
         monkeypatch.setattr(ClientBudget, "read_bytes", 4096)

@@ -79,7 +79,7 @@ def test_an_unsatisfiable_range_reports_the_objects_size() -> None:
 def test_each_code_of_the_engine_has_a_translation() -> None:
     """Every error code for bad input has its own S3 code, and does not become a general InvalidRequest."""
     vague = {"NoSuchKind", "BadRequest", "TlsRequired", "InvalidLifecycle", "NoObjectLock"}
-    for room in ("objects", "http"):
+    for room in ("objects", "gateway/http"):
         for path in (ROOT / "peer" / room).rglob("*.py"):
             for code in set(re.findall(r'\bcode="(\w+)"', path.read_text())) - vague:
                 error = Invalid("x", code=code)

@@ -15,7 +15,7 @@ from peer.replication.messages import ABSTAIN, ACCEPT, GATE_REFUSED, IS_FULL, OK
 from peer.replication.registers import shard_gates as module
 from peer.replication.registers.coordinator import Assign, Current
 from peer.replication.registers.scan import answer_scan
-from peer.replication.registers.shard_gates import BEHIND, CLOSED, OPEN, GateRefused, gate_payload
+from peer.replication.registers.shard_gates import BEHIND, CLOSED, OPEN, ShardGateRefused, gate_payload
 from peer.replication.value import encode_row, payload_of, wrap
 from tests.support.replication.owner import Owner
 from tests.support.replication.world import POWER, Peer, SimPeers, ballot_at, error_of, simulate
@@ -262,7 +262,7 @@ def test_a_recreated_bucket_has_a_new_id_and_writes_to_the_old_one_are_refused()
         assert created
         assert new.id != old.id
         error = await error_of(write(c, old))
-        assert isinstance(error, GateRefused)
+        assert isinstance(error, ShardGateRefused)
         assert error.state == "closed"
 
     simulate(scenario)
@@ -298,7 +298,7 @@ def test_nothing_is_written_while_a_bucket_is_checked_for_deletion() -> None:
 
         async def knock() -> None:
             error = await error_of(write(c, bucket))
-            assert isinstance(error, GateRefused)
+            assert isinstance(error, ShardGateRefused)
             refused.append(error.state)
 
         decide = buckets_of(a)

@@ -48,8 +48,8 @@ class Change(NamedTuple):
 
 
 class MemoryStore:
-    """A `peer.services.backup.target.store.Store`. `files` and `faults` may be changed at any time. A listing is no snapshot: each of
-    its pages, of `page` names, is a request."""
+    """A `peer.services.backup.target.store.Store`. `files` and `faults` may be changed at any time. A listing is no
+    snapshot: each of its pages, of `page` names, is a request."""
 
     def __init__(
         self, clock_us: Callable[[], int] | None = None, rng: random.Random | None = None, page: int = 1000

@@ -1,7 +1,8 @@
 """Machines found a cluster and enter it, in any order, while they crash and lose their volumes.
 
-They run `peer.runtime.machine.bootstrap` and `admission`. A member is a model: it tells its ring, and admits by `join.admit`,
-whose change is decided at once if a majority of the voters run. One machine, the keeper, never loses all that it held.
+They run `peer.runtime.machine.bootstrap` and `admission`. A member is a model: it tells its ring, and admits by
+`join.admit`, whose change is decided at once if a majority of the voters run. One machine, the keeper, never loses all that
+it held.
 
 Judged: no disk ever holds a second cluster; machines whose lists or options differ found none; and after the faults
 every disk becomes a member, unless the ring or a partition has lost its majority.

@@ -1,7 +1,7 @@
 """Judges that `status` says "whole" of coded data, and that a machine may fail, only if it is so (P7).
 
-The real judges of `peer.health.status` get every running peer's report. What they cannot know is not held against them: damage
-that no read or scrub has met, and for NOTICE_S the hints that a coordinator had only in memory when it crashed.
+The real judges of `peer.health.status` get every running peer's report. What they cannot know is not held against them:
+damage that no read or scrub has met, and for NOTICE_S the hints that a coordinator had only in memory when it crashed.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from atoll.errors import Unavailable
 from peer.base.jobs.workers import Workers
-from peer.replication.healing.override_merge import Recovery
+from peer.replication.healing.override_merge import OverrideMerge
 from peer.replication.healing.transition import Transition
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.messages import BALLOT, NO_GATE, NOT_OWNER
@@ -26,9 +26,9 @@ def override(epoch: Epoch, *survivors: Peer) -> Epoch:
     return replace(epoch, generation=epoch.generation + 1, number=2, members=members, table=table)
 
 
-def recovering(peer: Peer) -> Recovery:
+def recovering(peer: Peer) -> OverrideMerge:
     """Start the worker that merges the survivors' data."""
-    worker = Recovery(peer.replica)
+    worker = OverrideMerge(peer.replica)
     Workers(peer.env, peer.replica.notes, peer.replica.throttle).add(worker)
     return worker
 
@@ -186,7 +186,7 @@ def test_a_recovery_ends_when_a_new_ring_leaves_nothing_to_pull() -> None:
         epoch = override(a.peer.replica.epoch, a.peer, b.peer)
         for store in (a, b):
             await store.peer.replica.epochs.install(epoch)
-        worker = Recovery(a.peer.replica)
+        worker = OverrideMerge(a.peer.replica)
         while a.peer.replica.recovering:
             await worker.step()
         assert worker.queue()
