@@ -180,7 +180,7 @@ class ObjectInfo:
             header = field_name.replace("_", "-")
             hidden = metadata.pop(RESERVED + header, None)
             described[field_name] = headers.get(header, hidden)
-        if _is_made(described["content_disposition"] or "", key):
+        if (disposition := described["content_disposition"]) and _is_made(disposition, key):
             described["content_disposition"] = None
         return cls(
             bucket=bucket,
@@ -191,7 +191,7 @@ class ObjectInfo:
             content_type=headers.get("content-type", "application/octet-stream"),
             metadata=metadata,
             version=headers.get(VERSION),
-            tags=tags_in(headers.get(TAGS, "")),
+            tags=tags_in(headers[TAGS]) if TAGS in headers else {},
             cut=headers.get(CUT),
             now=None,
             needs_key=NEEDS_KEY in headers,

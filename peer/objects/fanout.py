@@ -8,8 +8,9 @@ time goes into the network or into syncs, and small if it goes into seeks or the
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict, deque
+from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import nullcontext
 
 from atoll.errors import AtollError, Unavailable, UnknownOutcome
 
@@ -20,6 +21,7 @@ MAX_EXTRA = 768
 LATENCY_S, LATENCY_ROUND_TRIPS, MAX_LATENCY_S = 0.05, 40, 1.5
 """A call widens until one key takes LATENCY_S plus this many round trips. The limit is below a round's deadline."""
 ROUND_TRIPS_KEPT = 100
+_NO_LIMIT = nullcontext()
 
 
 class Fanout:
@@ -62,7 +64,9 @@ class _Call[R]:
         self._results: dict[int, R | AtollError] = {}
         self._group: asyncio.TaskGroup
         # Changes of one key wait for each other in queues with a limit (`Turn`).
-        self._key_slots: dict[bytes, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(CALL_SLOTS))
+        self._key_slots = {
+            key: asyncio.Semaphore(CALL_SLOTS) for key, count in Counter(keys).items() if count > CALL_SLOTS
+        }
         self._width = CALL_SLOTS
         self._extra, self._was_wide = 0, False  # extra workers, and whether there ever were any
         self._ended, self._since_s = 0, shared.now()  # since the width was set
@@ -90,14 +94,14 @@ class _Call[R]:
     async def _work(self) -> None:
         while self._pending:
             at = self._pending.popleft()
-            async with self._key_slots[self._keys[at]], self._shared.turns:
+            async with self._key_slots.get(self._keys[at], _NO_LIMIT), self._shared.turns:
                 self._results[at] = await self._run_one(at)
 
     async def _work_extra(self) -> None:
         self._was_wide = True
         while self._pending and CALL_SLOTS + self._extra <= self._width:
             at = self._pending.popleft()
-            async with self._key_slots[self._keys[at]]:
+            async with self._key_slots.get(self._keys[at], _NO_LIMIT):
                 self._results[at] = await self._run_one(at)
         self._extra -= 1
         self._shared.extra -= 1

@@ -136,7 +136,7 @@ def quote_key(key: str) -> str:
         raise Invalid("a key has at least one character", code="InvalidKey")
     if size > MAX_KEY_BYTES:
         raise Invalid(f"the key has {size} bytes of UTF-8; at most 1,024 are allowed", code="KeyTooLongError")
-    if any(part in ("", ".", "..") for part in key.split("/")):
+    if not {"", ".", ".."}.isdisjoint(key.split("/")):
         return quote(key, safe="").replace(".", "%2E")
     return quote(key, safe="/")
 

@@ -79,7 +79,11 @@ def metadata_of(headers: Any, prefix: str) -> dict[str, str] | None:
 
 def _content_headers(headers: Any) -> dict[str, str]:
     """Return Content-Encoding and the like, by their stored names. Raises Invalid if they are too long or malformed."""
-    stored = {key: value for key, name in HEADERS.items() if (value := header_of(headers, name))}
+    stored = {
+        key: value for key, name in HEADERS.items() if name in headers and (value := header_of(headers, name))
+    }
+    if not stored:
+        return stored
     if not stored.get(RESERVED_PREFIX + REDIRECT, "/").startswith(("/", "http://", "https://")):
         raise Invalid(
             f"the header {REDIRECT} must begin with /, http:// or https://", code="InvalidRedirectLocation"

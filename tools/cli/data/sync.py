@@ -465,6 +465,8 @@ class _Sync:
         return PARTLY if refused or self._tally.failed else 0
 
     def _record(self, action: str, step: _Step) -> None:
-        line = f"{action:<6}  {size_text(step.size) if step.new else '':>10}  {clean(step.name)}"
+        line = ""
+        if self._options.dry_run:
+            line = f"{action:<6}  {size_text(step.size) if step.new else '':>10}  {clean(step.name)}"
         row = {"action": action, "name": step.name, "size": step.size}
-        self._records.add(row, step.name, line if self._options.dry_run else "")
+        self._records.add(row, step.name, line)
