@@ -18,6 +18,8 @@ COPY peer/ peer/
 COPY tui/ tui/
 COPY tools/ tools/
 RUN /opt/atoll/bin/pip install --no-cache-dir --disable-pip-version-check --no-deps --no-build-isolation .
+# Probes, compose.yaml and the Helm chart run `python -m tools.container.NAME`.
+RUN echo atoll/_server >"$(/opt/atoll/bin/python -c 'import site; print(site.getsitepackages()[0])')/atoll-server.pth"
 
 FROM python:3.15-slim-bookworm
 # A fixed number, so that volumes keep their owner from one image to the next. The directories are what fresh volumes are

@@ -218,11 +218,10 @@ $(VENV)/bin/python:
 
 # The locked versions, and nothing else: the project itself is added without looking at its dependencies.
 INSTALL := $(BIN)/python -m pip install --quiet
-# setuptools warns about folders called as packages are, which these are meant to be.
-PROJECT := PYTHONWARNINGS=ignore $(INSTALL) --no-deps --no-build-isolation --editable .
+PROJECT := $(INSTALL) --no-deps --no-build-isolation --editable .
 # $(call announce,WHAT,FILE): pip is quiet, because it would print hundreds of lines.
 announce = echo "Installing $1 into $(VENV), as listed in $2. This can take a minute."
-$(STAMP): $(VENV)/bin/python pyproject.toml peer/__init__.py requirements.txt requirements-media.txt
+$(STAMP): $(VENV)/bin/python pyproject.toml atoll/__init__.py requirements.txt requirements-media.txt
 	@$(call announce,Atoll's dependencies,requirements.txt)
 	@$(INSTALL) --require-hashes --requirement requirements.txt
 	@$(call announce,the decoders for previews,requirements-media.txt)
@@ -232,7 +231,7 @@ $(STAMP): $(VENV)/bin/python pyproject.toml peer/__init__.py requirements.txt re
 	@$(PROJECT)
 	@touch $@
 
-$(DEV): $(VENV)/bin/python pyproject.toml peer/__init__.py requirements-dev.txt
+$(DEV): $(VENV)/bin/python pyproject.toml atoll/__init__.py requirements-dev.txt
 	@$(call announce,Atoll's dependencies and the test tools,requirements-dev.txt)
 	@$(INSTALL) --require-hashes --requirement requirements-dev.txt
 	@$(PROJECT)
@@ -255,4 +254,4 @@ $(FUZZ): requirements-fuzz.txt | $(DEV)
 	$(BIN)/uv pip install --quiet --python .venv-oldest --editable '.[dev,media]'
 
 clean:
-	rm -rf $(VENV) .venv-arm64 .venv-clients .venv-containers .venv-dist .venv-guest .venv-newest .venv-oldest .venv-pythons .venv-s3-tests .venv-windows .pytest_cache .mypy_cache .ruff_cache .hypothesis *.egg-info
+	rm -rf $(VENV) .venv-arm64 .venv-clients .venv-containers .venv-dist .venv-guest .venv-newest .venv-oldest .venv-pythons .venv-s3-tests .venv-windows .pytest_cache .mypy_cache .ruff_cache .hypothesis

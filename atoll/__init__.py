@@ -1,46 +1,33 @@
 """Atoll for Python programs: `from atoll import Client, AsyncClient`.
 
-All names come from `atoll.client`, which documents them. `atoll.client` is imported when a name is first used: the command
-`atoll` imports this package, too, and must first make sure that `peer` is Atoll's own (`__main__`).
+    client/    the client; it defines and documents all the names that can be imported from here
+    testing    starts a server for the tests of other programs
+    errors     the exceptions of the client and of peers
+    base/      what the client shares with peers
+    __main__   the command `atoll`
 
-`atoll.testing` starts a server for tests.
+The client is imported when one of its names is first used, because most commands and peers need only a part of it.
 """
 
 from __future__ import annotations
 
 from importlib import import_module
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from atoll.client import *  # noqa: F403
 
-__version__: str
+__version__ = "0.36.0"
 
 
 def __getattr__(name: str) -> Any:
-    if name == "__version__":
-        _client()  # explains it if another package hides `peer`
-        return import_module("peer").__version__
-    if name.startswith("__") and name != "__all__":
-        raise AttributeError(f"module 'atoll' has no attribute {name!r}")
     if name == "testing":
         return import_module("atoll.testing")
-    return getattr(_client(), name)
+    client = import_module("atoll.client")
+    if name in (*client.__all__, "__all__"):
+        return getattr(client, name)
+    raise AttributeError(f"module 'atoll' has no attribute {name!r}")
 
 
 def __dir__() -> list[str]:
-    return sorted({*globals(), "__version__", *_client().__all__})
-
-
-def _client() -> Any:
-    try:
-        from atoll import client
-    except ModuleNotFoundError:
-        raise  # the error names the package that is missing
-    except ImportError as error:
-        home = Path(__file__).resolve().parent.parent
-        raise ImportError(
-            f"{error}. That hides Atoll's package `peer`, which is in {home}: rename it"
-        ) from None
-    return client
+    return sorted({*globals(), *import_module("atoll.client").__all__})

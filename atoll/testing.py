@@ -1,7 +1,7 @@
 """A real S3 server for the tests of other programs: `with Server() as server`. See docs/testing.md.
 
-The peers run below a supervisor process, `tools.dev.supervisor`, which describes the protocol. This module imports
-none of Atoll's other packages, because the caller may have its own of the same names.
+The peers run below a supervisor process, `tools.dev.supervisor`, which describes the protocol. The caller's
+process imports none of the server's packages, because it may have its own of the same names.
 """
 
 from __future__ import annotations

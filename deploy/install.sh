@@ -18,13 +18,13 @@ trap 'rm -rf "$copy"' EXIT
 tar -c --exclude=__pycache__ --mode=go+rX $sources | tar -x -C "$copy"
 cd "$copy"
 digest=$({ echo "$base"; find . -type f -exec sha256sum {} + | LC_ALL=C sort; } | sha256sum | cut -c1-8)
-home=/opt/atoll-$(sed -n 's/^__version__ = "\(.*\)".*/\1/p' peer/__init__.py)-$digest
+home=/opt/atoll-$(sed -n 's/^__version__ = "\(.*\)".*/\1/p' atoll/__init__.py)-$digest
 
 is_intact() { [ -e "$home/.installed" ] && [ -x "$home/bin/atoll" ] && "$home/bin/python" -I -c 'import atoll, msgspec' 2>/dev/null; }
 if ! is_intact; then
   echo "Installing into $home ..."
   "$python" -m venv --clear "$home"
-  install() { PYTHONWARNINGS=ignore "$home/bin/python" -m pip install --quiet --disable-pip-version-check "$@"; }
+  install() { "$home/bin/python" -m pip install --quiet --disable-pip-version-check "$@"; }
   install --require-hashes --requirement requirements.txt
   install --require-hashes --only-binary :all: --requirement requirements-media.txt 2>/dev/null ||
     echo "Atoll runs without previews of HEIC and videos: their decoders could not be installed."

@@ -20,7 +20,7 @@ from urllib.parse import quote
 from packaging.licenses import InvalidLicenseExpression, canonicalize_license_expression
 from packaging.requirements import Requirement
 
-from peer import __version__
+from atoll import __version__
 
 ROOT = Path(__file__).resolve().parents[1]
 PROGRAMS = ROOT / ".venv-dist" / "bin"
@@ -39,10 +39,10 @@ def check_version(checkout: Path) -> None:
     chart = (checkout / CHART / "Chart.yaml").read_text().splitlines()
     for line in (f"version: {__version__}", f'appVersion: "{__version__}"'):
         if line not in chart:
-            sys.exit(f"{CHART}/Chart.yaml has another version than peer/__init__.py: write `{line}`")
+            sys.exit(f"{CHART}/Chart.yaml has another version than atoll/__init__.py: write `{line}`")
     for tag in run("git", "tag", "--points-at", "HEAD", "--list", "v*", cwd=checkout).split():
         if tag != f"v{__version__}":
-            sys.exit(f"the commit is tagged {tag}, but peer/__init__.py says {__version__}: correct one")
+            sys.exit(f"the commit is tagged {tag}, but atoll/__init__.py says {__version__}: correct one")
         if run("git", "status", "--porcelain", "--untracked-files=no", cwd=checkout):
             sys.exit(f"files differ from the tag {tag}: commit or undo what `git status` shows")
 
@@ -99,7 +99,7 @@ def build(folder: Path) -> None:
     with TemporaryDirectory() as scratch:
         source = Path(scratch)
         copy_tracked(ROOT, source)
-        # uv builds the wheel from the source archive. Without isolation it uses the locked setuptools.
+        # uv builds the wheel from the source archive. Without isolation it uses the locked hatchling.
         uv = (sys.executable, "-m", "uv", "build", "--no-build-isolation", "--python", sys.executable)
         run(*uv, "--out-dir", folder, cwd=source)
         (folder / ".gitignore").unlink(missing_ok=True)

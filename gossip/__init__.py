@@ -28,9 +28,3 @@ virtual time.
 
 Gossip says which members are alive. It never decides which members own which partitions.
 """
-
-from contextlib import suppress
-from pkgutil import extend_path
-
-with suppress(FileNotFoundError):  # NEIGHBOUR-1
-    __path__ = [*extend_path([], __name__), *__path__]

@@ -18,12 +18,3 @@ its owners by `replication`, and is written by `storage`.
 
 Start reading at `peer.replication.registers.coordinator`, the one primitive that holds all metadata.
 """
-
-from contextlib import suppress
-from pkgutil import extend_path
-
-with suppress(FileNotFoundError):  # NEIGHBOUR-1
-    __path__ = extend_path(__path__, __name__)
-
-__version__ = "0.36.0"
-"""Atoll's version; pyproject.toml takes it from here."""

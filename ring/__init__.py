@@ -30,9 +30,3 @@ its caller passes in.
 Bad input and malformed bytes raise `ValueError`; then nothing has changed. docs/internals/consensus.md describes how an
 epoch is decided.
 """
-
-from contextlib import suppress
-from pkgutil import extend_path
-
-with suppress(FileNotFoundError):  # NEIGHBOUR-1
-    __path__ = [*extend_path([], __name__), *__path__]

@@ -19,9 +19,3 @@ browser/     page 7: buckets, objects and downloads
 Requests go through the public client. The peers judge the cluster's state; for the answers of an older one, this package
 calls the same functions in `peer.base.reports`.
 """
-
-from contextlib import suppress
-from pkgutil import extend_path
-
-with suppress(FileNotFoundError):  # a program's own folder `tui` stays importable (NEIGHBOUR-1)
-    __path__ = [*extend_path([], __name__), *__path__]

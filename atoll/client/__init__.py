@@ -1,7 +1,7 @@
 """The public client of an Atoll cluster, for Python programs and for the command line.
 
-    from atoll.client import Client          # blocking, thread-safe
-    from atoll.client import AsyncClient     # for asyncio
+    from atoll import Client          # blocking, thread-safe
+    from atoll import AsyncClient     # for asyncio
 
 Both have the same methods (AsyncClient also follows events). They learn the addresses of all peers, spread requests over
 them, go on at another peer when one dies, and verify uploads and downloads.
@@ -18,8 +18,7 @@ them, go on at another peer when one dies, and verify uploads and downloads.
     protocol/       requests, answers, retries and the choice of a peer, without I/O
     content/        an object's bytes on the caller's side: memory, streams and files
 
-Of the rest of `peer/` this package imports only `errors` and a few modules of `base`. The names below are loaded when they
-are first used, because the command line must not wait until aiohttp is imported.
+The names below are loaded when they are first used, because the command line must not wait until aiohttp is imported.
 """
 
 from __future__ import annotations

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
+from atoll import __version__
 from atoll.errors import AtollError, Unavailable
-from peer import __version__
 from peer.base import erasure, logs, system
 from peer.base.buffers import BufferPool
 from peer.base.jobs.workers import Worker

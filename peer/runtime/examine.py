@@ -23,9 +23,9 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from atoll import __version__
 from atoll.base.addresses import address_text, covers, host_of, named_url, with_host
 from atoll.errors import AtollError, StartupError
-from peer import __version__
 from peer.base.authorities import expires_soon
 from peer.base.reports.disk_fault import DATABASE_IS_OLDER
 from peer.base.reports.records import Certificate

@@ -19,6 +19,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Protocol
 
+from atoll import __version__
 from atoll.base.addresses import address_text
 from atoll.errors import (
     AtollError,
@@ -32,7 +33,6 @@ from atoll.errors import (
     Unavailable,
 )
 from gossip.record import Record
-from peer import __version__
 from peer.base.rootkey import new_root_key
 from peer.health.status.local.arrivals import ARRIVALS, ASKS_AGAIN_S
 from peer.network.membership.service import Membership

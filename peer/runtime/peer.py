@@ -12,9 +12,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
+from atoll import __version__
 from atoll.base.addresses import address_text
 from atoll.errors import AtollError, Full, ReadOnly, StartupError, Unavailable
-from peer import __version__
 from peer.base.machine import Shared
 from peer.health.status.local.about import activity, watched
 from peer.health.status.local.vitals import FULL

@@ -23,8 +23,8 @@ import pytest
 import yaml
 from packaging.requirements import Requirement
 
+from atoll import __version__
 from deploy.release import PROGRAMS, build
-from peer import __version__
 from peer.gateway.console.pages import pages
 from tests import ROOT
 from tests.support.console.photos import photo

@@ -5,10 +5,10 @@ from __future__ import annotations
 import subprocess
 import sys
 import textwrap
+from importlib.metadata import version
 from pathlib import Path
 
 import atoll
-import peer
 from tests import ROOT
 from tests.support.documents import FENCE
 
@@ -58,5 +58,5 @@ def test_the_examples_of_all_pages_pass_mypy(tmp_path: Path) -> None:
 
 
 def test_the_package_has_its_version() -> None:
-    assert atoll.__version__ == peer.__version__
+    assert atoll.__version__ == version("atoll")
     assert "__version__" in dir(atoll)

@@ -149,7 +149,7 @@ def test_the_dockerfile_copies_everything_that_the_project_installs() -> None:
     }
     assert all((ROOT / source).exists() for source in sources)
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
-    packages = {name.rstrip("*") for name in project["tool"]["setuptools"]["packages"]["find"]["include"]}
+    packages = set(project["tool"]["hatch"]["build"]["targets"]["wheel"]["only-include"])
     about = {project["project"]["readme"], *project["project"]["license-files"]}
     assert sources == packages | {"pyproject.toml", "requirements.txt", "requirements-media.txt"} | about
     ignore = [line for line in (ROOT / ".dockerignore").read_text().splitlines() if line[:1] not in ("#", "")]

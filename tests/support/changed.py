@@ -22,7 +22,7 @@ EVERYTHING = (
     "peer/base/",
     "atoll/errors.py",
     "atoll/base/",
-    "peer/__init__.py",
+    "atoll/__init__.py",
 )
 """Changes of these concern all tests."""
 GROUPS = ("gateway", "health", "identity", "network", "runtime", "services")

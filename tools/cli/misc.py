@@ -7,7 +7,7 @@ import platform
 
 import click
 
-from peer import __version__
+from atoll import __version__
 from tools.clikit.common_options import COMPLETE, current, lists
 from tools.clikit.output import write
 

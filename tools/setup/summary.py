@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from atoll import __version__
 from atoll.base.addresses import host_of, is_loopback
-from peer import __version__
 from peer.runtime.tls_options import links_url
 from ring.epoch import Epoch
 from ring.space import survives

@@ -8,8 +8,8 @@ from contextlib import suppress
 from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector
 from prometheus_client.exposition import choose_encoder
 
+from atoll import __version__
 from atoll.errors import Unavailable
-from peer import __version__
 from peer.base.failures import FAILURES
 from peer.gateway.http.accounting import Requests
 from peer.gateway.metrics import backups, clients, cluster, disk, healing, network, process, tls, usage

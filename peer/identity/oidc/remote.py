@@ -19,9 +19,9 @@ from urllib.parse import parse_qsl, quote
 import aiohttp
 import msgspec
 
+from atoll import __version__
 from atoll.base.addresses import redacted
 from atoll.errors import Invalid, Unavailable
-from peer import __version__
 from peer.base.authorities import as_named
 from peer.identity.accounts.providers import Provider
 from peer.network.outgoing.guard import Resolver, check_url, guarded_socket

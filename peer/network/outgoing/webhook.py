@@ -20,7 +20,7 @@ from typing import Final
 import aiohttp
 from aiohttp.abc import AbstractResolver
 
-from peer import __version__
+from atoll import __version__
 from peer.network.outgoing.guard import Resolver, guarded_socket
 
 DEADLINE_S: Final = 10.0

@@ -16,9 +16,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from atoll import __version__
 from atoll.client.sync import Client
 from atoll.errors import Invalid, NotFound, Unavailable
-from peer import __version__
 from tests import ROOT
 from tests.support.api.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, Upload, with_box
 from tests.support.cli.runner import Atoll, started_peers
@@ -85,7 +85,7 @@ def test_the_version_number_is_defined_in_one_place() -> None:
     """Goal: package, metadata and `atoll version` take the version from one place."""
     told = tomllib.loads((ROOT / "pyproject.toml").read_text())
     assert "version" in told["project"]["dynamic"] and "version" not in told["project"]
-    assert told["tool"]["setuptools"]["dynamic"]["version"] == {"attr": "peer.__version__"}
+    assert told["tool"]["hatch"]["version"] == {"path": "atoll/__init__.py"}
     assert importlib.metadata.version("atoll") == __version__, "install it again: pip install -e ."
 
 

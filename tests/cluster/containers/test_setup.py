@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from peer import __version__
+from atoll import __version__
 from tests import ROOT
 from tests.support.console.browser import browsers, page_of, until
 from tests.support.deploy import servers

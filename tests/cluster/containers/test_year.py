@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from atoll import __version__
 from atoll.client.sync import Client
-from peer import __version__
 from tests import ROOT
 from tests.support.deploy import servers
 from tests.support.deploy.containers import checkout

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from atoll import __version__
 from deploy.release import CHART, check_version, components, copy_tracked, licences, run
-from peer import __version__
 from tests import ROOT
 
 

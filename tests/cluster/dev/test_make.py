@@ -18,11 +18,12 @@ def make(folder: Path, *targets: str) -> list[str]:
     """The lines of make in a checkout where nothing is installed yet. Each program prints its name and arguments."""
     checkout = folder / "my atoll"
     (checkout / "peer/gateway/console/web").mkdir(parents=True)
+    (checkout / "atoll").mkdir()
     (checkout / ".venv/bin").mkdir(parents=True)
     for name in (
         "Makefile",
         "pyproject.toml",
-        "peer/__init__.py",
+        "atoll/__init__.py",
         *(file.name for file in ROOT.glob("requirements*.txt")),
     ):
         shutil.copy(ROOT / name, checkout / name)

@@ -11,9 +11,9 @@ from typing import Any
 
 import click
 
+from atoll import __version__
 from atoll.client.sync import Client
 from atoll.errors import Conflict
-from peer import __version__
 from peer.base.words import counted
 from peer.runtime.option import parse_size
 from ring.levels import READS

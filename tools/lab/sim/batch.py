@@ -112,6 +112,6 @@ def run_seeds[Options](
     if jobs <= 1:
         yield from map(run, seeds, repeat(options))
         return
-    # The default would start new interpreters, which import from the current directory (NEIGHBOUR-2).
+    # The default would start new interpreters, which import from the current directory first.
     with ProcessPoolExecutor(jobs, get_context("fork")) as pool:
         yield from pool.map(run, seeds, repeat(options))

@@ -15,8 +15,8 @@ from urllib.parse import quote
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
+from atoll import __version__
 from atoll.errors import AtollError, Denied, NotFound
-from peer import __version__
 from peer.base.shapes import about
 from peer.gateway.api.accounts.auth import Me, me
 from peer.gateway.api.arguments import decode

@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
+from atoll import __version__
 from atoll.client import Client
 from atoll.errors import Denied, NotFound
-from peer import __version__
 from tests import ROOT
 from tests.support.backup.drills import PASSWORD, Target, site, succeed
 from tests.support.cluster.kill_loads import Reader
