@@ -29,9 +29,10 @@ from peer.gateway.console.pages import pages
 from tests import ROOT
 from tests.support.console.photos import photo
 from tests.support.deploy.neighbours import (
+    LAYOUTS,
     NAMES,
     TWINS,
-    check_own_folders,
+    check_own_modules,
     check_testing_page,
     environment,
     run,
@@ -96,8 +97,7 @@ def test_the_source_archive_has_the_files_of_the_repository(dist: Path) -> None:
     with tarfile.open(dist / f"{STEM}.tar.gz") as archive:
         names = {file.name.removeprefix(f"{STEM}/") for file in archive if file.isfile()}
         assert archive.getmember(f"{STEM}/.ci/run").mode & 0o100
-    generated = ("PKG-INFO", "setup.cfg", "atoll.egg-info/")
-    assert {name for name in names if not name.startswith(generated)} == tracked(), "see MANIFEST.in"
+    assert names == tracked() | {"PKG-INFO"}
 
 
 def test_the_wheel_has_the_packages_without_tests_and_build_files(dist: Path) -> None:
@@ -105,7 +105,8 @@ def test_the_wheel_has_the_packages_without_tests_and_build_files(dist: Path) ->
     with ZipFile(dist / WHEEL) as wheel:
         names = {name for name in wheel.namelist() if not name.startswith(f"{STEM}.dist-info/")}
         assert wheel.read(f"{STEM}.dist-info/licenses/LICENSE")
-    assert names == {name for name in tracked("atoll", *NAMES) if not unneeded.search(name)}
+    private = {f"atoll/_server/{name}" for name in tracked(*NAMES) if not unneeded.search(name)}
+    assert names == tracked("atoll") | private
 
 
 def test_all_that_is_installed_with_the_wheel_is_listed_with_a_licence(dist: Path, python: Path) -> None:
@@ -119,10 +120,18 @@ def test_all_that_is_installed_with_the_wheel_is_listed_with_a_licence(dist: Pat
     assert listed["@noble/curves"]["licenses"] == [{"expression": "MIT"}]
 
 
-@pytest.mark.parametrize("with_init", [False, True])
-def test_a_program_imports_from_its_own_folders(python: Path, tmp_path: Path, with_init: bool) -> None:
-    """NEIGHBOUR-1."""
-    check_own_folders(python, tmp_path, with_init=with_init)
+@pytest.mark.parametrize("source", ["wheel", "archive", "git"])
+def test_every_way_to_install_adds_only_atoll(dist: Path, tmp_path: Path, source: str) -> None:
+    """Goal: the command, the client and `atoll.testing` work beside a program's modules, and beside PyPI's `ring`."""
+    sources = {"wheel": dist / WHEEL, "archive": dist / f"{STEM}.tar.gz", "git": f"git+{ROOT.as_uri()}"}
+    python = install(tmp_path, sources[source], RING, "pytest")
+    shown = run(tmp_path, *UV, "pip", "show", "--files", "--python", python, "atoll").partition("Files:")[2]
+    assert {name.split("/")[0] for name in shown.split()} == {"..", "atoll", f"{STEM}.dist-info"}
+    run(tmp_path, python, "-c", "from atoll import Client; from ring import lru")
+    for layout in LAYOUTS:
+        check_own_modules(python, tmp_path / layout, layout)
+        assert "Usage: atoll ring" in run(tmp_path / layout, python, "-m", "atoll", "ring", "--help")
+    check_testing_page(python, tmp_path / "project")
 
 
 @pytest.mark.parametrize("with_init", [False, True])
@@ -130,7 +139,7 @@ def test_a_program_imports_from_its_own_folders(python: Path, tmp_path: Path, wi
 def test_the_wheel_stores_a_file_and_serves_the_page(
     python: Path, tmp_path: Path, start: str, with_init: bool
 ) -> None:
-    """NEIGHBOUR-2: it does so in a program's folder, which is also on PYTHONPATH. A child process makes the preview."""
+    """It does so in a program's folder, which is also on PYTHONPATH. A child process makes the preview."""
     packages = [f"{name}.__init__" for name in NAMES if with_init]
     write(tmp_path, *TWINS, "atoll.errors", *packages, text="raise SystemExit('not of Atoll')")
     (tmp_path / "data").mkdir()
@@ -163,8 +172,6 @@ def test_the_wheel_stores_a_file_and_serves_the_page(
         assert 0 < len(fetch(f"{link}/a.jpg?preview=large")) < len(content)
         for path, file in {"/": pages().front, **pages().assets}.items():
             assert fetch(api + path) == file.content, path
-        if not with_init:
-            run(tmp_path, "env", f"ATOLL_ENDPOINT={api}", python, "-m", "tools.container.healthy")
     finally:
         server.terminate()
         try:
@@ -172,37 +179,6 @@ def test_the_wheel_stores_a_file_and_serves_the_page(
         finally:
             server.kill()
     assert server.returncode == 0
-
-
-def test_pypis_ring_works_if_it_is_installed_last(dist: Path, tmp_path: Path) -> None:
-    """Goal: what docs/use.md says about `ring` is true, and uninstalling leaves nothing that hides a program's folders."""
-    python = install(tmp_path, RING, "-r", ROOT / "requirements.txt")
-
-    def pip(*words: str | Path) -> None:
-        run(tmp_path, sys.executable, "-m", "pip", "--python", python, *words)
-
-    def ring_works() -> bool:
-        return run(tmp_path, python, "-c", "import ring; print(hasattr(ring, 'lru'))") == "True\n"
-
-    def check_atoll() -> None:
-        run(tmp_path, python, "-c", "from atoll import Client; import peer.runtime.run")
-        assert __version__ in run(tmp_path, python.with_name("atoll"), "version")
-
-    pip("install", "--no-deps", "--no-compile", dist / WHEEL)
-    check_atoll()
-    assert not ring_works()
-    pip("install", "--force-reinstall", "--no-deps", RING)
-    check_atoll()
-    assert ring_works()
-    pip("uninstall", "--yes", "ring")
-    check_atoll()
-    pip("install", "--no-deps", RING)
-    pip("uninstall", "--yes", "atoll")
-    assert not ring_works()
-    pip("install", "--force-reinstall", "--no-deps", RING)
-    assert ring_works()
-    left = {path.name for path in tmp_path.glob("venv/lib/*/site-packages/*")}
-    assert left & {"atoll", *NAMES} == {"ring"}
 
 
 def test_the_workflow_passes_actionlint_and_calls_targets_that_exist() -> None:

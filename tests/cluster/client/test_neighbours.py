@@ -1,44 +1,73 @@
-"""Goal: Atoll and a program with folders of the same names both work. tests/repo/test_dist.py tries an installed wheel."""
+"""Goal: installing Atoll adds only the name `atoll`, and it works beside a program's modules that are named like its own.
+
+These tests unpack a wheel beside the environment's dependencies. tests/repo/test_dist.py installs it in the usual ways.
+"""
 
 from __future__ import annotations
 
 import sys
+import sysconfig
+import venv
 from pathlib import Path
+from zipfile import ZipFile
 
 import pytest
 
-from tests.support.deploy.neighbours import NAMES, TWINS, check_own_folders, run, write
+from atoll import __version__
+from tests import ROOT
+from tests.support.deploy.neighbours import (
+    LAYOUTS,
+    NAMES,
+    TWINS,
+    check_own_modules,
+    check_testing_page,
+    run,
+    write,
+)
 
+pytestmark = pytest.mark.xdist_group("wheel")
 REFUSE = "raise SystemExit('the module of the program was run')"
 
 
-@pytest.mark.parametrize("with_init", [False, True])
-def test_a_program_imports_from_its_own_folders(tmp_path: Path, with_init: bool) -> None:
-    """NEIGHBOUR-1."""
-    check_own_folders(sys.executable, tmp_path, with_init=with_init)
+@pytest.fixture(scope="module")
+def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("wheel")
+    run(ROOT, sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", folder)
+    return next(folder.glob("*.whl"))
 
 
-@pytest.mark.parametrize("peer", ["peer", "peer.__init__"])
-def test_importing_a_programs_tools_does_not_run_its_peer(tmp_path: Path, peer: str) -> None:
-    write(tmp_path, "tools.mine", "tui.mine")
-    write(tmp_path, peer, text=REFUSE)
-    run(tmp_path, sys.executable, "-c", "import tools.mine, tui.mine")
+@pytest.fixture(scope="module")
+def python(wheel: Path) -> Path:
+    """The Python of an environment with the wheel. Nothing in it leads to the checkout."""
+    venv.create(home := wheel.with_name("venv"), symlinks=True)
+    packages = Path(sysconfig.get_path("purelib", vars={"base": home}))
+    with ZipFile(wheel) as archive:
+        archive.extractall(packages)
+    (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    return home / "bin/python"
 
 
-def test_the_packages_load_in_a_deleted_directory(tmp_path: Path) -> None:
-    (gone := tmp_path / "gone").mkdir()
-    run(gone, sys.executable, "-c", f"import os; os.rmdir(os.getcwd()); import {', '.join(NAMES)}")
+def test_the_wheel_adds_only_atoll(wheel: Path) -> None:
+    with ZipFile(wheel) as archive:
+        names = {name.partition("/")[0] for name in archive.namelist()}
+    assert names == {"atoll", f"atoll-{__version__}.dist-info"}
 
 
-def test_the_command_ignores_a_programs_folders(tmp_path: Path) -> None:
-    """NEIGHBOUR-2."""
-    write(tmp_path, *TWINS, "atoll.errors", text=REFUSE)
-    assert "Usage: atoll serve" in run(tmp_path, sys.executable, "-m", "atoll", "serve", "--help")
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_a_program_imports_the_client_and_its_own_modules(python: Path, tmp_path: Path, layout: str) -> None:
+    check_own_modules(python, tmp_path, layout)
+
+
+def test_the_command_ignores_a_programs_modules(python: Path, tmp_path: Path) -> None:
+    write(tmp_path, *TWINS, *(f"{name}.__init__" for name in NAMES), "atoll.errors", text=REFUSE)
+    assert "Usage: atoll serve" in run(tmp_path, python, "-m", "atoll", "serve", "--help")
+
+
+def test_the_server_for_tests_runs_beside_a_programs_modules(python: Path, tmp_path: Path) -> None:
+    check_testing_page(python, tmp_path)
 
 
 @pytest.mark.slow
-def test_the_simulators_workers_ignore_a_programs_folders(tmp_path: Path) -> None:
-    """NEIGHBOUR-2, in the processes of a fork server."""
-    write(tmp_path, *TWINS, text=REFUSE)
-    start = "import atoll.__main__ as a; a.main()"
-    run(tmp_path, sys.executable, "-c", start, "sim", "--seeds=2", "--jobs=2", "--operations=20")
+def test_the_simulators_workers_ignore_a_programs_modules(python: Path, tmp_path: Path) -> None:
+    write(tmp_path, *NAMES, text=REFUSE)
+    run(tmp_path, python, "-m", "atoll", "sim", "--seeds=2", "--jobs=2", "--operations=20")

@@ -12,6 +12,8 @@ from tests.support.documents import fences
 NAMES = ("gossip", "peer", "ring", "tools", "tui")
 TWINS = ("gossip.config", "ring.levels", "tools.cli", "tui.app")
 """Modules that Atoll has, too."""
+LAYOUTS = ("files", "packages", "folders")
+"""A program may have `peer.py`, `peer/__init__.py`, or a folder `peer` without that file."""
 
 
 def write(folder: Path, *modules: str, text: str = "MINE = True") -> None:
@@ -35,14 +37,12 @@ def run(folder: Path, *command: str | Path) -> str:
     return done.stdout
 
 
-def check_own_folders(python: str | Path, folder: Path, *, with_init: bool) -> None:
-    """The program gets its own modules, and the client unless its `peer` is a package that hides Atoll's."""
-    own = [*TWINS, *(f"{name}.mine" for name in NAMES), "tools.deep.mine"]
-    write(folder, *own, "atoll.errors", *(f"{name}.__init__" for name in NAMES if with_init))
-    lines = [f"from {module} import MINE" for module in own]
-    if not with_init:
-        lines += ["from atoll import Client", "from atoll.errors import Invalid", "import tools.dev.launch"]
-    write(folder, "program", text="\n".join(lines))
+def check_own_modules(python: str | Path, folder: Path, layout: str) -> None:
+    """Run a program that imports the client, `atoll.testing`, and its own modules in one of the LAYOUTS."""
+    own = NAMES if layout == "files" else (*TWINS, "peer.mine")
+    write(folder, *own, *(f"{name}.__init__" for name in NAMES if layout == "packages"))
+    lines = ["from atoll import AsyncClient, Client", "from atoll.testing import Server"]
+    write(folder, "program", text="\n".join([*lines, *(f"from {module} import MINE" for module in own)]))
     run(folder, python, "program.py")
 
 

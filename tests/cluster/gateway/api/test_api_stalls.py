@@ -8,6 +8,7 @@ import json
 import math
 import socket
 import ssl
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -76,6 +77,7 @@ class Store:
         self.starved_s: float | None = None
         self.lacks_buffers = False
         self.uploads = self
+        self.env = SimpleNamespace(now=time.monotonic)
         bucket = SimpleNamespace(tenant=ROOT.caller.tenant, more=None)
         self.rights = SimpleNamespace(known=lambda name: (bucket, {}))
 

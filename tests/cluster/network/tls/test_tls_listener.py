@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from types import SimpleNamespace
@@ -121,7 +122,8 @@ def test_plain_http_and_malformed_requests_are_counted_as_status_400(
 
     async def run() -> dict[str, int]:
         replica: Any = SimpleNamespace(me="ab" * 8, epochs=SimpleNamespace(current=None))
-        context = context_of(replica, SimpleNamespace(), HttpLimits())
+        objects = SimpleNamespace(uploads=SimpleNamespace(env=SimpleNamespace(now=time.monotonic)))
+        context = context_of(replica, objects, HttpLimits())
         server = ApiServer(context)
         port = await server.start("127.0.0.1", free_port(), certificates)
         try:
