@@ -2,7 +2,7 @@
 
 It refuses a repeated key, of which a plain parser would keep only the last, and a document that is too large or nested too
 deeply. What Atoll has stored is not read here: it has to open even if an earlier version accepted such a document.
-A syntax error names its likely cause, and never quotes the line, which may hold a secret.
+A syntax error has the parser's message, and never quotes the line, which may hold a secret.
 """
 
 from __future__ import annotations
@@ -16,44 +16,16 @@ from itertools import accumulate
 from typing import Any, Final
 
 from atoll.base.textfile import MAX_BYTES
-from atoll.base.uncoded import TOML_LINE, TOML_TWICE
 from atoll.errors import AtollError, Invalid
 
 MAX_DEPTH: Final = 32
 MAX_VALUES: Final = 100_000
 """Twice the 50,000 names of an archive, the largest request."""
 _TOKEN: Final = re.compile(r'("[^"]*")(\s*:)?|[{}]')
-_TOML_KEY: Final = re.compile(r"""\s*(?:([\w."'@-]+)\s*=|(\[+[\w."'@-]+\]+)\s*$)""")
 _TOML_NAME: Final = r"""(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')"""
 _DEEP_TOML_KEY: Final = re.compile(
     rf"(?m)(?:^[ \t\[]*+|[{{,])(?:[ \t]*+{_TOML_NAME}[ \t]*+\.){{{MAX_DEPTH}}}"
 )
-
-_FENCE: Final = "remove the lines with ```, which belong to the page that this was copied from"
-_CURLY_QUOTES: Final = "\u201c\u201d\u201e\u2018\u2019\u201a\u00ab\u00bb"
-_ODD_SPACE: Final = {
-    "[\u00a0\u200b\u202f\ufeff]": "it has a no-break or invisible space; type the line again"
-}
-_JSON_CAUSES: Final = {
-    "```": _FENCE,
-    r"//|#|/\*": "JSON has no comments",
-    f"[{_CURLY_QUOTES}']": 'type plain double quotes, "',
-    **_ODD_SPACE,
-    r",?\s*[\]}]": "look for a comma before a closing bracket",
-}
-"""How a text may go on where it stops being JSON, and the likely cause."""
-_TOML_CAUSES: Final = {
-    r"^\s*```": _FENCE,
-    r"""^\s*(//|/\*|;)|^[^"']*(["'][^"']*["'][^"']*)?\s(//|/\*|;)""": "a comment begins with #",
-    f"[{_CURLY_QUOTES}]": 'it has curly quotes; type plain ones, "',
-    **_ODD_SPACE,
-    r'"[A-Za-z]:\\': "write a path with backslashes in single quotes",
-    r"""^\s*[\w-]+\s*=\s*[^\s"'\[{]""": 'a text needs quotes, as in "200GB"; so does a size or a time',
-    r"""^\s*\[[^"']*[@+~]""": 'this name needs quotes, as in [keys."ann@example.org"]',
-    r"^\s*[\w-]+\s*:": "this looks like YAML; write KEY = VALUE, below a [HEADING]",
-    r"^\s*{": "this looks like JSON; write KEY = VALUE, below a [HEADING]",
-}
-"""What a line that is not valid TOML may look like, and the likely cause."""
 
 
 class BadDocument(Invalid):
@@ -79,7 +51,7 @@ def parse_json(content: str | bytes, what: str, *, max_values: int = MAX_VALUES)
         return fields
 
     try:
-        text = content if isinstance(content, str) else content.decode(json.detect_encoding(content))
+        text = content if isinstance(content, str) else content.decode("utf-8-sig")
         masked = text.replace("\\\\", "__").replace('\\"', "__")  # now every quote begins or ends a string
         _check_shape(masked, what, max_values)
         document = json.loads(text, object_pairs_hook=object_of, parse_constant=_refuse_constant)
@@ -103,7 +75,7 @@ def parse_toml(text: str, what: str) -> dict[str, Any]:
     except RecursionError:
         raise _too_deep(what) from None
     except ValueError as error:
-        raise _bad_syntax(f"{what} is not valid TOML: {error}{_toml_cause(text, error)}", error) from None
+        raise _bad_syntax(f"{what} is not valid TOML: {error}", error) from None
     level: list[Any] = [document]
     for _ in range(MAX_DEPTH):
         values = (value for outer in level for value in (outer.values() if type(outer) is dict else outer))
@@ -151,24 +123,7 @@ def _json_problem(error: ValueError) -> str:
         return f"is not JSON: {error}"
     if not error.doc.strip():
         return "is empty"
-    rest = error.doc[error.pos :]
-    cause = next((f"; {why}" for pattern, why in _JSON_CAUSES.items() if re.match(pattern, rest)), "")
-    return f"is not JSON: line {error.lineno}, column {error.colno} ({error.msg}){cause}"
-
-
-def _toml_cause(text: str, error: ValueError) -> str:
-    place = TOML_LINE.search(str(error))
-    lines = text.split("\n")[: int(place[1]) if place else None]
-    if TOML_TWICE.search(str(error)):
-        return _toml_repeat("\n".join(lines))
-    return next((f"; {why}" for pattern, why in _TOML_CAUSES.items() if re.search(pattern, lines[-1])), "")
-
-
-def _toml_repeat(before: str) -> str:
-    """Name a repeated key, given the text up to its error. tomllib gives only the line on which its value ends."""
-    lines = re.sub(r"""(?s)("{3}|'{3}).*?\1""", "", before).split("\n")  # long strings may hold secrets
-    key = next(filter(None, map(_TOML_KEY.match, reversed(lines))), None)
-    return "; the file has this name already" + (f": {(key[1] or key[2])[:80]}" if key else "")
+    return f"is not JSON: line {error.lineno}, column {error.colno} ({error.msg})"
 
 
 def _refuse_constant(name: str) -> None:

@@ -17,8 +17,6 @@ HTTP_2: Final = re.compile("^Pause on PRI")
 """Of aiohttp."""
 NO_MATCHING_KEY: Final = re.compile("(?i)no matching keys")
 """Of pyrage."""
-TOML_LINE: Final = re.compile(r"at line (\d+)")
-TOML_TWICE: Final = re.compile("overwrite|twice")
 
 # --- S3 stores: what a code contains, or a message begins with. Further on, a message may quote a user's file name.
 

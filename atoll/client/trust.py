@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final, Literal
 from urllib.parse import urlsplit
 
-from atoll.base.textfile import plain_bytes
+from atoll.base.textfile import text_of
 from atoll.client.protocol.peers import normal_url
 from atoll.errors import AtollError, Denied, Invalid, NotFound, Unavailable
 
@@ -35,7 +35,7 @@ class Trust(ssl.SSLContext):
 
 def trust(ca_file: str | None = None) -> Trust:
     """A TLS context that trusts the authorities in `ca_file`, else those in the file named by ATOLL_CA_FILE, else those
-    of this machine. Raises Invalid if the file cannot be read, is in UTF-16 or UTF-32, or has no certificate in it."""
+    of this machine. Raises Invalid if the file cannot be read, is in UTF-16, or has no certificate in it."""
     made = Trust(ssl.PROTOCOL_TLS_CLIENT)
     made.minimum_version = ssl.TLSVersion.TLSv1_2
     made.set_alpn_protocols(["http/1.1"])
@@ -47,13 +47,13 @@ def trust(ca_file: str | None = None) -> Trust:
     made.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the file may hold an intermediate authority
     try:
         content = Path(file).read_bytes()
-        plain = plain_bytes(content, f"the CA file {file}")
-        if plain == content and Path(file).is_file():
+        text = text_of(content, f"the CA file {file}", errors="surrogateescape")
+        if text.encode(errors="surrogateescape") == content and Path(file).is_file():
             # OpenSSL accepts more formats from a file than from memory
             made.load_verify_locations(cafile=file)
         else:
             # comments between the certificates may have non-ASCII letters
-            made.load_verify_locations(cadata=plain.decode("ascii", "ignore"))
+            made.load_verify_locations(cadata=text.encode("ascii", "ignore").decode())
     except (OSError, ValueError) as problem:  # ssl.SSLError is an OSError; empty `cadata` is a ValueError
         why = (
             problem.strerror

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import os
 import sys
-from contextlib import suppress
 from pathlib import Path
 
 from atoll.base.textfile import MAX_BYTES, text_of
@@ -17,7 +15,7 @@ def name_of(source: str) -> str:
 
 
 def read_json_text(source: str, max_bytes: int = MAX_BYTES) -> str:
-    """The text of a JSON file, or of stdin for `-`, in any of JSON's encodings. Raises Invalid."""
+    """The text of a JSON file, or of stdin for `-`. Raises Invalid."""
     name = name_of(source)
     try:
         if source == "-":
@@ -31,8 +29,6 @@ def read_json_text(source: str, max_bytes: int = MAX_BYTES) -> str:
         raise Invalid(f"{name} cannot be read: {problem.strerror}") from None
     if len(content) > max_bytes:
         raise Invalid(f"{name} is too large; it may have {max_bytes >> 20} MiB")
-    with suppress(UnicodeError):  # PowerShell's `>` writes UTF-16
-        content = content.decode(json.detect_encoding(content)).encode()
     return text_of(content, name)
 
 

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from atoll.base.addresses import address_text, is_own
-from atoll.base.textfile import plain_bytes
+from atoll.base.textfile import text_of
 from atoll.client.sync import Client
 from atoll.errors import AtollError
 from peer.base.rootkey import ROOT_OFF
@@ -250,7 +250,7 @@ def _read_secret_file(host: Host, file: str) -> str:
         if Path(file).parent == system.ETC
         else os.fsencode(_run_as_disk_owner(host, "cat", "--", file))
     )
-    return os.fsdecode(plain_bytes(content, file)).strip()
+    return text_of(content, file, errors="surrogateescape").strip()
 
 
 def _run_as_disk_owner(host: Host, *command: str) -> str:

@@ -22,7 +22,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn, Protocol
 
-from atoll.base.textfile import plain_bytes
+from atoll.base.textfile import text_of
 from atoll.errors import Invalid, StartupError
 from peer.base import system
 from peer.base.reports import records
@@ -354,7 +354,7 @@ def _read(path: Path) -> bytes:
     if len(content) > MOST_BYTES:
         raise Unusable(f"{path} is too large to be a certificate or a key")
     try:
-        return plain_bytes(content, str(path))
+        return text_of(content, str(path), errors="replace").encode()
     except Invalid as error:
         raise Unusable(str(error)) from None
 

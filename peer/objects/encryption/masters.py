@@ -22,7 +22,7 @@ from blake3 import blake3
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from atoll.base.textfile import plain_bytes
+from atoll.base.textfile import text_of
 from atoll.errors import AtollError, Corrupt, Invalid, Unavailable, invalid_argument
 
 FINGERPRINT_BYTES: Final = 8
@@ -52,7 +52,7 @@ def read_masters(file: Path, source: str) -> list[bytes]:
 def masters_in(text: str | bytes, source: str) -> list[bytes]:
     """Parse master keys. Errors name `source`, and never show the text."""
     if isinstance(text, bytes):  # comments may be in any code page
-        text = plain_bytes(text[:MAX_TEXT_BYTES], source).decode("ascii", "replace")
+        text = text_of(text[:MAX_TEXT_BYTES], source, errors="replace")
     lines = [line.partition("#")[0].strip() for line in text.removeprefix("\ufeff").splitlines()]
     keys = [line for line in lines if line]
     if not keys or len(keys) > MAX_KEYS or not all(map(_KEY.fullmatch, keys)):

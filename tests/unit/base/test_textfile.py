@@ -1,4 +1,4 @@
-"""Goal: files that people write are read as editors and other systems save them, or refused with encoding and line."""
+"""Goal: files that people write are read as editors and other systems save them, or refused with the remedy."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from atoll.client.trust import trust
 from atoll.errors import Invalid, StartupError
 from peer.network.tls.authority import Authority
 from peer.network.tls.certificates import Certificates, Files
+from peer.objects.encryption.masters import masters_in
 from peer.storage.datadir import read_cluster_keys
 from tests.support.cli.runner import Atoll, started_peers
 
@@ -62,24 +63,20 @@ def test_every_reader_accepts_byte_order_marks_and_windows_line_ends(
 @pytest.mark.parametrize(
     ("content", "said"),
     [
-        ('a = 1\nb = "ü"\n'.encode("latin-1"), "line 2: byte 0xFC is not UTF-8; .*Latin-1"),
-        ("a = 1\r\n\r\nb = “x”".encode("cp1252"), "line 3: byte 0x93 is not UTF-8; .*Windows-1252"),
-        ("a = 1".encode("utf-16"), "UTF-16, from line 1 on"),
-        ("a = 1".encode("utf-16-le"), "UTF-16"),
-        ("a = 1".encode("utf-16-be"), "UTF-16"),
-        ("a = 1".encode("utf-32"), "UTF-32"),
+        ('a = 1\nb = "ü"\n'.encode("latin-1"), "FILE, line 2: this"),
+        ("a = 1\r\n\r\nb = “x”".encode("cp1252"), "FILE, line 3: this"),
+        *(("a = 1".encode(encoding), "FILE") for encoding in ("utf-16", "utf-16-le", "utf-16-be", "utf-32")),
     ],
 )
-def test_text_that_is_not_utf8_is_refused_with_its_probable_encoding(content: bytes, said: str) -> None:
-    """Goal: text that is not UTF-8 is refused; the message names the probable encoding, the line and the remedy."""
-    with pytest.raises(Invalid, match=f"^FILE.*{said}.*save it as UTF-8"):
+def test_text_that_is_not_utf8_is_refused(content: bytes, said: str) -> None:
+    with pytest.raises(Invalid, match=f"^{said} is not UTF-8 text; save it as UTF-8$"):
         text_of(content, "FILE")
 
 
-def test_every_reader_refuses_utf16_and_names_the_encoding(
+def test_every_reader_refuses_utf16_and_names_the_remedy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Goal: each kind of file in another encoding is refused with a message that names the encoding."""
+    """Goal: each kind of file in another encoding is refused with a message that says how to save it."""
     atoll = Atoll(tmp_path, monkeypatch)
     odd = tmp_path / "odd"
     odd.write_bytes("x".encode("utf-16"))
@@ -91,13 +88,26 @@ def test_every_reader_refuses_utf16_and_names_the_encoding(
         (*at, "--ca-file", str(odd)),
     ):
         refused = atoll(*words)
-        assert refused.code == 2 and "UTF-16" in refused.err and str(odd) in refused.err, words
-    with pytest.raises(StartupError, match="UTF-16"):
+        assert refused.code == 2 and "save it as UTF-8" in refused.err and str(odd) in refused.err, words
+    with pytest.raises(StartupError, match="save it as UTF-8"):
         read_cluster_keys(odd)
-    with pytest.raises(StartupError, match="UTF-16"):
+    with pytest.raises(StartupError, match="save it as UTF-8"):
         Certificates(Files(odd, odd))
     (tmp_path / "config.toml").write_bytes(odd.read_bytes())
-    assert "UTF-16" in atoll("profile", "list").err and "UTF-16" in atoll("profile", "use", "x").err
+    assert (
+        "save it as UTF-8" in atoll("profile", "list").err
+        and "save it as UTF-8" in atoll("profile", "use", "x").err
+    )
+
+
+def test_comments_beside_keys_and_certificates_may_be_in_any_code_page(tmp_path: Path) -> None:
+    comment, authority = "# für alle\r\n".encode("cp1252"), Authority(bytes(32), "cluster")
+    pair = authority.issue(["localhost"], 1_800_000_000.0)
+    for name, content in {"ca": authority.pem, "cert": pair.chain, "key": pair.key}.items():
+        (tmp_path / name).write_bytes(comment + content)
+    assert len(trust(str(tmp_path / "ca")).get_ca_certs()) == 1
+    Certificates(Files(tmp_path / "cert", tmp_path / "key"))
+    assert masters_in(comment + KEY.encode(), "it") == [bytes.fromhex(KEY)]
 
 
 def test_a_missing_file_raises_file_not_found(tmp_path: Path) -> None:

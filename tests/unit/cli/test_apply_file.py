@@ -51,16 +51,10 @@ MISTAKES = {
     "[buckets.my.site]": 'needs quotes, as in [buckets."my.site"]',
     "[buckets.my.logs]": 'needs quotes, as in [buckets."my.logs"]',
     "[users.ann.lee]": 'needs quotes, as in [users."ann.lee"]',
-    "[keys.ann@example.org]": "this name needs quotes",
-    "```toml\n[buckets.loki]\n```": "remove the lines with ```",
     '[buckets.loki]\ntenant = ""': "tenant is empty",
     "[buckets.Loki]": "only lower-case letters",
-    "[buckets.loki]\nquota = 200GB": "line 2, column 12); a text needs quotes",
-    "[buckets.loki]\nquota = \u201c200GB\u201d": "curly quotes",
-    '[buckets.loki]\nquota\u00a0= "1GB"': "no-break",
-    '[keys.loki]\nsecret-file = "C:\\Users\\ann"': "single quotes",
-    "buckets:\n  loki:": "looks like YAML",
-    "[buckets.loki]\n[buckets.loki]": "has this name already",
+    "[buckets.loki]\nquota = 200GB": "line 2, column 12)",
+    "[buckets.loki]\n[buckets.loki]": "twice",
     '[buckets.loki]\nquota = "lots"': "[buckets.loki]: quota: 'lots': give bytes",
     "[buckets.loki]\nquota = -1": "quota: '-1'",
     "[buckets.loki]\nquota = true": "not true",
@@ -135,14 +129,14 @@ def test_the_mistakes_of_several_entries_are_told_at_once(file: Path) -> None:
     assert len(lines) == 11 and "[buckets.B9]" in lines[9] and lines[10] == "and 2 more"
 
 
-def test_a_file_and_a_secret_from_notepad_are_read_or_their_encoding_is_named(file: Path) -> None:
+def test_a_file_and_a_secret_from_notepad_are_read_or_refused_with_the_remedy(file: Path) -> None:
     plain = read(file, GOOD)
     (file.parent / "secret").write_bytes(f"\ufeff{SECRET}\r\n".encode())
     assert read(file, "\ufeff" + GOOD.replace("\n", "\r\n")) == plain
-    with pytest.raises(Invalid, match="saved as UTF-16"):
+    with pytest.raises(Invalid, match="save it as UTF-8"):
         read(file, GOOD.encode("utf-16"))
     (file.parent / "secret").write_bytes(SECRET.encode("utf-16"))
-    with pytest.raises(Invalid, match=r"\[keys.loki\]: secret-file: .*secret is saved as UTF-16"):
+    with pytest.raises(Invalid, match=r"\[keys.loki\]: secret-file: .*secret is not UTF-8"):
         read(file, KEY)
 
 

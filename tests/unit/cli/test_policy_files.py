@@ -26,7 +26,7 @@ WRAPPED = {
 }
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("form", WRAPPED)
 def test_a_policy_is_found_in_each_form_and_encoding(tmp_path: Path, form: str, encoding: str) -> None:
     text = json.dumps(WRAPPED[form], indent=4, ensure_ascii=False)
@@ -54,10 +54,10 @@ def test_a_mistake_is_shown_with_its_line_in_the_file(tmp_path: Path, form: str)
         (b"[]", "holds no policy"),
         (b"[" * 100_000, "nested too deeply"),
         (b" " * (2 << 20), "too large"),
-        (TEXT.encode("latin-1"), "line 6: byte 0xFC is not UTF-8"),
-        (TEXT.replace('*"', '*",').encode(), "a comma before"),
-        (TEXT.replace("[", "[\n// mine").encode(), "is not JSON: line 3, column 1 (Expecting value); JSON has no comments"),
-        (TEXT.replace('"Allow"', "\u201cAllow\u201d").encode(), "plain double quotes"),
+        (TEXT.encode("latin-1"), "line 6: this is not UTF-8"),
+        (TEXT.encode("utf-16"), "save it as UTF-8"),
+        (TEXT.replace('*"', '*",').encode(), "trailing comma"),
+        (TEXT.replace("[", "[\n// mine").encode(), "is not JSON: line 3, column 1 (Expecting value)"),
         (b"very-secret-words", "line 1, column 1"),
     ],
     ids=range(9),

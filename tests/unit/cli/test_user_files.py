@@ -20,26 +20,14 @@ JSON_READERS = [
     f"ls {AT} --credentials-file file",
 ]
 JSON_MISTAKES = {
-    b'```json\n{"a": "secret"}\n```': "remove the lines with ```",
-    b'{"a": "secret"}\n```': "remove the lines with ```",
-    b'{\n  // mine\n  "a": "secret"}': "JSON has no comments",
-    '{"a":\u00a0"secret"}'.encode(): "no-break",
-    '{"a": \u201csecret\u201d}'.encode(): "plain double quotes",
-    b'{"a": "secret",}': "a comma before",
+    b'{\n  // mine\n  "a": "secret"}': "line 2, column 3",
+    b'{"a": "secret",}': "trailing comma",
+    '{"a": "secret"}'.encode("utf-16"): "save it as UTF-8",
     '{"a": "secret \xfc"}'.encode("latin-1"): "save it as UTF-8",
     b"\xef\xbb\xbf\r\n": "file is empty",
 }
 TOML_READERS = {f"ls {AT} --config file": "file", f"apply {AT} file": "file", "profile list": "config.toml"}
-TOML_MISTAKES = {
-    '```toml\na = "secret"\n```': "remove the lines with ```",
-    '// mine\na = "secret"': "a comment begins with #",
-    'a = "secret" ; mine': "a comment begins with #",
-    'a\u00a0= "secret"': "no-break",
-    "a = \u201csecret\u201d": "curly quotes",
-    "a = https://secret": "a text needs quotes",
-    "a: secret": "looks like YAML",
-    '{"a": "secret"}': "looks like JSON",
-}
+TOML_MISTAKES = {'a = "secret" ; mine': "line 1, column 14", "\na = https://secret": "line 2, column 5"}
 
 
 @pytest.fixture

@@ -51,15 +51,14 @@ def test_json_is_refused_with_the_reason(text: str, words: str) -> None:
 def test_the_largest_requests_and_brackets_within_texts_pass() -> None:
     parts = [{"number": 1, "etag": "a"}] * 10_000
     for document in ({"names": ['[{"\\,,'] * 50_000}, {"parts": parts}):
-        assert parse_json(json.dumps(document).encode("utf-16"), "it") == document
+        assert parse_json(json.dumps(document).encode("utf-8-sig"), "it") == document
 
 
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("a = 1\nb = 2\na = 3\nc = 4", "already: a$"),
-        ('a = 1\na = """\nc2VjcmV0==\n"""', "already: a$"),
-        ("[x.y]\na = 1\n[x.y]\n", r"already: \[x.y\]$"),
+        ("a = 1\nb = 2\na = 3\nc = 4", "not valid TOML: .*line 3"),
+        ("[x.y]\na = 1\n[x.y]\n", "not valid TOML: .*twice.*line 3"),
         ("a = " + "[" * 5000, "too deeply"),
         ("a = " + "[" * 40 + "]" * 40, "too deeply"),
     ],
