@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import re
 import shlex
-import tomllib
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import fields
 from pathlib import Path
 from typing import Any
+
+import tomlkit
 
 from atoll.errors import Invalid
 from peer.runtime.settings import OPTIONS, PeerConfig
@@ -22,7 +22,8 @@ from tools.cli.machine.mistakes import refuse_unread
 from tools.cli.machine.serve_command import serve
 from tools.cli.root import adopt, cli
 from tools.clikit.config_file import defaults_for, option_keys, read_config, refuse_mistakes
-from tools.setup.kit import CLUSTER, MASTER, toml_assignment
+from tools.clikit.toml_edits import checked_text
+from tools.setup.kit import CLUSTER, MASTER
 
 Options = dict[str, Any]
 SMTP_PASSWORD, KEY_COMMAND = "smtp-password", "encryption-key-command"
@@ -153,27 +154,16 @@ def as_text(value: str | list[str]) -> str:
 def edit_toml(text: str, changes: Options) -> str:
     """Apply `changes` to the text of atoll.toml, keeping its comments and other lines. A value of None removes an
     option."""
-    # tomllib cannot write, so we edit the text with regular expressions. The same changes are made to the parsed
-    # document, and the edit is accepted only if both agree.
-    expected = tomllib.loads(text)
+    document = tomlkit.parse(text)
     # If there is no [serve], `atoll serve` reads the table of the command `atoll peer`.
-    table = "peer" if "peer" in expected and "serve" not in expected else "serve"
-    if changes and table not in expected:
-        text, expected[table] = f"{text}\n[{table}]\n", {}
+    table = document.setdefault("peer" if "peer" in document and "serve" not in document else "serve", {})
     known = option_keys(serve)
-    for name, value in reversed(changes.items()):
+    for name, value in changes.items():
         option = known.get(name.replace("-", "_"))
         # `secure` sets the same option as `insecure`.
         keys = {name.replace("-", "_"), *(key for key in known if known[key] is option)}
-        for spelling in [key for key in expected[table] if key.replace("-", "_") in keys]:
-            del expected[table][spelling]
-            # Remove the line `name = ...`. If the value is an array, it may continue on further lines.
-            text = re.sub(rf'(?m)^[ \t]*{spelling}\s*=\s*(\[("[^"]*"|[^\]"])*\])?.*\n?', "", text)
+        for spelling in [key for key in table if key.replace("-", "_") in keys]:
+            del table[spelling]
         if value is not None:
-            expected[table][name] = value
-            if header := re.search(rf"(?m)^\s*\[\s*{table}\s*\].*", text):  # insert below `[table]`
-                text = f"{text[: header.end()]}\n{toml_assignment(name, value)}{text[header.end() :]}"
-    with suppress(tomllib.TOMLDecodeError):
-        if tomllib.loads(text) == expected:
-            return text
-    raise Invalid(f"atoll.toml cannot be edited safely; put each option on a line of its own below [{table}]")
+            table[name] = value
+    return checked_text(document, "atoll.toml")

@@ -416,9 +416,12 @@ def test_changing_a_profile_keeps_the_rest_of_the_file(atoll: Atoll) -> None:
     with pytest.raises(NotFound):
         profiles.remove_profile("dev")
     path.write_text('profiles = {dev = {endpoints = ["http://x:1"]}}\n')
+    profiles.write_profile("dev", ["http://127.0.0.1:7401"], None, None)
+    assert tomllib.loads(path.read_text()) == {"profiles": {"dev": {"endpoints": ["http://127.0.0.1:7401"]}}}
+    path.write_text(dotted := 'profiles.a.endpoints = ["http://x:1"]\nother = 1\n')
     with pytest.raises(Invalid, match="by hand"):
         profiles.write_profile("dev", ["http://127.0.0.1:7401"], "a", "s")
-    assert "http://x:1" in path.read_text()
+    assert path.read_text() == dotted
     with pytest.raises(Invalid):
         profiles.write_profile("a b", ["http://h:1"], None, None)
     assert not [name for name in os.listdir(atoll.home) if name.startswith(".config-")]

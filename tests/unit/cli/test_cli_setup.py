@@ -132,8 +132,14 @@ def test_an_edit_keeps_the_other_lines():
     edited = options.edit_toml(text, {"data": ["/b"], "tls": None, "public-url": "y"})
     assert tomllib.loads(edited) == {"serve": {"data": ["/b"], "public-url": "y", "drain": "1s"}}
     assert edited.startswith("# mine\n[serve] # too\n")
-    with pytest.raises(AtollError, match="cannot be edited"):
-        options.edit_toml('serve = {tls = "auto"}', {"tls": "off"})
+
+
+@pytest.mark.parametrize(
+    "text", ["", 'serve = {tls = "auto"}', 'serve.tls = "auto"', '[serve]\n"tls" = "auto"', "# only this"]
+)
+def test_an_edit_works_in_each_layout_of_toml(text):
+    changes = {"tls": "off", "data": ["/ü\\"], "port": 7400, "insecure": True}
+    assert tomllib.loads(options.edit_toml(text, changes)) == {"serve": changes}
 
 
 class Machine:
