@@ -15,7 +15,7 @@ from types import NoneType
 from typing import Any, ClassVar, NamedTuple, Self, get_args, get_origin, get_type_hints
 from urllib.parse import parse_qsl, quote
 
-from atoll.errors import AtollError
+from atoll.errors import AtollError, Unavailable
 
 META_PREFIX = "x-atoll-meta-"
 VERSION, MARKER, TAGS = "x-atoll-version", "x-atoll-delete-marker", "x-atoll-tags"
@@ -30,7 +30,8 @@ DESCRIBED = ("cache_control", "content_disposition", "content_encoding", "conten
 SHARE_LIFE = timedelta(days=7)
 """How long a share link is valid by default."""
 
-_EPOCH = datetime.fromtimestamp(0, UTC)
+_MISSING_TIME = datetime.fromtimestamp(0, UTC)
+"""The default of a time that an answer leaves out."""
 _LIMITS = {"max_bytes": "bytes", "max_objects": "objects"}
 """The fields that JSON has under `limits`, and their names there."""
 
@@ -630,23 +631,25 @@ def unquoted(etag: str) -> str:
     return etag.removeprefix("W/").strip('"')
 
 
-def parse_time(text: object) -> datetime:
-    """Parse an ISO 8601 time of the API; one without a zone is in UTC. A malformed time becomes 1970, so that a listing
-    does not fail because of it."""
-    try:
-        moment = datetime.fromisoformat(str(text))
-    except ValueError:
-        return _EPOCH
-    return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
+def parse_time(text: str | None) -> datetime:
+    """Parse an ISO 8601 time of the API; one without a zone is in UTC. Raises Unavailable if it is malformed."""
+    return _parsed_time(text, datetime.fromisoformat)
 
 
 @lru_cache(1024)  # objects that are read together were often stored within the same few seconds
 def parse_http_date(text: str) -> datetime:
-    """Parse a Last-Modified header. A malformed one becomes 1970."""
+    """Parse a Last-Modified header. Raises Unavailable if it is malformed."""
+    return _parsed_time(text, email.utils.parsedate_to_datetime)
+
+
+def _parsed_time(text: str | None, parse: Callable[[str], datetime]) -> datetime:
+    if not text:
+        return _MISSING_TIME
     try:
-        return email.utils.parsedate_to_datetime(text)
+        moment = parse(text)
     except ValueError, TypeError:
-        return _EPOCH
+        raise Unavailable(f"the answer has a malformed time: {text!r:.80}") from None
+    return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
 
 
 def format_time(moment: datetime) -> str:

@@ -461,6 +461,13 @@ def test_records_ignore_unknown_fields_and_default_missing_ones() -> None:
     assert ClusterInfo.from_json({}).verdict == "unavailable"
 
 
+def test_a_malformed_time_is_an_error() -> None:
+    with pytest.raises(AtollError, match="malformed time: 'soon'"):
+        ObjectInfo.from_json("box", {"key": "b", "size": 1, "modified": "soon"})
+    with pytest.raises(AtollError, match="malformed time: 'soon'"):
+        ObjectInfo.from_headers("box", "b", {"last-modified": "soon"}, 1)
+
+
 def test_the_only_profile_is_the_default_and_errors_name_the_config_file(tmp_path: Path) -> None:
     """Goal: without a name the only profile is loaded. An unknown name raises NotFound, and errors in the file name the
     file."""
