@@ -5,6 +5,7 @@ backoff    pauses that grow
 batches    the limits of a request for many small objects
 documents  the reader of the JSON and TOML that people write
 etag       the ETag of bytes
+mediatypes the media types of files, by their extensions
 textfile   reads the files that people write
 uncoded    the words of other programs and released peers that stand for a code
 """

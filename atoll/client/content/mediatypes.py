@@ -6,19 +6,16 @@ import mimetypes
 import os
 from pathlib import Path
 
+from atoll.base.mediatypes import CORRECTIONS
+
 COMPRESSED = {"gzip": "application/gzip", "bzip2": "application/x-bzip2", "xz": "application/x-xz"}
 """Media types for files whose names end in .gz and so on."""
-WEB_TYPES = {
-    ".js": "text/javascript", ".mjs": "text/javascript", ".wasm": "application/wasm", ".woff": "font/woff",
-    ".woff2": "font/woff2", ".ttf": "font/ttf", ".otf": "font/otf", ".webp": "image/webp", ".avif": "image/avif",
-}  # fmt: skip
-"""Media types that some systems have wrong. Python prefers the system's table to its own."""
 
 
 def type_of(name: str) -> str | None:
     """The media type for a file's name. A compressed file gets the type of the compression, not of the content."""
     kind, encoding = mimetypes.guess_file_type(name)
-    kind = WEB_TYPES.get(os.path.splitext(name)[1].lower(), kind)
+    kind = CORRECTIONS.get(os.path.splitext(name)[1].lower(), kind)
     return kind if encoding is None else COMPRESSED.get(encoding)
 
 

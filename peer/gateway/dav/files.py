@@ -15,7 +15,7 @@ from peer.gateway.api.headers import DEFAULT_TYPE
 from peer.gateway.dav import placeholders, quirks
 from peer.gateway.dav.dates import Unmodified, conditions_of, etag_as_date_s, translate_dates
 from peer.gateway.dav.guard import Guard
-from peer.gateway.dav.mediatypes import shown_type, type_by_name
+from peer.gateway.dav.mediatypes import shown_type, type_by_key
 from peer.gateway.dav.places import Place, find, missing, need_parent
 from peer.gateway.dav.removals import Kept
 from peer.gateway.http.bodies import Body
@@ -83,7 +83,7 @@ async def put(call: Call, place: Place) -> web.Response:
     if place.slash:
         raise MethodNotAllowed(call.method, FOLDER_METHODS)
     headers, bucket, key = call.request.headers, place.bucket, place.key
-    content_type = type_by_name(key) or content_type_of(headers, DEFAULT_TYPE)
+    content_type = type_by_key(key) or content_type_of(headers, DEFAULT_TYPE)
     mtime = _file_time(call)
     permit = await call.need(Action.PutObject, bucket, key)
     guard = await Guard.of(call, place)

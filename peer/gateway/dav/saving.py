@@ -17,7 +17,7 @@ from atoll.errors import AtollError, Conflict
 from peer.base.filetimes import MTIME
 from peer.gateway.api.context import Call
 from peer.gateway.dav import placeholders
-from peer.gateway.dav.mediatypes import type_by_name
+from peer.gateway.dav.mediatypes import type_by_key
 from peer.gateway.dav.removals import NOTHING, Kept
 from peer.identity.access.gate import Permit
 from peer.objects import fields
@@ -47,7 +47,7 @@ def sets_aside(key: bytes, to_key: bytes) -> bool:
 
 def new_type(key: bytes, to_key: bytes) -> str | None:
     """The media type of a file that gets another extension; None if it keeps its own."""
-    return None if type_by_name(key) == type_by_name(to_key) else type_by_name(to_key)
+    return None if type_by_key(key) == type_by_key(to_key) else type_by_key(to_key)
 
 
 async def move(

@@ -497,7 +497,7 @@ def test_control_characters_in_json_are_escaped_on_a_terminal(monkeypatch: pytes
 
 @pytest.mark.parametrize(
     ("name", "kind"),
-    [("a.html", "text/html"), ("a.tar.gz", "application/gzip"), ("a.zzz", None)],
+    [("a.html", "text/html"), ("a.tar.gz", "application/gzip"), ("a.3GP", "video/3gpp"), ("a.zzz", None)],
 )
 def test_the_content_type_follows_the_last_extension_of_a_file(name: str, kind: str | None) -> None:
     """Goal: a compressed file gets the type of its compression, and not that of its content, which browsers would show

@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from importlib.util import find_spec
 from typing import Final, Literal, NamedTuple
 
+from atoll.base.mediatypes import type_by_name
+
 Size = Literal["small", "large"]
 SIZES: Final[tuple[Size, ...]] = ("small", "large")
 REQUEST: Final = struct.Struct("!BB?I")
@@ -96,14 +98,11 @@ UNKNOWN: Final = frozenset(
     ("", "application/octet-stream", "binary/octet-stream", "application/x-www-form-urlencoded")
 )
 """What clients send if they are not told a type."""
-BY_ENDING: Final = {
-    **{one: f"image/{one}" for one in ("jpeg", "png", "gif", "webp", "avif", "bmp", "tiff", "heic", "heif")},
-    **{one: f"audio/{one}" for one in ("ogg", "flac", "wav", "aac")},
-    "jpg": "image/jpeg", "tif": "image/tiff", "svg": "image/svg+xml", "pdf": "application/pdf",
-    "mp4": "video/mp4", "m4v": "video/mp4", "webm": "video/webm", "mov": "video/quicktime", "ogv": "video/ogg",
-    "mp3": "audio/mpeg", "m4a": "audio/mp4", "oga": "audio/ogg", "opus": "audio/ogg", "mkv": "video/x-matroska",
-    "hif": "image/heif", "3gp": "video/3gpp", "3g2": "video/3gpp2",
-}  # fmt: skip
+_SHOWN_ENDINGS: Final = frozenset((
+    "jpeg", "jpg", "png", "gif", "webp", "avif", "bmp", "tiff", "tif", "heic", "heif", "hif", "svg", "pdf",
+    "mp3", "m4a", "ogg", "oga", "opus", "flac", "wav", "aac", "mp4", "m4v", "webm", "mov", "ogv", "mkv", "3gp", "3g2",
+))  # fmt: skip
+"""Only these get a type by their name. Guests name files, too, so HTML must not be among them."""
 _OFTEN_MISTYPED: Final = ("heic", "heif", "hif", "3gp", "3g2")
 """Clients that do not know HEIF give it all kinds of types, and Python's table takes 3GP for audio."""
 
@@ -112,8 +111,10 @@ def type_of(name: str, content_type: str) -> str:
     """The type as which a file is shown, without parameters: the stored one, or by the name if that says nothing."""
     stored = content_type.partition(";")[0].strip().lower()
     _, dot, ending = name.rpartition(".")
+    if not dot or ending.lower() not in _SHOWN_ENDINGS:
+        return stored
     is_mistyped = ending.lower() in _OFTEN_MISTYPED and not any(stored in kind.types for kind in KINDS)
-    return BY_ENDING.get(ending.lower(), stored) if dot and (stored in UNKNOWN or is_mistyped) else stored
+    return (type_by_name(name) or stored) if stored in UNKNOWN or is_mistyped else stored
 
 
 def kind_for(name: str, content_type: str, size: Size) -> Kind | None:
