@@ -8,10 +8,9 @@ If an older peer sends no verdicts, they are computed with the functions that a 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cache
-from sys import float_info
+from math import isfinite
 from typing import TYPE_CHECKING, Any, Literal, cast, get_args, get_origin, get_type_hints, is_typeddict
 
 from peer.base.reports import answers, opinions, work
@@ -19,8 +18,7 @@ from peer.base.reports import answers, opinions, work
 if TYPE_CHECKING:
     from peer.base.reports.records import Cluster, Lookup, RequestsEvent, Ring, RingChange, Views, Workers
 
-Reader = Callable[[Any], Any]
-"""Returns the value if it fits its type, or else INVALID."""
+_fields_of = cache(get_type_hints)
 INVALID = object()
 NOT_FILLED = frozenset(
     {"standing", "summary", "remedies", "tolerance", "advice", "opinion", "kinds", "outlook", "used_bytes"}
@@ -45,7 +43,7 @@ def views(data: object) -> Views:
 
 
 def ring(data: object) -> Ring:
-    """The owners are not validated here: there may be 65,536 rows, and `placement.partitions` marks invalid ones."""
+    """Invalid rows of owners are kept: `placement.partitions` marks them."""
     return cast("Ring", _read("Ring", data))
 
 
@@ -62,75 +60,54 @@ def change(data: object) -> RingChange:
 
 
 def _read(record: str, data: object) -> Any:
-    import msgspec  # the first frame need not wait for it
+    from peer.base.reports import records  # the first frame need not wait for it
 
-    from peer.base.reports import records
-
-    kind = getattr(records, record)
-    if kind is not records.Ring:
-        with suppress(msgspec.ValidationError):
-            msgspec.convert(data, kind)  # many times faster, which counts with thousands of workers
-            return data
-    return _reader(kind)(data if isinstance(data, Mapping) else {})
+    return _repaired(data if isinstance(data, dict) else {}, getattr(records, record))
 
 
-@cache
-def _reader(kind: Any) -> Reader:
+def _repaired(value: Any, kind: Any) -> Any:
+    """The value if it has this type; else what can be used of it, or INVALID."""
+    import msgspec
+
+    with suppress(msgspec.ValidationError):
+        msgspec.convert(value, kind)
+        return value  # the converted one lacks the fields that only a newer peer knows
     origin, parts = get_origin(kind), get_args(kind)
-    if is_typeddict(kind):
-        return _record(kind)
     if type(None) in parts:
-        inner = _reader(parts[0])
-        return lambda value: None if (parsed := inner(value)) is INVALID else parsed
-    if origin is list:
-        item = _reader(parts[0]) if get_origin(parts[0]) is not list else lambda row: row
-        return lambda value: (
-            [element for element in map(item, value) if element is not INVALID]
-            if isinstance(value, list)
-            else INVALID
-        )
-    if origin is dict:
-        item = _reader(parts[1])
-        return lambda value: (
-            {key: parsed for key, element in value.items() if (parsed := item(element)) is not INVALID}
-            if isinstance(value, Mapping)
-            else INVALID
-        )
-    if kind in (int, float):
-        return lambda value: (
-            kind(value) if type(value) in (int, float) and abs(value) <= float_info.max else INVALID
-        )
-    plain = str if origin is Literal else kind  # a newer peer may know more words
-    return lambda value: value if isinstance(value, plain) else INVALID
+        return None if (inner := _repaired(value, parts[0])) is INVALID else inner
+    match value:
+        case dict() if is_typeddict(kind):
+            return _repaired_record(value, kind)
+        case dict() if origin is dict:
+            items = {key: _repaired(item, parts[1]) for key, item in value.items()}
+            return {key: item for key, item in items.items() if item is not INVALID}
+        case list() if origin is list:
+            if get_origin(parts[0]) is list:
+                return value  # the rows of a table must keep their positions
+            return [usable for item in value if (usable := _repaired(item, parts[0])) is not INVALID]
+        case str() if origin is Literal:
+            return value  # a newer peer may know more words
+        case float() if kind is int and isfinite(value):
+            return int(value)
+    return INVALID
 
 
-def _record(kind: Any) -> Reader:
-    """Fields that the record does not have are kept as they are."""
-    fields = [
-        (name, _reader(hint), _empty(name, hint) if name in kind.__required_keys__ - NOT_FILLED else INVALID)
-        for name, hint in get_type_hints(kind).items()
-    ]
-
-    def read(value: Any) -> Any:
-        if not isinstance(value, Mapping):
-            return INVALID
-        record = dict(value)
-        for name, reader, empty in fields:
-            parsed = reader(record.pop(name)) if name in record else INVALID
-            if parsed is INVALID and empty is not INVALID:
-                parsed = reader(empty)
-            if parsed is not INVALID:
-                record[name] = parsed
-        return record
-
-    return read
+def _repaired_record(value: dict[str, Any], kind: Any) -> dict[str, Any]:
+    record = dict(value)
+    for name, hint in _fields_of(kind).items():
+        field = _repaired(record.pop(name), hint) if name in record else INVALID
+        if field is INVALID and name in kind.__required_keys__ and name not in NOT_FILLED:
+            field = _empty(name, hint)
+        if field is not INVALID:
+            record[name] = field
+    return record
 
 
 def _empty(name: str, kind: Any) -> object:
     if name == "down":
         return True  # a peer counts only if it is known to be up
     if is_typeddict(kind):
-        return {}
+        return _repaired_record({}, kind)
     if type(None) in get_args(kind):
         return None
     empty: dict[Any, object] = {str: "", Literal: "unknown", list: [], dict: {}}
