@@ -12,17 +12,13 @@ from rich.segment import Segment
 from textual.color import Color
 from textual.filter import LineFilter
 
+from atoll.base.display import escape_unprintable
+
 
 def clean(text: str, *, unicode: bool = True) -> str:
     """Escape unprintable characters (CLEAN-1). Without `unicode`, escape all characters outside ASCII, too."""
-    if text.isprintable() and (unicode or text.isascii()):
-        return text
-    return "".join(
-        char
-        if char.isprintable() and (unicode or char.isascii())
-        else char.encode("unicode_escape", "replace").decode()
-        for char in text
-    )
+    escaped = escape_unprintable(text)
+    return escaped if unicode else escaped.encode("ascii", "backslashreplace").decode()
 
 
 def clean_name(name: str, *, unicode: bool = True) -> str:

@@ -13,9 +13,10 @@ from functools import partial
 from itertools import cycle
 from typing import TYPE_CHECKING, Literal
 
+from atoll.base.display import size_text
 from peer.base.reports.node_status import used_part
 from peer.base.reports.summary.facts import is_only_moving
-from peer.base.words import rate_text, seconds_text, share_text, size_text
+from peer.base.words import rate_text, seconds_text, share_text
 from tui import reading
 
 if TYPE_CHECKING:

@@ -3,6 +3,7 @@
 addresses  hosts and networks
 backoff    pauses that grow
 batches    the limits of a request for many small objects
+display    sizes and untrusted text, as messages and tables show them
 documents  the reader of the JSON and TOML that people write
 etag       the ETag of bytes
 mediatypes the media types of files, by their extensions

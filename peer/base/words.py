@@ -7,9 +7,10 @@ import unicodedata
 from collections.abc import Collection, Sequence
 from typing import Final
 
+from atoll.base.display import size_text
+
 NAMED_MOST: Final = 3
 _NOT_IN_A_LINE: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]")
-_UNITS: Final = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 _SPELLED: Final = {
     **dict.fromkeys(range(0x300, 0x370), ""),
     **dict(zip(map(ord, "øłđðħ\u0131æœþ"), [*"olddhi", "ae", "oe", "th"], strict=True)),
@@ -79,30 +80,9 @@ def progress_text(part: float | None, unknown: str = "") -> str:
     return unknown if part is None else f"{100 * part // 1:.0f} %"
 
 
-def size_text(size: float | None, unknown: str = "?") -> str:
-    """A number of bytes as status, `top` and the web UI show it, in three digits at most: `4.2 GiB`."""
-    if size is None:
-        return unknown
-    unit = 0
-    while size >= 999.5 and unit < len(_UNITS) - 1:
-        size, unit = size / 1024, unit + 1
-    return f"{size:.1f} {_UNITS[unit]}" if unit and size < 9.95 else f"{round(size)} {_UNITS[unit]}"
-
-
 def used_text(used_bytes: int | None, unknown: str = "?") -> str:
     """Small objects are in the database, which peers count in whole MiB. So 0 does not mean that nothing is stored."""
     return "< 1 MiB" if used_bytes == 0 else size_text(used_bytes, unknown)
-
-
-def binary_size_text(size: float) -> str:
-    """A number of bytes as the command line shows it: `1.5 MiB`."""
-    if size < 1024:
-        return f"{int(size)} B"
-    for unit in ("KiB", "MiB", "GiB", "TiB"):
-        size /= 1024
-        if size < 1024:
-            return f"{size:.1f} {unit}"
-    return f"{size / 1024:.1f} PiB"
 
 
 def round_trip_text(seconds: float) -> str:

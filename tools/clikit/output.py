@@ -11,7 +11,8 @@ from typing import Any
 
 import click
 
-from peer.base.words import binary_size_text, counted, is_one_line
+from atoll.base import display
+from peer.base.words import counted, is_one_line
 from tools.clikit.common_options import command_name, current
 
 Row = Mapping[str, Any]
@@ -155,22 +156,14 @@ class Prose(str):
 
 def clean(text: str) -> str:
     """Make control characters visible, so that a key cannot send commands to the terminal."""
-    if text.isprintable() or (isinstance(text, Prose) and is_one_line(text)):
+    if isinstance(text, Prose) and is_one_line(text):
         return text
-    return "".join(c if c.isprintable() else _escaped(c) for c in text)
+    return display.escape_unprintable(text)
 
 
 def clean_lines(text: str) -> str:
     """Clean each line, and keep the line breaks."""
     return "\n".join(map(clean, text.split("\n")))
-
-
-def _escaped(character: str) -> str:
-    """The escape for a character that cannot be printed. If it stands for a byte that is not UTF-8, the escape is that of
-    the byte."""
-    if "\udc80" <= character <= "\udcff":
-        return f"\\x{ord(character) - 0xDC00:02x}"
-    return character.encode("unicode_escape").decode()
 
 
 def json_text(row: Any, **options: Any) -> str:
@@ -188,8 +181,8 @@ def shown(text: str) -> str:
 
 
 def size_text(size: float | None) -> str:
-    """A number of bytes as text: 1.5 MiB; "?" for None."""
-    return "?" if size is None else binary_size_text(size)
+    """A number of bytes as all commands show it: 186.3 GiB; "?" for None."""
+    return display.size_text(size, wide=True)
 
 
 count_text = counted

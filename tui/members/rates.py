@@ -9,7 +9,8 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Literal
 
-from peer.base.words import rate_text, size_text
+from atoll.base.display import size_text
+from peer.base.words import rate_text
 from tui.clean import clean
 from tui.model import Peer, age_words
 

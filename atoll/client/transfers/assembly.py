@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
+from atoll.base.display import size_text
 from atoll.base.etag import EtagHasher, etag_of_parts
 from atoll.client.content.parts import RULE, part_bytes
 from atoll.client.content.pieces import Piece
@@ -197,7 +198,7 @@ class Assembly:
                 for number in sorted({min(self._there), max(self._there)}) if there else ():
                     if (yield partial(self._has_number, number, first, pieces)):
                         tell(
-                            f"{self.what}: resumes an interrupted upload, of which {_megabytes(size)} are stored"
+                            f"{self.what}: resumes an interrupted upload, of which {size_text(size)} are stored"
                         )
                         return True
             self._leftover_bytes += size
@@ -225,7 +226,7 @@ class Assembly:
             return ""
         place = f"{self.bucket}/{self.key}"
         return (
-            f"{self.what}: an unfinished upload of other content still uses {_megabytes(self._leftover_bytes)};"
+            f"{self.what}: an unfinished upload of other content still uses {size_text(self._leftover_bytes)};"
             f" `atoll uploads --abort {place}` removes it"
         )
 
@@ -293,8 +294,3 @@ def is_gone(error: AtollError) -> bool:
     """Whether an error means that a resumed upload cannot be used any more, and a new one is needed. Another client has
     completed or aborted it, or has sent other parts."""
     return error.code in ("NoSuchUpload", "InvalidPart")
-
-
-def _megabytes(size: int) -> str:
-    """A size in bytes as text, in decimal megabytes: "1.5 MB"; from 10 MB on, whole ones."""
-    return f"{size / 1e6:,.{0 if size >= 1e7 else 1}f} MB"

@@ -9,9 +9,9 @@ from collections.abc import Collection, Iterable
 from shlex import quote
 from typing import Final, Literal, TypedDict, Unpack
 
+from atoll.base.display import size_text
 from peer.base.remedies import PUBLIC_KEY, SERVICE_CONFIG
 from peer.base.shapes import Count
-from peer.base.words import size_text
 
 Action = Literal[
     "wait",

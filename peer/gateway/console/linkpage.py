@@ -19,7 +19,7 @@ from importlib import resources
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
-from peer.base.words import size_text
+from atoll.base.display import size_text
 from peer.gateway.console.bidi import visible
 from peer.gateway.console.previews.kinds import KINDS, Kind, kind_for, type_of
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
+from atoll.base.display import escape_unprintable
 from atoll.base.textfile import read_text
 from atoll.errors import AtollError, Invalid, StartupError
 from peer.health.alerts.formats import refusal_in, request_for, truncate
@@ -82,8 +83,8 @@ class Receiver:
 
     async def send(self, message: Message, wall_us: int) -> str:
         """Send once. Return "" if it was accepted, otherwise the problem."""
-        title = _escape_unprintable(f"Atoll at {self._sender}: {message.title}")[:200]
-        text = truncate("\n".join(map(_escape_unprintable, message.lines)))
+        title = escape_unprintable(f"Atoll at {self._sender}: {message.title}")[:200]
+        text = truncate("\n".join(map(escape_unprintable, message.lines)))
         try:
             async with asyncio.timeout(DEADLINE_S):
                 if not _is_url(self._address):
@@ -105,7 +106,3 @@ class Receiver:
 def body_of(url: str, title: str, text: str, message: Message) -> bytes:
     """Kept for programs that import it."""
     return json.dumps(request_for(url, title, text, message)[1]).encode()
-
-
-def _escape_unprintable(text: str) -> str:
-    return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text)

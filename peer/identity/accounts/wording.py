@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import Final
 from urllib.parse import unquote
 
+from atoll.base.display import size_text
 from atoll.errors import AtollError
-from peer.base.words import size_text
 from peer.identity.accounts.audit import OK
 from peer.identity.accounts.records import CONFINED, DISABLED, Limits, User, value_of
 from peer.identity.accounts.signin.flow import UNKNOWN

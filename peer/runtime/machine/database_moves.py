@@ -12,9 +12,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
+from atoll.base.display import size_text
 from atoll.errors import AtollError, StartupError, invalid_argument
 from peer.base.system import exists, is_dir
-from peer.base.words import binary_size_text, counted
+from peer.base.words import counted
 from peer.runtime import older_database
 from peer.runtime.machine import exclusions
 from peer.runtime.machine.disk_scan import DiskScan
@@ -48,7 +49,9 @@ class MovePlan(NamedTuple):
 
     @property
     def description(self) -> str:
-        return f"{counted(len(self.moves), 'database')} ({binary_size_text(self.size_bytes)}) to {self.home}"
+        return (
+            f"{counted(len(self.moves), 'database')} ({size_text(self.size_bytes, wide=True)}) to {self.home}"
+        )
 
 
 def outside(home: Path, scans: Mapping[Path, DiskScan]) -> list[Path]:
@@ -140,8 +143,8 @@ def _check_room(plan: MovePlan) -> None:
             free += folder_bytes(spare)
     if free < needed:
         raise invalid_argument(
-            f"--rows {plan.home} has {binary_size_text(free)} free, but the databases need {binary_size_text(needed)};"
-            " free some space there, or give another directory"
+            f"--rows {plan.home} has {size_text(free, wide=True)} free, but the databases need"
+            f" {size_text(needed, wide=True)}; free some space there, or give another directory"
         )
 
 

@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
+from atoll.base.display import size_text
 from atoll.errors import Unavailable
 from peer.base.reports.node_status import free_bytes
-from peer.base.words import seconds_text, share_text, size_text, used_text
+from peer.base.words import seconds_text, share_text, used_text
 from tools.cli.cluster import ringchange
 from tools.cli.cluster.rotate_key import rotate_key
 from tools.cli.cluster.text import CHUNK_TITLES, chunk_cells

@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
+from atoll.base.display import size_text
 from atoll.client.model import parse_time
 from peer.base.reports.node_status import DOWN_WORDS, fragments_to_show, free_bytes
 from peer.base.reports.summary.facts import is_only_moving, repeats_tolerance
-from peer.base.words import counted, rate_text, seconds_text, share_text, size_text, used_text
+from peer.base.words import counted, rate_text, seconds_text, share_text, used_text
 from tools.clikit.output import time_text
 
 if TYPE_CHECKING:

@@ -19,6 +19,7 @@ from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
+from atoll.base.display import escape_unprintable
 from peer.gateway.console.bidi import TURNS
 
 
@@ -133,8 +134,7 @@ def _folded(name: str) -> str:
 
 def _shown(name: str) -> str:
     """A name in quotes, with unprintable characters written as escapes."""
-    plain = "".join(one if one.isprintable() else ascii(one)[1:-1] for one in name)
-    return f"“{plain}”"
+    return f"“{escape_unprintable(name)}”"
 
 
 def _list_of_changed(stored: Iterable[str], names: Iterable[str]) -> bytes:

@@ -8,11 +8,11 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from atoll.base.display import size_text
 from atoll.errors import AtollError, Unavailable, invalid_argument
 from peer.base.bandwidths import MAX_BYTES_PER_S, MIN_BYTES_PER_S, bandwidth_text
 from peer.base.reports.records import RingChange, Workers
 from peer.base.shapes import about
-from peer.base.words import size_text
 from peer.gateway.api.arguments import read_json
 from peer.gateway.api.context import Call
 from peer.gateway.api.declare import Answer, HandlerT, Later, route

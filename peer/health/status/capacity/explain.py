@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import shlex
 
+from atoll.base.display import size_text
 from peer.base.reports.records import Reason, Space, SpaceRow
-from peer.base.words import binary_size_text, counted, with_verb
+from peer.base.words import counted, with_verb
 from peer.health.status.capacity.space import Breakdown, WhyUnknown, break_down, held_by_old_segments
 from peer.health.status.members import Snapshot
 from peer.health.status.verdict.rules import moves
@@ -90,14 +91,14 @@ def describe_space(snapshot: Snapshot) -> tuple[Space, list[Reason]]:
 
 def _extra_hints(breakdown: Breakdown, epoch: Epoch) -> dict[str, str]:
     """Sentences to append to the standard hints, by row."""
-    hints = {"free": f" Atoll keeps {binary_size_text(breakdown.floor)} of it free."}
+    hints = {"free": f" Atoll keeps {size_text(breakdown.floor, wide=True)} of it free."}
     if breakdown.stale:
-        hints["unfinished"] = f" Older than a week: {binary_size_text(breakdown.stale)}."
+        hints["unfinished"] = f" Older than a week: {size_text(breakdown.stale, wide=True)}."
     if epoch.code is None and epoch.table.width >= 3:
         hints["redundancy"] = " See whether erasure coding takes less: `atoll ring set-code auto --plan`."
     if breakdown.for_root > NOTABLE_FOR_ROOT * sum(breakdown.rows):
         hints["reserve"] = (
-            f" The file systems keep {binary_size_text(breakdown.for_root)} for root."
+            f" The file systems keep {size_text(breakdown.for_root, wide=True)} for root."
             " On an ext4 disk that holds only data, free that: `sudo tune2fs -m 0 DEVICE`."
             " If that says busy, stop Atoll and unmount the disk first."
         )
@@ -125,7 +126,8 @@ def _unexplained_notes(snapshot: Snapshot) -> list[Reason]:
         space = snapshot.info(member.id).get("space")
         if found := space and space.get("unexplained"):
             remedy = UNEXPLAINED.get(found["cause"], UNEXPLAINED[""]).format(path=shlex.quote(found["path"]))
-            message = f"{binary_size_text(found['bytes'])} on the disk of {member.name} are used, but hold none of its data."
+            size = size_text(found["bytes"], wide=True)
+            message = f"{size} on the disk of {member.name} are used, but hold none of its data."
             notes.append({"code": "space_unexplained", "message": f"{message} {remedy}"})
     return notes
 
@@ -135,7 +137,8 @@ def _stale_upload_notes(breakdown: Breakdown) -> list[Reason]:
     if not breakdown.stale:
         return []
     message = (
-        f"{counted(breakdown.stale_uploads, 'unfinished upload')} older than a week: {binary_size_text(breakdown.stale)}."
-        " `atoll usage --all` shows the buckets. Their tenants free the space with `atoll uploads BUCKET --abort`."
+        f"{counted(breakdown.stale_uploads, 'unfinished upload')} older than a week:"
+        f" {size_text(breakdown.stale, wide=True)}. `atoll usage --all` shows the buckets."
+        " Their tenants free the space with `atoll uploads BUCKET --abort`."
     )
     return [{"code": "stale_uploads", "message": message}]

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from atoll.base.display import size_text
 from peer.base.memory import MB, Budget
 from peer.base.reports.records import Reason
 from peer.base.reports.report import CacheReport
-from peer.base.words import size_text
 from peer.health.status.members import Snapshot
 from peer.storage.rowcache import MEMORY_PART
 

@@ -12,6 +12,7 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
+from atoll.base.display import size_text
 from peer.base.reports.node_status import full_database_disk
 from peer.base.reports.records import Reason, Room
 from peer.base.reports.report import Report
@@ -93,7 +94,7 @@ def of_cluster(epoch: Epoch, free: Mapping[str, int], out: Collection[str] = ())
 def described(size: int, cause: str) -> Room:
     if size < MIB:
         return {"bytes": 0, "message": f"no room for more{cause or ': a disk is full'}"}
-    return {"bytes": size, "message": f"room for about {_format_size(size)} more{cause}"}
+    return {"bytes": size, "message": f"room for about {size_text(size)} more{cause}"}
 
 
 def _bytes_that_fit(epoch: Epoch, free: Mapping[str, int], out: Collection[str]) -> int:
@@ -169,18 +170,10 @@ def unused_space_notes(epoch: Epoch, free: Mapping[str, int]) -> list[Reason]:
     if not code_may_help or not (machines := _limiting_machines(epoch, free)):
         return []
     message = (
-        f"The disks have {_format_size(sum(free.values()))} free, but new data lacks a copy when there is no room on"
+        f"The disks have {size_text(sum(free.values()))} free, but new data lacks a copy when there is no room on"
         f" {machines}. See what an erasure code would hold: `atoll ring set-code auto --plan`."
     )
     return [{"code": "room_unused", "message": message}]
-
-
-def _format_size(size: int) -> str:
-    """Format a size of at least 1 KiB, such as "1.5 GiB" or "20 TiB"."""
-    power = min((size.bit_length() - 1) // 10, 5)
-    figure = size / 1024**power
-    decimals = 1 if figure < 10 else 0
-    return f"{figure:.{decimals}f} {'KMGTP'[power - 1]}iB"
 
 
 def rounded_coarsely(size: int) -> int:

@@ -27,9 +27,9 @@ from functools import partial
 from types import TracebackType
 from typing import Final, NamedTuple, TypeVar
 
+from atoll.base.display import size_text
 from atoll.errors import AtollError, Denied, NotFound, Unavailable, UnknownOutcome
 from peer.base.caches import remember
-from peer.base.words import size_text
 from peer.identity.accounts.fresh import RecordCache
 from peer.identity.accounts.quotas.usage import NOTHING, Amount, Totals, Usage
 from peer.identity.accounts.records import UNLIMITED, Limits, Tenant, User, limits_of
