@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 from operator import attrgetter
+from typing import NamedTuple
 
 from atoll.errors import invalid_argument
 from peer.objects.heads import NEVER, NULL, Bucket, Head, place_in, version_at
@@ -43,6 +44,15 @@ class VersionsPage:
     entries: list[Listed]
     prefixes: list[bytes]
     next: Position | None
+
+
+class _History(NamedTuple):
+    """What one read of all shards' history has found."""
+
+    rows: dict[bytes, list[Head]]
+    witnesses: set[bytes]
+    cut: bytes | None
+    """The first key that lacks some of its rows."""
 
 
 class VersionLister:
@@ -86,24 +96,14 @@ class VersionLister:
         page, known = self._page, self._known
         scan = await self._scan(self._heads, start, page.end)
         settled = await settle_heads(self._replica.env, scan.entries, known, self._current)
-        witnesses = {key for key, payload in scan.entries if payload == FOLDER}
         heads = {
             key: settled[key] if key in settled else Head.decode(payload)
             for key, payload in scan.entries
             if payload != FOLDER
         }
-        rows: dict[bytes, list[Head]] = {}
-        cut: bytes | None = None  # the first key that lacks some of its rows
-        if known.versioning != NEVER:
-            end = page.end if scan.bound is None else scan.bound + b"\0"
-            old = await self._scan(self._history, first_column(start), first_column(end))
-            cut = None if old.bound is None else unescaped(old.bound)[0]
-            for column, payload in old.entries:
-                key = unescaped(column)[0]
-                if payload == FOLDER:
-                    witnesses.add(key)
-                else:
-                    rows.setdefault(key, []).append(Head.decode(payload))
+        end = page.end if scan.bound is None else scan.bound + b"\0"
+        rows, witnesses, cut = await self._read_history(start, end)
+        witnesses.update(key for key, payload in scan.entries if payload == FOLDER)
         for key in sorted(heads.keys() | rows.keys() | witnesses):
             if cut is not None and key > cut:
                 break
@@ -119,21 +119,34 @@ class VersionLister:
             await self._list_key(cut, heads.get(cut))
         return page.resume(cut)
 
+    async def _read_history(self, start: bytes, end: bytes) -> _History:
+        if self._known.versioning == NEVER:
+            return _History({}, set(), None)
+        scan = await self._scan(self._history, first_column(start), first_column(end))
+        rows: dict[bytes, list[Head]] = {}
+        witnesses: set[bytes] = set()
+        for column, payload in scan.entries:
+            key, _ = unescaped(column)
+            if payload == FOLDER:
+                witnesses.add(key)
+            else:
+                rows.setdefault(key, []).append(Head.decode(payload))
+        return _History(rows, witnesses, None if scan.bound is None else unescaped(scan.bound)[0])
+
     async def _list_key(self, key: bytes, head: Head | None, after: str = "") -> None:
         """List one key's versions after the version `after`, reading only its shard."""
-        page, prefix, shard = self._page, escaped(key), self._history.shard_of(key)
-        end = prefix_end(prefix)
-        few = after or not page.lists(key)  # one version is enough for a common prefix
-        rows, latest, column = await self._newest(
-            key, head, 2 if few else page.left + 2, need_latest=bool(after)
-        )
+        page = self._page
+        # The first rows only show the latest version if the listing resumes further down, or lists a common prefix.
+        limit = 2 if after or not page.lists(key) else page.left + 2
+        rows, latest, column = await self._newest(key, head, limit, need_latest=bool(after))
         rows, unmerged = _split_unordered(rows, head)
         below = _cursor_place(after, unmerged) if after else None
-        if below is not None and column is not None:
-            rows, column = [], prefix + column_of(below, False)
-        if head is not None and column is not None:
-            # Skip the rows that are newer than the head. A page that ended among them would not list it as the latest.
-            column = max(column, prefix + column_of(head.place, False))
+        if column is not None:
+            if below is not None:
+                rows, column = [], escaped(key) + column_of(below, False)
+            if head is not None:
+                # Skip rows that are newer than the head. A page that ended among them would not list it as the latest.
+                column = max(column, escaped(key) + column_of(head.place, False))
         while True:
             read_to = NONE if column is None else column_of(unescaped(column)[1], False)
             rows, unmerged = _merge(rows, unmerged, read_to, below)
@@ -142,26 +155,23 @@ class VersionLister:
                 return
             if read_to != below and page.late_at((key, version_at(read_to))):
                 return
-            more, column = await self._rows(column + b"\0", end, page.left + 1, shard)
-            rows = [row for _, row in more if head is None or row.place < head.place]
+            more, column = await self._rows(key, column + b"\0", page.left + 1)
+            rows = _older_than(head, more)
 
     async def _newest(
         self, key: bytes, head: Head | None, limit: int, *, need_latest: bool
     ) -> tuple[list[Head], Head | None, bytes | None]:
         """Return a key's newest versions, the latest if known (always with `need_latest`), and the `_rows` cursor."""
-        prefix, shard = escaped(key), self._history.shard_of(key)
-        end = prefix_end(prefix)
-        rows, column = await self._rows(prefix, end, limit, shard)
-        # Tombstones can end a read before the newest row that is not the null version's.
-        while True:
-            is_unsure = head is None and column is not None and all(row.is_null for _, row in rows)
-            if not (is_unsure and need_latest):
-                break
-            assert column is not None
-            more, column = await self._rows(column + b"\0", end, 2, shard)
+        rows, column = await self._rows(key, escaped(key), limit)
+        # Without a head, the latest version is a row. Tombstones can end a read before the newest row that is not the null
+        # version's.
+        while head is None and column is not None and all(row.is_null for row in rows):
+            if not need_latest:
+                return newest_first(None, rows), None, column
+            more, column = await self._rows(key, column + b"\0", 2)
             rows += more
-        versions = newest_first(head, [row for _, row in rows])
-        return versions, versions[0] if versions and not is_unsure else None, column
+        versions = newest_first(head, rows)
+        return versions, versions[0] if versions else None, column
 
     def _add(self, key: bytes, versions: list[Head], latest: Head | None) -> bool:
         """Return False if the page is full."""
@@ -177,13 +187,15 @@ class VersionLister:
             space, start, end, self._page.left + 1, self._known.generation, view=view
         )
 
-    async def _rows(
-        self, start: bytes, end: bytes, limit: int, shard: int
-    ) -> tuple[list[tuple[bytes, Head]], bytes | None]:
-        """Return (key, version) pairs from one shard's history, and the last column covered or None at the end."""
-        generation = self._known.generation
-        scan = await self._scans.page(self._history, start, end, limit, generation, shard=shard)
-        return [(unescaped(column)[0], Head.decode(payload)) for column, payload in scan.entries], scan.bound
+    async def _rows(self, key: bytes, start: bytes, limit: int) -> tuple[list[Head], bytes | None]:
+        """Return a key's rows of history from the column `start` on, and the last column covered or None at the end."""
+        end, shard = prefix_end(escaped(key)), self._history.shard_of(key)
+        scan = await self._scans.page(self._history, start, end, limit, self._known.generation, shard=shard)
+        return [Head.decode(payload) for _, payload in scan.entries], scan.bound
+
+
+def _older_than(head: Head | None, rows: list[Head]) -> list[Head]:
+    return rows if head is None else [row for row in rows if row.place < head.place]
 
 
 def _split_unordered(versions: list[Head], head: Head | None) -> tuple[list[Head], list[Head]]:
