@@ -36,7 +36,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import accumulate, count
 from operator import itemgetter
-from typing import Any, NamedTuple
+from typing import Any
 
 import blake3
 
@@ -49,7 +49,7 @@ from peer.replication.quorum import HEDGE_S, Owners, Round, Send
 from peer.replication.record import Array
 from peer.replication.registers.coordinator import BUDGET_S, Current, Registers
 from peer.replication.registers.refusals import Ring, error_of, wait_to_retry
-from peer.replication.registers.seek import READING_S, WALK_S, DigestsDiffer, Seek, View, is_proven
+from peer.replication.registers.seek import READING_S, WALK_S, DigestsDiffer, Query, Seek, View, is_proven
 from peer.replication.registers.shard_gates import ShardGates
 from peer.replication.value import (
     BALLOT_SLICE,
@@ -223,17 +223,6 @@ class Page:
     bound: bytes | None
 
 
-class _Range(NamedTuple):
-    """The part of a request that is the same for all shards."""
-
-    tag: int
-    start: bytes
-    end: bytes
-    limit: int
-    gate: int
-    walk: int = 0
-
-
 @dataclass(slots=True)
 class _Shard:
     """One shard of a page: its owners, and what they have answered."""
@@ -343,7 +332,7 @@ class Scans:
             try:
                 page_limit = max(1, min(limit, MAX_ROWS + 1))
                 if view is not None and shard is None:
-                    page = await self._seek(space, _Range(tag, start, end, page_limit, gate), view)
+                    page = await self._seek(space, Query(tag, start, end, page_limit, gate), view)
                     if page is not None:
                         return page
                 return await self._page(space, start, end, page_limit, gate, shard)
@@ -356,7 +345,7 @@ class Scans:
                     raise error_of(failed.rounds, "the owners") from None
         raise AssertionError("unreachable")
 
-    async def _seek(self, space: Space, query: _Range, view: View) -> Page | None:
+    async def _seek(self, space: Space, query: Query, view: View) -> Page | None:
         """Make a page from the owners' indexes, or return None if the rows must be scanned."""
         try:
             return await self._seek_once(space, query, view, digests=True)
@@ -368,9 +357,9 @@ class Scans:
                 return page and Page(page.entries, bound if page.bound is None else page.bound)
         return await self._seek_once(space, query, view, digests=False)
 
-    async def _seek_once(self, space: Space, query: _Range, view: View, *, digests: bool) -> Page | None:
+    async def _seek_once(self, space: Space, query: Query, view: View, *, digests: bool) -> Page | None:
         """Ask a majority of each shard's owners, and the others if one fails, is late or differs."""
-        seek = Seek(self._env, self._send, self._ring, space, view, query[:5], digests=digests)
+        seek = Seek(self._env, self._send, self._ring, space, view, query, digests=digests)
         began_s = self._env.now()
         if not await self._wait_briefly(seek.rounds, seek.has_majorities):
             for member in _awaited(seek.rounds):
@@ -405,7 +394,7 @@ class Scans:
             prefix = space.prefix(number)
             owners = self._ring.owners_of_row(prefix)
             shards.append(_Shard(prefix, owners, self._ring.prefer(owners.everyone), owners.need))
-        query = _Range(self._ring.tag, start, end, per_shard, gate)
+        query = Query(self._ring.tag, start, end, per_shard, gate)
         simple = [shard for shard in shards if not shard.owners.joint]
         if simple:
             await self._first_round(simple, query)
@@ -422,7 +411,7 @@ class Scans:
             await self._second_round(doubtful, query)
         return await self._merge(shards, bound, limit, gate)
 
-    async def _first_round(self, shards: list[_Shard], query: _Range) -> None:
+    async def _first_round(self, shards: list[_Shard], query: Query) -> None:
         """Ask the first owner of each shard for rows, and the rest of a majority for digests. Store the answers in `shards`.
 
         After HEDGE_S, the requests of late owners go to the next owners as well; an owner that failed is not replaced. No
@@ -451,7 +440,7 @@ class Scans:
         # A majority may have sent only digests, or only rows. The second round is then quicker than an owner that hangs.
         await self._gather(requests, shards, lambda shard: shard.has_failure or shard.answered >= shard.need)
 
-    async def _second_round(self, shards: list[_Shard], query: _Range) -> None:
+    async def _second_round(self, shards: list[_Shard], query: Query) -> None:
         """Ask every owner of the doubtful shards for rows. If all answer, few differences need a read. So wait briefly
         for all, then for a majority, or raise _NoMajority."""
         batches: dict[tuple[str, int], list[_Shard]] = {}
@@ -486,7 +475,7 @@ class Scans:
             raise _NoMajority([sent.round for sent in requests])
 
     def _ask_all(
-        self, batches: dict[tuple[str, int], list[_Shard]], query: _Range, *, second: bool = False
+        self, batches: dict[tuple[str, int], list[_Shard]], query: Query, *, second: bool = False
     ) -> list[_Request]:
         """Send the requests for `batches`, which maps (member, mode) to shards. `second` marks the second round."""
         fields = (query.start, query.end, query.limit, query.gate)

@@ -120,6 +120,18 @@ class View(NamedTuple):
         return prefix_end(key[:SPACE_BYTES] + (folder if is_unescaped else first_column(folder)))
 
 
+class Query(NamedTuple):
+    """The part of a request that is the same for all shards."""
+
+    tag: int
+    start: bytes
+    end: bytes
+    limit: int
+    gate: int
+    walk: int = 0
+    """Only for a scan of the rows."""
+
+
 Answer = messages.SeekOk
 """An owner's answer; all keys are those of the index."""
 
@@ -147,22 +159,25 @@ def answer_seek(
         if cached.ask == request:
             return reply(cached.answer)
     until_s, changes = env.now() + WALK_S, index.changes
-    results: list[Answer | None] = []
+    is_read = False
+    answer: Answer | None = None
 
     def read() -> None:
-        results.append(walk(rows, request, lambda: env.now() >= until_s))
+        nonlocal answer, is_read
+        answer = walk(rows, request, lambda: env.now() >= until_s)
+        is_read = True
 
-    def answer(error: AtollError | None = None) -> None:
-        if error is None and results == [None]:
+    def finish(error: AtollError | None = None) -> None:
+        if error is None and is_read and answer is None:
             index.found_damaged(rotten=True)
-        if at_rest and index.changes == changes and results and results[0]:
-            _cache(index, request, results[0])
-        reply(error or (results[0] if results and results[0] else NO_INDEX))
+        if at_rest and index.changes == changes and answer is not None:
+            _cache(index, request, answer)
+        reply(error or answer or NO_INDEX)
 
     if not rows.cache.cold:
         with suppress(Cold, Corrupt):
             rows.cache.impatiently(read)
-    return answer() if results else rows.cache.fetch(read, Lane.LISTING, answer)
+    return finish() if is_read else rows.cache.fetch(read, Lane.LISTING, finish)
 
 
 def _cache(index: Index, request: messages.Seek, answer: Answer) -> None:
@@ -191,54 +206,86 @@ def _range_of(request: messages.Seek) -> tuple[bytes, bytes]:
 def walk(rows: RowStore, request: messages.Seek, is_late: Callable[[], bool]) -> Answer | None:
     """Build the answer to a request; None if an entry is damaged. The answer is cut short once `is_late()`, so that a
     slow disk gives short pages instead of none."""
-    view, packed = View(request.prefix_bytes, request.delimiter, request.markers), request.packed
-    shards, shown = {prefix[SHARD_IN_ROW_KEY] for prefix in request.prefixes}, view.shown
+    found = _Found(request)
     start, stop = _range_of(request)
-    entries: dict[bytes, bytes] = {}
-    deleted: dict[bytes, dict[bytes, bytes]] = defaultdict(dict)
-    objects: list[bytes] = []
-    remaining, examined, size, skip_to, bound = request.limit, 0, 0, b"", None
     step = MIN_STEP if request.delimiter else min(request.limit, MAX_STEP)
-
-    def answer(bound: bytes | None, *, is_full: bool = False) -> Answer:
-        tombstones = {shard: msgpack.packb(of_shard) for shard, of_shard in deleted.items()}
-        # Owners of different shards fill a page at different keys, so their digests would differ.
-        if request.digests and not is_full and sum(map(len, tombstones.values())) >= MIN_CACHED_BYTES:
-            tombstones = {shard: _digest(pack) for shard, pack in tombstones.items()}
-        return _with_rows(
-            rows, request, Answer(entries, {}, bound, tombstones or None), objects, size, is_late
-        )
-
+    examined = 0
+    bound = None
     while start < stop:
-        batch, used = read_entries(rows, start, stop, step), 0
+        batch = read_entries(rows, start, stop, step)
         if batch is None:
             return None
-        for key, entry in batch:
-            if key < skip_to:
-                continue
-            used, bound = used + 1, key
-            if (shard := entry[SHARD_IN_ENTRY]) not in shards:
-                continue
-            size += len(key) + len(entry)
-            if (kind := entry[KIND_AT]) == GONE and packed:
-                deleted[shard][key] = entry
-                continue
-            entries[key] = entry
-            if kind in shown:
-                if request.delimiter and (end := view.folder_end(key)):
-                    skip_to = end
-                else:
-                    objects.append(key)
-                remaining -= 1
-                if not remaining or len(objects) >= request.objects:
-                    return answer(bound, is_full=True)
-        if len(batch) < step:
-            break
+        used = found.add(batch)
         examined += used
-        if examined >= MAX_EXAMINED or size >= MAX_ENTRY_BYTES or is_late():
-            return answer(bound)
-        start, step = max(skip_to, batch[-1][0] + b"\0"), min(max(4 * used, MIN_STEP), MAX_STEP)
-    return answer(None)
+        if len(batch) < step and not found.is_full:
+            break
+        if found.is_full or examined >= MAX_EXAMINED or found.size >= MAX_ENTRY_BYTES or is_late():
+            bound = found.last_key
+            break
+        last_read, _ = batch[-1]
+        start = max(found.skip_to, last_read + b"\0")
+        step = min(max(4 * used, MIN_STEP), MAX_STEP)
+    answer = Answer(found.entries, {}, bound, found.packed_tombstones())
+    return _with_rows(rows, request, answer, found.objects, found.size, is_late)
+
+
+class _Found:
+    """The entries that a walk has collected for a request."""
+
+    def __init__(self, request: messages.Seek) -> None:
+        self._request = request
+        self._view = View(request.prefix_bytes, request.delimiter, request.markers)
+        self._shards = {prefix[SHARD_IN_ROW_KEY] for prefix in request.prefixes}
+        self._tombstones: dict[bytes, dict[bytes, bytes]] = defaultdict(
+            dict
+        )  # by shard, if they are to be packed
+        self._remaining = request.limit
+        self.entries: dict[bytes, bytes] = {}
+        self.objects: list[bytes] = []
+        """The keys that are shown, and are in no folder."""
+        self.size = 0
+        self.last_key: bytes | None = None
+        self.skip_to = b""
+        """The end of the last folder that has a witness."""
+        self.is_full = False
+
+    def add(self, batch: Iterable[tuple[bytes, bytes]]) -> int:
+        """Take entries until the page is full. Return how many were examined, which skipped ones are not."""
+        # Read once, because the loop runs for each key of each listing.
+        packs_tombstones, max_objects = self._request.packed, self._request.objects
+        shown, has_folders = self._view.shown, bool(self._view.delimiter)
+        examined = 0
+        for key, entry in batch:
+            if key < self.skip_to:
+                continue
+            examined += 1
+            self.last_key = key
+            if (shard := entry[SHARD_IN_ENTRY]) not in self._shards:
+                continue
+            self.size += len(key) + len(entry)
+            if (kind := entry[KIND_AT]) == GONE and packs_tombstones:
+                self._tombstones[shard][key] = entry
+                continue
+            self.entries[key] = entry
+            if kind not in shown:
+                continue
+            if has_folders and (end := self._view.folder_end(key)):
+                self.skip_to = end
+            else:
+                self.objects.append(key)
+            self._remaining -= 1
+            if not self._remaining or len(self.objects) >= max_objects:
+                self.is_full = True
+                break
+        return examined
+
+    def packed_tombstones(self) -> dict[bytes, bytes] | None:
+        """Each shard's tombstones as one string (SEEK-5), or as its digest (SEEK-6)."""
+        packs = {shard: msgpack.packb(tombstones) for shard, tombstones in self._tombstones.items()}
+        # Owners of different shards fill a page at different keys, so their digests would differ.
+        if self._request.digests and not self.is_full and sum(map(len, packs.values())) >= MIN_CACHED_BYTES:
+            packs = {shard: _digest(pack) for shard, pack in packs.items()}
+        return packs or None
 
 
 def _with_rows(
@@ -248,10 +295,8 @@ def _with_rows(
     prefixes = {prefix[SHARD_IN_ROW_KEY]: prefix for prefix in request.prefixes[: request.with_rows]}
     if not (prefixes and objects):
         return answer
-    ahead, stop = (
-        min(1 + 2 * len(objects) // len(request.prefixes), MAX_READ_AHEAD),
-        objects[-1][SPACE_BYTES:] + b"\0",
-    )
+    ahead = min(1 + 2 * len(objects) // len(request.prefixes), MAX_READ_AHEAD)
+    stop = objects[-1][SPACE_BYTES:] + b"\0"
     fetched: dict[bytes, bytes] = {}
     for key in objects:
         prefix = prefixes.get(answer.entries[key][SHARD_IN_ENTRY])
@@ -293,39 +338,50 @@ class Merged(NamedTuple):
     bound: bytes | None
 
 
+class _Pending(NamedTuple):
+    """A request that a member has not answered."""
+
+    member: str
+    groups: list[Group]
+    round: Round[Answer]
+
+
 class Seek:
     """One attempt at a page: the requests to the owners, and their answers."""
 
     def __init__(
-        self, env: Env, send: Send, ring: Ring, space: Space, view: View, asked: tuple[int, bytes, bytes, int, int],
-        *, digests: bool,
-    ) -> None:  # fmt: skip
-        """Ask a majority of each shard's owners, and only the first of them for rows. In a joint epoch, ask all for rows.
-        `asked` is (tag, start, end, limit, gate). `digests` allows SEEK-6."""
+        self, env: Env, send: Send, ring: Ring, space: Space, view: View, query: Query, *, digests: bool
+    ) -> None:
+        """Send the first requests. `digests` allows SEEK-6."""
         self._digests = digests and ring.epoch.format_level >= DIGESTS_LEVEL
-        self._env, self._send, self._space, self._view, self._asked = env, send, space, view, asked
+        self._env, self._send, self._space, self._view, self._query = env, send, space, view, query
         self.rounds: list[Round[Answer]] = []
-        self._pending: list[tuple[str, list[Group], Round[Answer]]] = []
+        self._pending: list[_Pending] = []
         self._answers: list[Answer] = []
-        owners_by_shard = tuple(map(ring.owners_of_row, _prefixes(space)))
+        owners_by_shard = tuple(map(ring.owners_of_row, _prefixes(space).values()))
         self._groups = [Group(owners, prefixes) for owners, prefixes in _grouped(space, owners_by_shard)]
-        self._shards = {
-            prefix[SHARD_IN_ROW_KEY]: (prefix, group) for group in self._groups for prefix in group.prefixes
-        }
-        everyone = list({member: None for group in self._groups for member in group.owners.everyone})
+        everyone = dict.fromkeys(member for group in self._groups for member in group.owners.everyone)
+        self._ask_majorities(
+            ring.prefer(list(everyone))
+        )  # one order for all shards, so that few peers are asked
 
-        order = ring.prefer(everyone)  # one order for all shards, so that few peers are asked
+    def _ask_majorities(self, order: Sequence[str]) -> None:
+        """Ask a majority of each shard's owners, and only the first of them for rows. In a joint epoch, ask all for rows."""
         wanted: dict[str, tuple[list[Group], list[Group]]] = {}
         gained: dict[str, list[Group]] = {}
         for group in self._groups:
             owners = group.owners
-            need = None if owners.joint else owners.need
-            group.asked = [member for member in order if member in owners.everyone][:need]
+            preferred = [member for member in order if member in owners.everyone]
+            group.asked = preferred if owners.joint else preferred[: owners.need]
             for rank, member in enumerate(group.asked):
                 if owners.is_new(member):
                     gained.setdefault(member, []).append(group)
+                    continue
+                with_rows, without_rows = wanted.setdefault(member, ([], []))
+                if rank == 0 or owners.joint:
+                    with_rows.append(group)
                 else:
-                    wanted.setdefault(member, ([], []))[bool(rank) and not owners.joint].append(group)
+                    without_rows.append(group)
         for member, new_groups in gained.items():  # separately, as these may be refused
             self._ask(member, new_groups, [])
         for member in reversed(wanted):  # this peer last, so that the others work meanwhile
@@ -342,16 +398,18 @@ class Seek:
             self._ask(member, groups, [])
 
     def _ask(self, member: str, with_rows: list[Group], without_rows: list[Group]) -> None:
-        tag, start, end, limit, gate = self._asked
-        prefixes = [prefix for group in with_rows + without_rows for prefix in group.prefixes]
-        objects = min(limit, limit * 3 * len(prefixes) // (2 * self._space.shards) + 8)
+        query, groups = self._query, with_rows + without_rows
+        prefixes = [prefix for group in groups for prefix in group.prefixes]
+        # Keys spread evenly over the shards. Ask for half as many again as the member's share of the page.
+        objects = min(query.limit, query.limit * 3 * len(prefixes) // (2 * self._space.shards) + 8)
         rows = sum(len(group.prefixes) for group in with_rows)
         message = messages.Seek(
-            tag, prefixes, rows, start, end, limit, objects, gate, *self._view, True, self._digests
-        )
+            query.tag, prefixes, rows, query.start, query.end, query.limit, objects, query.gate, *self._view,
+            packed=True, digests=self._digests,
+        )  # fmt: skip
         round_ = Round(self._env, self._send, message, 1, READING_S)
         self.rounds.append(round_)
-        self._pending.append((member, with_rows + without_rows, round_))
+        self._pending.append(_Pending(member, groups, round_))
         round_.start([member])
 
     def lacks_index(self) -> bool:
@@ -378,76 +436,79 @@ class Seek:
                 self._answers.append(answer)
                 for group in groups:
                     group.answers[member] = answer
-        self._pending = [asked for asked in self._pending if not asked[2].oks]
+        self._pending = [pending for pending in self._pending if not pending.round.oks]
 
     def judge(self) -> Merged | None:
-        """Merge the answers with the function `judge`. Call it only once `has_majorities` holds."""
-        return judge(self._answers, self._shards, self._view, self._asked[3])
+        """Merge the answers, once `has_majorities` holds. None if a folder in doubt leaves the page empty (SEEK-3)."""
+        answers, view = self._answers, self._view
+        groups = {prefix[SHARD_IN_ROW_KEY]: group for group in self._groups for prefix in group.prefixes}
+        bound = min((answer.bound for answer in answers if answer.bound is not None), default=None)
+        _unpack(answers, groups)
+        newest, shown_keys = _compare(answers, groups, view.shown)
+        folders = _judge_folders(view, newest, shown_keys, bound)
+        merged = self._page(newest, folders, folders.first_in_doubt or bound)
+        return None if folders.first_in_doubt and not merged.entries else merged
+
+    def _page(self, newest: Mapping[bytes, bytes], folders: _Folders, bound: bytes | None) -> Merged:
+        """List the keys up to `bound`, or until the page is full."""
+        view, prefixes, limit = self._view, _prefixes(self._space), self._query.limit
+        rows = {(key, row[BALLOT_SLICE]): row for answer in self._answers for key, row in answer.rows.items()}
+        entries: list[tuple[bytes, bytes]] = []
+        unsure: list[bytes] = []
+        unlisted = set(folders.proven)
+        for key in _candidates(view, newest, bound):
+            entry, column = newest[key], key[SPACE_BYTES:]
+            if folders.proven and (end := folders.ends.get(key) or view.folder_end(key)) in folders.proven:
+                if end in unlisted and entry[KIND_AT] != UNCLEAR:
+                    unlisted.remove(end)
+                    entries.append((column, FOLDER))
+            else:
+                row_key = prefixes[entry[SHARD_IN_ENTRY]] + column
+                if payload := _intact_payload(row_key, rows.get((key, entry[BALLOT_IN_ENTRY]))):  # SEEK-4
+                    entries.append((column, payload))
+                else:
+                    unsure.append(row_key)
+            if len(entries) >= limit or len(unsure) >= MAX_UNSURE:
+                return Merged(entries, unsure, column)
+        return Merged(entries, unsure, None if bound is None else bound[SPACE_BYTES:])
 
 
 @lru_cache(maxsize=256)
-def _prefixes(space: Space) -> tuple[bytes, ...]:
-    return tuple(map(space.prefix, range(space.shards)))
+def _prefixes(space: Space) -> Mapping[bytes, bytes]:
+    """The prefixes of the shards' rows, by the two bytes of the shard's number."""
+    return {prefix[SHARD_IN_ROW_KEY]: prefix for prefix in map(space.prefix, range(space.shards))}
 
 
 @lru_cache(maxsize=256)
 def _grouped(space: Space, owners_by_shard: tuple[Owners, ...]) -> Sequence[tuple[Owners, Sequence[bytes]]]:
     """The prefixes of the shards, grouped by their owners in any order. A listing has its own order for asking them."""
     groups: dict[tuple[frozenset[str], ...], tuple[Owners, list[bytes]]] = {}
-    for prefix, owners in zip(_prefixes(space), owners_by_shard, strict=True):
+    for prefix, owners in zip(_prefixes(space).values(), owners_by_shard, strict=True):
         _, prefixes = groups.setdefault(tuple(map(frozenset, owners.sets)), (owners, []))
         prefixes.append(prefix)
     return list(groups.values())
 
 
-def judge(
-    answers: Sequence[Answer], groups: Mapping[bytes, tuple[bytes, Group]], view: View, limit: int
-) -> Merged | None:
-    """Merge the answers until `limit` keys are listed. Return None if a folder in doubt leaves the page empty (SEEK-3).
+class _Folders(NamedTuple):
+    """What the witnesses show (SEEK-3). A folder is named by its `View.folder_end`."""
 
-    `groups` maps the two bytes of each shard's number to its prefix and its group, which has the answers of a majority.
-    """
-    bound = min((a.bound for a in answers if a.bound is not None), default=None)
-    _unpack(answers, groups)
-    newest, shown_keys = _compare(answers, groups, view.shown)
-    ends, folders, first_in_doubt = _judge_folders(view, newest, shown_keys, bound)
-    bound = first_in_doubt or bound
-    rows = {(key, row[BALLOT_SLICE]): row for answer in answers for key, row in answer.rows.items()}
-    entries: list[tuple[bytes, bytes]] = []
-    unsure: list[bytes] = []
-    unlisted = set(folders)
-    for key in _candidates(view, newest, bound):
-        entry, column = newest[key], key[SPACE_BYTES:]
-        if folders and (end := ends.get(key) or view.folder_end(key)) in folders:
-            if end in unlisted and entry[KIND_AT] != UNCLEAR:
-                unlisted.remove(end)
-                entries.append((column, FOLDER))
-        else:
-            row_key = groups[entry[SHARD_IN_ENTRY]][0] + column
-            if payload := _intact_payload(row_key, rows.get((key, entry[BALLOT_IN_ENTRY]))):
-                entries.append((column, payload))
-            else:
-                unsure.append(row_key)
-        if len(entries) >= limit or len(unsure) >= MAX_UNSURE:
-            bound = key
-            break
-    if first_in_doubt and not entries:
-        return None
-    return Merged(entries, unsure, None if bound is None else bound[SPACE_BYTES:])
+    ends: dict[bytes, bytes]
+    """The folder of each witness."""
+    proven: set[bytes]
+    first_in_doubt: bytes | None
+    """The first witness of a folder that is not proven to exist."""
 
 
 def _judge_folders(
     view: View, newest: Mapping[bytes, bytes], shown_keys: Iterable[bytes], bound: bytes | None
-) -> tuple[dict[bytes, bytes], set[bytes], bytes | None]:
-    """Return the end of each witness's folder, the ends of the folders that are proven to exist, and the first witness
-    of a folder in doubt (SEEK-3)."""
+) -> _Folders:
     if not view.delimiter:
-        return {}, set(), None
+        return _Folders({}, set(), None)
     ends = {
         key: end for key in shown_keys if (bound is None or key <= bound) and (end := view.folder_end(key))
     }
     proven = {end for key, end in ends.items() if newest[key][KIND_AT] in view.shown}
-    return ends, proven, min((key for key, end in ends.items() if end not in proven), default=None)
+    return _Folders(ends, proven, min((key for key, end in ends.items() if end not in proven), default=None))
 
 
 def _candidates(view: View, newest: Mapping[bytes, bytes], bound: bytes | None) -> list[bytes]:
@@ -464,13 +525,13 @@ def _intact_payload(row_key: bytes, row: bytes | None) -> bytes | None:
         return None
 
 
-def _unpack(answers: Sequence[Answer], groups: Mapping[bytes, tuple[bytes, Group]]) -> None:
+def _unpack(answers: Sequence[Answer], groups: Mapping[bytes, Group]) -> None:
     """Where the packed tombstones of a shard differ between owners, unpack them into the answers' entries (SEEK-5).
     Raises DigestsDiffer."""
     if all(answer.tombstones == answers[0].tombstones for answer in answers[1:]):
         return
-    for shard in {shard: None for answer in answers for shard in answer.tombstones or ()}:
-        shard_answers = groups[shard][1].answers.values()
+    for shard in dict.fromkeys(shard for answer in answers for shard in answer.tombstones or ()):
+        shard_answers = groups[shard].answers.values()
         packs = [(answer.tombstones or {}).get(shard) for answer in shard_answers]
         if packs.count(packs[0]) == len(packs):
             continue
@@ -483,22 +544,26 @@ def _unpack(answers: Sequence[Answer], groups: Mapping[bytes, tuple[bytes, Group
 
 
 def _compare(
-    answers: Sequence[Answer], groups: Mapping[bytes, tuple[bytes, Group]], shown: tuple[int, ...]
+    answers: Sequence[Answer], groups: Mapping[bytes, Group], shown: tuple[int, ...]
 ) -> tuple[dict[bytes, bytes], Iterable[bytes]]:
     """Return the deciding entry of each key (UNCLEAR if there is none), and the keys that any owner shows."""
-    newest = answers[0].entries
-    if not all(answer.entries == newest for answer in answers[1:]) or any(
-        len(group.answers) != len(answers) for _, group in groups.values()
+    first, *others = answers
+    if all(answer.entries == first.entries for answer in others) and all(
+        len(group.answers) == len(answers) for group in groups.values()
     ):
-        newest = {}
-        for (key, entry), count in Counter(
-            chain.from_iterable(answer.entries.items() for answer in answers)
-        ).items():
-            group = groups[entry[SHARD_IN_ENTRY]][1]
-            newest[key] = entry if count == len(group.answers) else _newest(key, group)
-    else:
-        answers = answers[:1]
-    return newest, (key for a in answers for key, entry in a.entries.items() if entry[KIND_AT] in shown)
+        return first.entries, _shown_keys(
+            [first], shown
+        )  # the usual case: all answer for all shards, and agree
+    newest = {}
+    copies = Counter(chain.from_iterable(answer.entries.items() for answer in answers))
+    for (key, entry), count in copies.items():
+        group = groups[entry[SHARD_IN_ENTRY]]
+        newest[key] = entry if count == len(group.answers) else _newest(key, group)
+    return newest, _shown_keys(answers, shown)
+
+
+def _shown_keys(answers: Sequence[Answer], shown: tuple[int, ...]) -> Iterable[bytes]:
+    return (key for answer in answers for key, entry in answer.entries.items() if entry[KIND_AT] in shown)
 
 
 def _newest(key: bytes, group: Group) -> bytes:
