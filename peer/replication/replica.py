@@ -606,8 +606,8 @@ class Replica:
         self.identity.on_boots(message, reply)
 
     def _on_lineages(self, message: messages.Lineages, reply: Reply[messages.Items[Any]]) -> None:
-        for start in message.withdrawn:
-            self.identity.on_withdrawn(*start)
+        for member, boot, sequence, nonce in message.withdrawn:
+            self.identity.seen.withdraw(member, (boot, nonce), sequence)
         if message.withdrawn:
             return reply(messages.Items([]))
         if message.diverged and len(self.diverged()) < MEMBERS_KEPT:

@@ -36,7 +36,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgpack
 
@@ -84,25 +84,161 @@ class StartHistory(NamedTuple):
     @classmethod
     def of(cls, rows: meta.Readable, sequence: int) -> StartHistory:
         """`sequence` is the last commit of `rows`."""
-        lineage = [(boot, nonce) for boot, nonce in msgpack.unpackb(meta.load(rows, _BOOT) or b"\x90")]
-        last_boot, sequence = (lineage[-1][0], sequence) if lineage else (0, 0)
-        ends = msgpack.unpackb(meta.load(rows, _ENDS) or b"\x90")
-        return cls(lineage, dict([*ends[1 - LINEAGE_KEPT :], (last_boot, sequence)]), sequence)
+        lineage = [(boot, nonce) for boot, nonce in _load_list(rows, _BOOT)]
+        if lineage:
+            last_boot, _ = lineage[-1]
+        else:
+            last_boot = sequence = 0
+        ends = dict(_load_list(rows, _ENDS)[1 - LINEAGE_KEPT :])
+        return cls(lineage, ends | {last_boot: sequence}, sequence)
 
     @property
     def last_start(self) -> Start:
         return self.lineage[-1] if self.lineage else (0, 0)
 
+    @property
+    def last_boot(self) -> int:
+        boot, _ = self.last_start
+        return boot
+
     def includes(self, start: Start, sequence: int) -> bool:
         """Whether the database has been through this start, and has its commits up to `sequence`."""
-        next_start = self.last_start[0] + 1, -1
-        return _continues(
-            start, sequence, self.ends.get(start[0], self.sequence), [*self.lineage, next_start]
+        boot, _ = start
+        next_start = self.last_boot + 1, -1  # no real start has this nonce
+        return _continues(start, sequence, self.ends.get(boot, self.sequence), [*self.lineage, next_start])
+
+
+class SeenStarts:
+    """The starts and lineages that this peer has seen of other peers, and how much of that is durable."""
+
+    def __init__(self, env: Env, rows: RowStore) -> None:
+        self._env = env
+        self._rows = rows
+        self.starts: dict[str, dict[Start, int]] = {}
+        """Member -> its starts -> the highest commit sequence seen in each."""
+        self.lineages = lineages.stored(rows)
+        self._strangers: set[str] = set()  # known peers that were not members when the ring last changed
+        self._persisted_s = env.now()
+        self._starts_noted = 0
+        for member, boot, sequence, nonce in _load_list(rows, _SEEN):
+            self.note(member, (boot, nonce), sequence)
+        self._starts_durable = self._starts_noted
+        self._stored = self.table()
+        self._stored_at = rows.sequence  # of the commit that stored it
+        self._was_busy = False
+
+    @property
+    def is_durable(self) -> bool:
+        """Whether all starts are stored. The commit of one may be under way, or have failed."""
+        return self._starts_durable == self._starts_noted
+
+    def table(self) -> list[Boot]:
+        return [
+            (member, boot, sequence, nonce)
+            for member, starts in self.starts.items()
+            for (boot, nonce), sequence in starts.items()
+        ]
+
+    def note(self, member: str, start: Start, sequence: int) -> None:
+        """Record a start of a member, or raise the commit sequence seen in it (ID-4). Only memory changes. Members
+        beyond MEMBERS_KEPT are ignored; beyond STARTS_KEPT, a member's oldest start is forgotten."""
+        if member not in self.starts and len(self.starts) >= MEMBERS_KEPT:
+            return
+        starts = self.starts.setdefault(member, {})
+        if start in starts:
+            starts[start] = max(starts[start], sequence)
+            return
+        starts[start] = sequence
+        self._starts_noted += 1
+        if len(starts) > STARTS_KEPT:
+            del starts[min(starts)]
+
+    def shows_old_copy(self, member: str, report: messages.Boots) -> bool:
+        """Whether the member's data, by its own report, lacks a start or a commit that this peer has seen."""
+        return not all(
+            _continues(start, sequence, report.before, report.lineage)
+            for start, sequence in self.starts.get(member, {}).items()
+        )
+
+    def note_lineage(self, report: messages.Boots, own_boot: int) -> None:
+        """Record the sender's lineage, and forget its earlier starts that its present data includes. The record of its
+        present start exposes every old copy that they would."""
+        sender, _, sequence, _ = report.table[0]
+        starts = self.starts.get(sender)
+        if starts is None:  # beyond MEMBERS_KEPT
+            return
+        present = report.lineage[-1]
+        if present in starts:
+            for start, reached in list(starts.items()):
+                if start != present and _continues(start, reached, report.before, report.lineage):
+                    del starts[start]
+        _, known = self.lineages.get(sender, (0, ()))
+        longer = lineages.continued(known, report.lineage[-LINEAGE_KEPT:], report.before, sequence)
+        self.lineages[sender] = own_boot, longer
+
+    def withdraw(self, member: str, start: Start, sequence: int) -> None:
+        """Take a start that never voted out of the member's lineage (ID-9). It stays among the starts of ID-4."""
+        heard_in, known = self.lineages.get(member, (0, ()))
+        shorter = lineages.without(known, start, sequence)
+        if shorter != known:
+            self.lineages[member] = heard_in, shorter
+            self.persist(lambda _: None)
+
+    def forget_strangers(self, members: frozenset[str]) -> set[str]:
+        """Forget, and return, the peers that are not members now and were not at the last change of the ring (ID-7)."""
+        strangers = self.starts.keys() - members
+        forgotten = strangers & self._strangers
+        for member in forgotten:
+            del self.starts[member]
+            if member in self.lineages:  # so that the last to leave is kept longest
+                self.lineages[member] = self.lineages.pop(member)
+        self._strangers = strangers - self._strangers
+        # A former member's original disk may return much later, so its lineage stays.
+        former = [member for member in self.lineages if member not in members and member not in self.starts]
+        for member in former[:-FORMER_KEPT]:
+            del self.lineages[member]
+        return forgotten
+
+    def persist(self, done: Callable[[AtollError | None], None]) -> None:
+        """Store the starts and lineages. `done` is called when they are durable, or with the error."""
+        table, starts_noted = self.table(), self._starts_noted
+        self._persisted_s = self._env.now()
+
+        def committed(error: AtollError | None) -> None:
+            if error is None:
+                self._starts_durable = max(self._starts_durable, starts_noted)
+                self._stored, self._stored_at = table, self._rows.sequence
+            done(error)
+
+        values = {_SEEN: table, lineages.KEY: self.lineages}
+        writes = [meta.write(key, bytes(msgpack.packb(value))) for key, value in values.items()]
+        self._rows.commit(writes, committed)
+
+    def persist_if_due(self) -> None:
+        """Every PERSIST_EVERY_S, store higher commit sequences, as far as ID-8 asks."""
+        if self._env.now() - self._persisted_s <= PERSIST_EVERY_S:
+            return
+        self._persisted_s = self._env.now()
+        # The disk counts as busy for two periods after a commit, because the other owners of that write may report it just
+        # after the first.
+        is_busy = self._rows.sequence != self._stored_at
+        was_busy, self._was_busy = self._was_busy, is_busy
+        if self._has_grown() or ((is_busy or was_busy) and self.table() != self._stored):
+            self.persist(lambda _: None)
+        else:
+            self._stored_at = self._rows.sequence
+
+    def _has_grown(self) -> bool:
+        """Whether a start is not stored, or its commit sequence has grown by more than one."""
+        stored = {(member, boot, nonce): sequence for member, boot, sequence, nonce in self._stored}
+        return any(
+            (member, boot, nonce) not in stored or sequence > stored[member, boot, nonce] + 1
+            for member, boot, sequence, nonce in self.table()
         )
 
 
 class Identity:
-    """This peer's id and starts, and the starts that it has seen of other peers."""
+    """This peer's id and starts, and the exchanges in which peers confirm and report them."""
 
     def __init__(
         self, env: Env, rows: RowStore, me: str, send: Send, on_amnesia: Callable[[Amnesia], None]
@@ -115,12 +251,11 @@ class Identity:
         self.me = me
         self.history = StartHistory.of(rows, rows.sequence)
         """As it was before this start."""
-        self.boot = self.history.last_start[0] + 1
+        self.boot = self.history.last_boot + 1
         self._nonce = env.rng.getrandbits(63)
         self.start = self.boot, self._nonce
         self._lineage = [*self.history.lineage[1 - LINEAGE_KEPT :], self.start]
-        self._seen: dict[str, dict[Start, int]] = {}  # member -> its starts -> highest sequence seen in each
-        self._lineages = lineages.stored(rows)
+        self.seen = SeenStarts(env, rows)
         self.confirmed = False
         self._was_confirmed = False
         self._asked: set[str] = set()  # members that may have recorded this start while it was not confirmed
@@ -133,15 +268,6 @@ class Identity:
         self.on_old_copy: Callable[[str], None] = lambda member: None
         self._reported: dict[str, int] = {}
         """Member that has answered since this start -> the last commit sequence reported to it."""
-        self._strangers: set[str] = set()  # known peers that were not members when the ring last changed
-        self._persisted_s = env.now()
-        self._starts_noted = self._starts_durable = 0
-        for member, *seen in msgpack.unpackb(meta.load(rows, _SEEN) or b"\x90"):
-            self._note(member, *seen)
-        self._starts_durable = self._starts_noted
-        self._stored = self._known()
-        self._stored_at = rows.sequence  # of the commit that stored it
-        self._was_busy = False
 
     async def begin(self) -> None:
         """Make this start's boot counter durable. Call this before anything is sent. Raises AtollError if the disk does not
@@ -160,9 +286,9 @@ class Identity:
             if self.amnesiac:
                 raise self._amnesia("the cluster has rejected this start of it, or an earlier one")
             epoch = ring()
-            others = [voter for voter in epoch.voters() if voter != self.me]
-            voters = len(epoch.voters())
-            needed = voters // 2 + 1 - (1 if self.me in epoch.voters() else 0)
+            voters = epoch.voters()
+            others = [voter for voter in voters if voter != self.me]
+            needed = len(voters) // 2 + 1 - (1 if self.me in voters else 0)
             asked = sorted([*others, *self._some_others(epoch)])
             self._asked.update(asked)
             # The answer to a report may have rejected this start meanwhile (ID-9).
@@ -184,26 +310,27 @@ class Identity:
         recorded its start. Raises Amnesia."""
         if not asked:
             return needed <= 0
-        one = await self._exchange(asked, GRACE_S)
-        return sum(1 for member, _ in one.oks if member in voters) >= needed
+        poll = await self._exchange(asked, GRACE_S)
+        return sum(1 for member, _ in poll.oks if member in voters) >= needed
 
     async def _judge(self, table: Sequence[Boot]) -> None:
         """Record what others have seen. If they have seen more of this peer than it remembers, stop voting
         (`_record_amnesia`) and raise Amnesia (ID-1)."""
         for member, boot, sequence, nonce in table:
             if member != self.me:
-                self._note(member, boot, sequence, nonce)
+                self.seen.note(member, (boot, nonce), sequence)
             elif not self._remembers((boot, nonce), sequence):
                 raise await self._record_amnesia((boot, nonce), sequence)
 
     def _hear_starting_member(self, table: Sequence[Boot]) -> None:
         """Judge at once what it knows of this peer. If an old copy voted until its next report, it could outvote the writes
         that the member brings back. A peer that is starting, too, judges in `confirm`."""
-        self._evidence = self._evidence or [
-            (member, boot, sequence, nonce)
-            for member, boot, sequence, nonce in table
-            if member == self.me and not self._remembers((boot, nonce), sequence)
-        ]
+        if not self._evidence:
+            self._evidence = [
+                (member, boot, sequence, nonce)
+                for member, boot, sequence, nonce in table
+                if member == self.me and not self._remembers((boot, nonce), sequence)
+            ]
         if self._evidence and self.confirmed:
             self._env.spawn(self._end_as_old_copy(), "identity")
 
@@ -227,9 +354,10 @@ class Identity:
             await durable(self._env, partial(self._rows.commit, [meta.write(_AMNESIAC, b"1")]))
             if not self._was_confirmed:  # ID-9
                 await self._withdraw()
-        known = f"start {self.history.last_start[0]}, commit {self.history.sequence}"
-        other = "another " if start[0] <= self.history.last_start[0] and start not in self._lineage else ""
-        why = f"it remembers {known}, the cluster has seen {other}start {start[0]}, commit {sequence} of it"
+        known = f"start {self.history.last_boot}, commit {self.history.sequence}"
+        boot, _ = start
+        other = "another " if boot <= self.history.last_boot and start not in self._lineage else ""
+        why = f"it remembers {known}, the cluster has seen {other}start {boot}, commit {sequence} of it"
         if self._was_confirmed:
             why += (
                 "; it has served before this was known, so clients may have read older contents, and overwritten"
@@ -239,27 +367,17 @@ class Identity:
 
     async def _withdraw(self) -> None:
         """Tell the members that may have recorded this start that it never voted. One that misses this still counts it."""
-        mine = (self.me, self.boot, self._rows.sequence, self._nonce)
-        message = messages.Lineages(0, gather=False, withdrawn=[mine])
+        message = messages.Lineages(0, gather=False, withdrawn=[self._own_row()])
         if self._asked:
             await Poll(self._env, self._send, message, sorted(self._asked), GRACE_S).run()
-
-    def on_withdrawn(self, member: str, boot: int, sequence: int, nonce: int) -> None:
-        """Take a start that never voted out of the member's lineage (ID-9). It stays among the starts of ID-4."""
-        heard_in, known = self._lineages.get(member, (0, ()))
-        shorter = lineages.without(known, (boot, nonce), sequence)
-        if shorter != known:
-            self._lineages[member] = heard_in, shorter
-            self._persist(lambda _: None)
 
     @staticmethod
     def _amnesia(why: str) -> Amnesia:
         """The error for a data directory that is an old copy and must not vote."""
         return Amnesia(f"this data directory is an old copy ({why}). It must not vote under its old id")
 
-    def _message(self) -> messages.Boots:
-        mine = (self.me, self.boot, self._rows.sequence, self._nonce)
-        return messages.Boots(0, [mine, *self._known()], self.history.sequence, self._lineage)
+    def _own_row(self) -> Boot:
+        return self.me, self.boot, self._rows.sequence, self._nonce
 
     def on_boots(self, message: messages.Boots, reply: Reply[Items[Boot]]) -> None:
         """Record the starts that the sender lists, its own and those of others. Answer with the starts that this peer
@@ -269,138 +387,57 @@ class Identity:
         answered with its status. If this peer's records show that the sender is an old copy, nothing is recorded, and
         the answer shows it the evidence (ID-4).
         """
-        table, sender_before, lineage = message.table, message.before, message.lineage
-        before = self._known()
+        known_before = self.seen.table()
         if self.confirmed:  # ID-5
-            before.append((self.me, self.boot, self._rows.sequence, self._nonce))
-        sender = table[0][0]
-        known = self._seen.get(sender, {})
-        if not all(_continues(start, seq, sender_before, lineage) for start, seq in known.items()):
+            known_before.append(self._own_row())
+        sender, *_ = message.table[0]
+        if self.seen.shows_old_copy(sender, message):
             if sender not in self.old_copies:
                 self.old_copies.add(sender)
                 self.on_old_copy(sender)
-            return reply(Items(before))  # the sender is an old copy: keep the evidence (ID-4)
+            return reply(Items(known_before))
         self.old_copies.discard(sender)
-        if sender in self._members and lineage[-1] not in known:
-            self._hear_starting_member(table)
-        for member, *seen in table:
+        is_new_start = message.lineage[-1] not in self.seen.starts.get(sender, {})
+        if is_new_start and sender in self._members:
+            self._hear_starting_member(message.table)
+        for member, boot, sequence, nonce in message.table:
             if member != self.me:
-                self._note(member, *seen)
-        self._forget_continued(sender, sender_before, lineage)
-        if sender in self._seen:
-            self._note_lineage(sender, lineage[-LINEAGE_KEPT:], sender_before, table[0][2])
-        # A start that was noted may not be durable: its commit may be under way, or have failed.
-        if self._starts_durable == self._starts_noted:
-            return reply(Items(before))
+                self.seen.note(member, (boot, nonce), sequence)
+        self.seen.note_lineage(message, self.boot)
+        if self.seen.is_durable:
+            return reply(Items(known_before))
 
         def done(error: AtollError | None) -> None:
-            reply(NoRoom(status_of(error)) if error is not None else Items(before))
+            reply(NoRoom(status_of(error)) if error is not None else Items(known_before))
 
-        self._persist(done)
-        return None
-
-    def _note(self, member: str, boot: int, sequence: int, nonce: int) -> None:
-        """Record a start of a member, or raise the commit sequence seen in it (ID-4). Only memory changes. Members
-        beyond MEMBERS_KEPT are ignored; beyond STARTS_KEPT, a member's oldest start is forgotten."""
-        starts = self._seen.get(member)
-        if starts is None:
-            if len(self._seen) >= MEMBERS_KEPT:
-                return
-            starts = self._seen[member] = {}
-        known = starts.get((boot, nonce))
-        if known is not None:
-            starts[boot, nonce] = max(known, sequence)
-            return
-        starts[boot, nonce] = sequence
-        self._starts_noted += 1
-        if len(starts) > STARTS_KEPT:
-            del starts[min(starts)]
-
-    def _note_lineage(self, member: str, starts: Sequence[Start], before: int, sequence: int) -> None:
-        _, known = self._lineages.get(member, (0, ()))
-        self._lineages[member] = self.boot, lineages.continued(known, starts, before, sequence)
+        return self.seen.persist(done)
 
     def known_lineages(self) -> lineages.Lineages:
         """Those that members have reported to this peer, and its own."""
         ends = {**self.history.ends, self.boot: self._rows.sequence}
         own = [(boot, nonce, ends.get(boot, self.history.sequence)) for boot, nonce in self._lineage]
-        return {member: lineage for member, (_, lineage) in self._lineages.items()} | {self.me: own}
-
-    def _forget_continued(self, member: str, before: int, lineage: Sequence[Start]) -> None:
-        """Forget the member's earlier starts that its present data includes. The record of its present start exposes
-        every old copy that they would. `lineage` lists the member's starts, the present one last, and `before` is the
-        commit at which its data was when that start began."""
-        starts = self._seen.get(member, {})
-        for start in [start for start in starts if start != lineage[-1]]:
-            if lineage[-1] in starts and _continues(start, starts[start], before, lineage):
-                del starts[start]
+        return {member: lineage for member, (_, lineage) in self.seen.lineages.items()} | {self.me: own}
 
     def ring_changed(self, everybody: frozenset[str]) -> None:
-        """Forget peers that are not members now and were not at the last change (ID-7). `everybody`: the ids of the new
-        ring's members; in a joint epoch also of its previous ones."""
+        """`everybody`: the ids of the new ring's members; in a joint epoch also of its previous ones."""
         self.old_copies &= everybody
         self._members = everybody
-        strangers = self._seen.keys() - everybody
-        for member in strangers & self._strangers:
-            del self._seen[member]
+        for member in self.seen.forget_strangers(everybody):
             self._reported.pop(member, None)
-            if member in self._lineages:  # so that the last to leave is kept longest
-                self._lineages[member] = self._lineages.pop(member)
-        self._strangers = strangers - self._strangers
-        # A former member's original disk may return much later, so its lineage stays.
-        former = [member for member in self._lineages if member not in everybody and member not in self._seen]
-        for member in former[:-FORMER_KEPT]:
-            del self._lineages[member]
-
-    def _known(self) -> list[tuple[str, int, int, int]]:
-        """The starts of others that this peer has seen: (member, boot, sequence, nonce) for each."""
-        return [
-            (member, boot, sequence, nonce)
-            for member, starts in self._seen.items()
-            for (boot, nonce), sequence in starts.items()
-        ]
-
-    def _persist(self, done: Callable[[AtollError | None], None]) -> None:
-        """Store what this peer has seen of others. `done` is called when that is durable, or with the error."""
-        table = self._known()
-        starts = self._starts_noted
-        self._persisted_s = self._env.now()
-
-        def committed(error: AtollError | None) -> None:
-            """Unless the commit failed, count its starts as durable. Then call `done`."""
-            if error is None:
-                self._starts_durable = max(self._starts_durable, starts)
-                self._stored, self._stored_at = table, self._rows.sequence
-            done(error)
-
-        values = {_SEEN: table, lineages.KEY: self._lineages}
-        writes = [meta.write(key, bytes(msgpack.packb(value))) for key, value in values.items()]
-        self._rows.commit(writes, committed)
 
     async def report(self, voters: Callable[[], list[str]]) -> None:
         """Run until this peer proves to be an old copy: about every REPORT_EVERY_S, report its commit sequence to the
         voters that do not know the latest one. So they also notice if the data is later replaced by an older copy of
-        the same boot. Every PERSIST_EVERY_S, store what this peer has seen of others, if that is worth a write."""
+        the same boot. Also store what this peer has seen of others."""
         while not self.amnesiac:
             await self._env.sleep(REPORT_EVERY_S * (0.8 + 0.4 * self._env.rng.random()))
-            await self.report_to(
-                [voter for voter in voters() if self._reported.get(voter) != self._rows.sequence]
-            )
-            if self._env.now() - self._persisted_s > PERSIST_EVERY_S:
-                self._persist_news()
+            await self.report_to(self._unaware(voters()))
+            self.seen.persist_if_due()
 
-    def _persist_news(self) -> None:
-        """Store what this peer has seen of others, as far as ID-8 asks. Its own disk counts as busy for two periods after
-        a commit, because the other owners of that write may report it just after the first."""
-        self._persisted_s = self._env.now()
-        busy, known = self._rows.sequence != self._stored_at, self._known()
-        lately, self._was_busy = busy or self._was_busy, busy
-        stored = {(member, boot, nonce): sequence for member, boot, sequence, nonce in self._stored}
-        grown = any(seen > stored.get((member, boot, nonce), -2) + 1 for member, boot, seen, nonce in known)
-        if grown or (lately and known != self._stored):
-            self._persist(lambda _: None)
-        else:
-            self._stored_at = self._rows.sequence
+    def _unaware(self, voters: list[str]) -> list[str]:
+        """The other voters that do not know this peer's latest commit."""
+        latest = self._rows.sequence
+        return [voter for voter in voters if voter != self.me and self._reported.get(voter) != latest]
 
     async def report_start(self, voters: list[str]) -> None:
         """Report this start to those of the voters that have not answered a BOOTS message of this process (ID-6)."""
@@ -408,10 +445,7 @@ class Identity:
 
     async def report_stop(self, voters: list[str]) -> None:
         """Report the last commits, so that no copy from before them passes at the next start."""
-        unaware = [
-            voter for voter in voters if voter != self.me and self._reported.get(voter) != self._rows.sequence
-        ]
-        if unaware:
+        if unaware := self._unaware(voters):
             with suppress(Amnesia):  # it is stored for the next start
                 await self._exchange(unaware, GRACE_S)
 
@@ -429,12 +463,20 @@ class Identity:
         """Send these members a BOOTS message, wait up to `patience_s` for all answers, and record them (`_judge`).
         Return the finished poll. Raises Amnesia."""
         sequence = self._rows.sequence
-        one = Poll(self._env, self._send, self._message(), members, patience_s)
-        await one.run()
+        message = messages.Boots(
+            0, [self._own_row(), *self.seen.table()], self.history.sequence, self._lineage
+        )
+        poll = Poll(self._env, self._send, message, members, patience_s)
+        await poll.run()
         if len(self._reported) < MEMBERS_KEPT:
-            self._reported.update(dict.fromkeys((member for member, _ in one.oks), sequence))
-        await self._judge([row for _, reply in one.oks for row in reply.items])
-        return one
+            self._reported.update(dict.fromkeys((member for member, _ in poll.oks), sequence))
+        await self._judge([row for _, reply in poll.oks for row in reply.items])
+        return poll
+
+
+def _load_list(rows: meta.Readable, key: bytes) -> list[Any]:
+    stored = meta.load(rows, key)
+    return msgpack.unpackb(stored) if stored else []
 
 
 def _continues(known: Start, sequence: int, before: int, lineage: Sequence[Start]) -> bool:
@@ -446,6 +488,7 @@ def _continues(known: Start, sequence: int, before: int, lineage: Sequence[Start
     """
     if known == lineage[-1]:
         return True
-    if known[0] >= lineage[0][0] and known not in lineage:
+    (boot, _), (oldest_boot, _) = known, lineage[0]
+    if boot >= oldest_boot and known not in lineage:
         return False
     return sequence <= before

@@ -631,6 +631,6 @@ def test_records_of_a_peer_that_left_the_ring_are_deleted() -> None:
         return await asked.replica.change_ring(lambda base: revised(base, whose.id, capacity=capacity))
 
     def known(peer: Peer) -> set[str]:
-        return {member for member, *_ in peer.replica.identity._known()}
+        return {member for member, *_ in peer.replica.identity.seen.table()}
 
     simulate(scenario, 5)

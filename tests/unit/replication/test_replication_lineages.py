@@ -146,7 +146,7 @@ def test_a_copy_that_was_rejected_at_once_keeps_no_disk_from_rejoining(original_
     async def scenario(world, a, b, c):
         ours = await roll_back(world, a, b, c, original_restarts)
         assert isinstance(await error_of(a.start()), Amnesia)
-        assert a.replica.identity.start in c.replica.identity._seen[a.id]  # c has believed it
+        assert a.replica.identity.start in c.replica.identity.seen.starts[a.id]  # c has believed it
         await asyncio.sleep(0.1)  # virtual time, for its commit
         assert not has_diverged(ours, [stored(c)])
         await b.start()

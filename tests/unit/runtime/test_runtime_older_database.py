@@ -27,12 +27,12 @@ def test_only_a_voting_majority_that_knows_the_last_start_vouches_for_the_data()
         await older_database._others_vouch(peers, epoch, Watermark(c.id, (boot, nonce)))
         assert not a.replica.identity.old_copies, "a copy of a running peer does not accuse it"
         c.crash()
-        known = a.replica.identity._known()
+        known = a.replica.identity.seen.table()
         assert not await older_database._others_vouch(peers, epoch, Watermark(c.id, (boot + 1, nonce)))
         assert not a.replica.identity.old_copies
         assert await older_database._others_vouch(peers, epoch, Watermark(c.id, (boot, nonce)))
         assert a.replica.identity.old_copies == {c.id}
-        assert a.replica.identity._known() == known, "asking records no start"
+        assert a.replica.identity.seen.table() == known, "asking records no start"
         b.replica.identity.confirmed = False
         assert not await older_database._others_vouch(peers, epoch, Watermark(c.id, (boot, nonce)))
 
