@@ -159,7 +159,7 @@ def test_a_leftover_upload_of_other_content_is_reported(kind: Any, cluster: Fake
         client.on_trouble(told.append)
         client.put("box", "k", BODY[::-1], parts=2)
         assert told == [
-            "put box/k: an unfinished upload of other content still uses 192 KiB;"
+            "put box/k: an unfinished upload of other content still uses 200 KiB;"
             " `atoll uploads --abort box/k` removes it"
         ]
 

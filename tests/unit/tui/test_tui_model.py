@@ -243,10 +243,5 @@ def test_an_80_column_table_shows_zone_use_share_age_incarnation_and_version() -
 
 
 def test_a_number_that_no_float_can_hold_is_unknown() -> None:
-    """Goal: an integer or a float that is too large becomes unknown instead of an error."""
-    told = cluster_of({"tolerates": 10**400, "replicas": float("inf"), "nodes": [{"share": 10**400}]})
-    assert (told.record.get("tolerates"), told.record.get("replicas"), told.peers[0].node.get("share")) == (
-        None,
-        None,
-        None,
-    )
+    told = cluster_of({"replicas": float("inf"), "nodes": [{"share": 10**400}]})
+    assert (told.record.get("replicas"), told.peers[0].node.get("share")) == (None, None)

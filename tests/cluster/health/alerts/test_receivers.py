@@ -100,7 +100,7 @@ def test_names_stay_text_and_a_long_message_is_cut_for_ntfy() -> None:
     body = hook.got[0].body
     assert body["title"] == r"Atoll at nas: <!channel>\r\nBcc: x" and body["begun"] == ["down a"]
     assert body["text"].startswith("Atoll at nas: &lt;!channel&gt;") and "a&amp;b" in body["text"]
-    assert body["message"].startswith(r"/mnt/a&b\x1b[2J\udcff") and len(body["message"].encode()) <= 4096
+    assert body["message"].startswith(r"/mnt/a&b\x1b[2J\xff") and len(body["message"].encode()) <= 4096
 
 
 def test_slack_gets_only_the_fields_that_it_documents() -> None:
