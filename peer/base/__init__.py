@@ -29,7 +29,7 @@ shapes               types that the API's requests and answers share
 pace                 how long work still takes
 roundtrips           how far away each member is
 bandwidths           rates such as 1MB, as people type and read them
-words                names, counts, sizes and durations in sentences
+words                names, counts and durations in sentences
 remedies             what an operator can do about each health code
 rootkey              a new root key, and what root.json and peer.json have in place of secrets
 imports              imports the server and commands without garbage collections
