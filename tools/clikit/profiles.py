@@ -97,6 +97,8 @@ def remove_profile(name: str) -> None:
         if name not in profiles:
             raise _no_profile(name)
         del profiles[name]
+        if not document.get("profiles"):
+            document.pop("profiles", None)
         if document.get("default") == name:
             del document["default"]
 

@@ -427,6 +427,17 @@ def test_changing_a_profile_keeps_the_rest_of_the_file(atoll: Atoll) -> None:
     assert not [name for name in os.listdir(atoll.home) if name.startswith(".config-")]
 
 
+@pytest.mark.parametrize("order", ["abc", "cba", "bca"])
+@pytest.mark.parametrize("between", ["", "[other]\n"])
+def test_all_profiles_can_be_removed(atoll: Atoll, order: str, between: str) -> None:
+    path, endpoints = atoll.home / "config.toml", 'endpoints = ["http://k:1"]\n'
+    path.write_text(f"# mine\n[profiles.a]\n{endpoints}{between}[profiles.b]\n{endpoints}")
+    profiles.write_profile("c", ["http://k:1"], None, None, True)
+    for name in order:
+        profiles.remove_profile(name)
+    assert tomllib.loads(path.read_text()) == tomllib.loads(between) and "# mine" in path.read_text()
+
+
 _NAMES = st.text("ab./\0-", min_size=1, max_size=8)
 
 
