@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import secrets
+import time
 from collections.abc import Mapping
 from types import SimpleNamespace
 from typing import Any
@@ -87,6 +88,11 @@ class Api:
 def put(cluster: ClusterWorld, bucket: str, key: str, body: bytes, **headers: str) -> None:
     sent = {name.replace("_", "-"): value for name, value in headers.items()}
     assert cluster.call("PUT", f"/v1/buckets/{bucket}/objects/{key}", body, sent).status == 200
+
+
+def no_objects() -> Any:
+    """As much of `Objects` as a context needs to be created."""
+    return SimpleNamespace(uploads=SimpleNamespace(env=SimpleNamespace(now=time.monotonic)))
 
 
 def context_of(replica: Any, objects: Any, limits: HttpLimits) -> ApiContext:

@@ -44,7 +44,7 @@ def records(data: bytes) -> None:
     with suppress(Corrupt):
         decode_head(data)
     if not refused(decoded := attempt(backup._decode, data)):
-        assert backup._decode(backup._encode(*decoded)) == decoded
+        assert backup._decode(backup._encode(*decoded, salt=b"")) == decoded
 
 
 _FOLDER = names.folder_of("box", "a b/é%@/.".encode())

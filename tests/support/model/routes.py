@@ -56,12 +56,12 @@ WITHOUT_STEP = {
         POST /v1/dev/{verb}, POST /v1/cluster/workers/{worker}/{verb}, POST /v1/cluster/encryption,
         PUT ~/cors, DELETE ~/cors, PUT ~/tagging, DELETE ~/tagging, PUT bucket cors, DELETE bucket cors,
         PUT bucket tagging, DELETE bucket tagging, DELETE bucket analytics, DELETE bucket intelligent-tiering,
-        DELETE bucket inventory, DELETE bucket metrics, DELETE bucket replication, POST /v1/shares/seen""",
+        DELETE bucket inventory, DELETE bucket metrics, DELETE bucket replication, POST /v1/shares/seen, POST ~/get""",
     "S3's form of a setting that has a step; test_bucket_settings.py shows that both ports store the same": """
         PUT bucket versioning, PUT bucket object-lock, PUT bucket lifecycle, DELETE bucket lifecycle, PUT bucket policy,
         DELETE bucket policy, PUT bucket website, DELETE bucket website, PUT bucket publicAccessBlock,
         DELETE bucket publicAccessBlock""",
-    "another spelling of a put": "POST bucket, PUT /s/{token}",
+    "another spelling of a put": "POST bucket, POST ~/put, PUT /s/{token}",
     "stored and judged with the bucket's policy, which has a step; see test_s3_public.py": """PUT bucket acl,
         PUT bucket ownershipControls, DELETE bucket ownershipControls""",
     "only holds off other WebDAV clients, or sets a file's time; see tests/unit/gateway/dav": (

@@ -44,7 +44,7 @@ def earlier_code(target: Path, level: int = LEVEL) -> Path:
 
 def runs(world: ClusterWorld, peer: int, code: Path | None) -> bool:
     """Whether the peer runs the code in this tree; None: today's code."""
-    version = VERSION.search(((code or ROOT) / "peer" / "__init__.py").read_text())
+    version = VERSION.search((code / "peer/__init__.py" if code else ROOT / "atoll/__init__.py").read_text())
     assert version is not None
     return bool(world.json_of("/v1/cluster", peer=peer)["peer"]["version"] == version[1])
 

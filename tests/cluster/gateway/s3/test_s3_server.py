@@ -17,6 +17,7 @@ from peer.gateway.http.limits import HttpLimits
 from peer.gateway.s3.context import S3Context
 from peer.gateway.s3.routes import KINDS
 from peer.gateway.s3.server import S3Server
+from tests.support.api.steps import no_objects
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
@@ -29,7 +30,7 @@ def test_an_idle_connection_is_closed() -> None:
         stand_in: Any = SimpleNamespace(me="ab" * 8)
         limits = HttpLimits(idle_connection_s=0.05)
         context = S3Context(
-            objects=stand_in,
+            objects=no_objects(),
             accounts=stand_in,
             replica=stand_in,
             targets=stand_in,
@@ -74,7 +75,7 @@ def test_only_a_subdomain_of_the_configured_domain_names_a_bucket(host: str, buc
     """Goal: the host BUCKET.DOMAIN names the bucket, in any spelling. With any other host the path does."""
     stand_in: Any = None
     context = S3Context(
-        objects=stand_in, accounts=stand_in, replica=stand_in, targets=stand_in, limits=HttpLimits(),
+        objects=no_objects(), accounts=stand_in, replica=stand_in, targets=stand_in, limits=HttpLimits(),
         requests=Requests("s3", KINDS), domain="S3.example.org",
     )  # fmt: skip
     assert context.bucket_at(host) == bucket

@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
 import boto3
+import msgpack
 import pytest
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
@@ -59,6 +60,7 @@ def contents(query: str = "", body: Any = None, path: str = "", narrowed: int = 
 
 FORM = '--B\r\nContent-Disposition: form-data; name="file"; filename="known"\r\n\r\nstolen\r\n--B--\r\n'
 UPLOAD = "/v1/buckets/<bucket>/uploads/partly"
+BATCH_GET, BATCH_PUT = "POST /v1/buckets/{bucket}/get", "POST /v1/buckets/{bucket}/put"
 MOVES = ("POST /v1/moves", "POST /v1/moves/preview")
 
 
@@ -213,6 +215,8 @@ TABLE: dict[str, tuple[Try, ...]] = {
         contents(body={"key": "known", "to": "2020-01-01T00:00:00Z", "as_of": "2025-01-01T00:00:00Z"}),
     ),
     "POST /v1/buckets/{bucket}/delete": (contents(body={"objects": [{"key": "known"}]}),),
+    BATCH_GET: (contents(body={"objects": [{"key": "known"}, {"key": "known", "version": "null"}]}),),
+    BATCH_PUT: (contents(body={"objects": [{"key": "known", "data": "stolen"}]}),),
 }  # fmt: skip
 for _route in (one for methods in ROUTES.values() for one in methods.values() if one.in_tenant):
     TABLE[_route.request] += (Try(OPERATORS, "?tenant=<tenant>"),)
@@ -245,6 +249,8 @@ class TenantData:
         if sender is not None and sender.key:
             headers["Authorization"] = f"Bearer {sender.key}"
         data = None if sent is None else sent.encode()
+        if path.partition("?")[0].endswith(("/get", "/put")):
+            data = _as_batch(sent)
         return self.cluster.call(method, path, data, headers, peer=secrets.randbelow(3), authorised=False)
 
     def made(self, method: str, path: str, body: Any = None, sender: Sender | None = None) -> Any:
@@ -294,6 +300,14 @@ class TenantData:
         for share in found[paths.index("/v1/shares")]["shares"]:
             share.pop("url")  # contains the address of the answering peer
         return found
+
+
+def _as_batch(text: str | None) -> bytes:
+    """The routes for batches take MessagePack, with the contents as bytes."""
+    entries = json.loads(text)["objects"] if text else []
+    return msgpack.packb(
+        {"objects": [one | {"data": one["data"].encode()} if "data" in one else one for one in entries]}
+    )
 
 
 def _filled(text: str, names: Mapping[str, str]) -> str:
@@ -684,6 +698,10 @@ WITHIN: dict[str, tuple[tuple[int, int, Try], ...]] = {
     "POST /v1/buckets/{bucket}/delete": (
         (200, 200, contents(body={"objects": [{"key": "open/known"}, {"key": "open/known", "version": "null"}]})),
     ),
+    BATCH_GET: ((200, 200, contents(body={"objects": [{"key": "open/known", "version": "null"}, {"key": "known"}]})),),
+    BATCH_PUT: (
+        (200, 200, contents(body={"objects": [{"key": "open/known", "data": "new"}, {"key": "known", "data": "stolen"}]})),
+    ),
 }  # fmt: skip
 """Requests within the shared folder, each with the status for a viewer and for an editor. For the other routes, those of
 TABLE are sent for keys in the folder, and must be answered as outside."""
@@ -691,7 +709,8 @@ OUTSIDE = {
     "GET /v1/buckets/{bucket}": 200,
     "GET /v1/buckets/{bucket}/versioning": 200,
     "GET /v1/shares": 404,
-    "POST /v1/buckets/{bucket}/delete": 200,  # with an error for each object
+    # These have an error for each object.
+    **dict.fromkeys(("POST /v1/buckets/{bucket}/delete", BATCH_GET, BATCH_PUT), 200),
     CREATES: 409,
 }
 """The routes for a bucket's contents that answer a recipient with another status than 403."""

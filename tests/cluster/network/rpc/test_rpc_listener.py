@@ -68,7 +68,7 @@ def test_repeated_refusals_are_all_counted_and_logged_once(
             assert (a.stats.malformed, a.stats.wrong_key) == (3, 3)
 
     run(main())
-    assert len([record for record in caplog.records if record.name == listener_module.__name__]) == 3
+    assert len([record for record in caplog.records if record.name == listener_module.log.name]) == 3
 
 
 def test_connections_with_a_wrong_protocol_or_key_are_closed_and_counted(run: Run) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
-import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from types import SimpleNamespace
@@ -19,7 +18,7 @@ from peer.gateway.http.limits import HttpLimits
 from peer.network.tls import listener as gates
 from peer.network.tls.certificates import Certificates, Files
 from peer.network.tls.listener import TlsListener
-from tests.support.api.steps import context_of
+from tests.support.api.steps import context_of, no_objects
 from tests.support.network.certificates import TestAuthority, new_authority, put_pair
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -122,8 +121,7 @@ def test_plain_http_and_malformed_requests_are_counted_as_status_400(
 
     async def run() -> dict[str, int]:
         replica: Any = SimpleNamespace(me="ab" * 8, epochs=SimpleNamespace(current=None))
-        objects = SimpleNamespace(uploads=SimpleNamespace(env=SimpleNamespace(now=time.monotonic)))
-        context = context_of(replica, objects, HttpLimits())
+        context = context_of(replica, no_objects(), HttpLimits())
         server = ApiServer(context)
         port = await server.start("127.0.0.1", free_port(), certificates)
         try:
