@@ -24,6 +24,6 @@ Each line may import only the lines above it:
     healing/                        the workers that restore missing copies and carry out changes of the ring
 
 Besides, all may import `ring`, the base modules of `peer`, `peer.base.jobs` and `peer.storage.records`. Time, randomness,
-sockets and files are used only through `env`, so that the simulator runs the same code. `peer.runtime.assembly` and
+sockets and files are used only through `env`, so that the simulator runs the same code. `peer.runtime.core` and
 `peer.replication.healing.service` build all of it.
 """

@@ -3,7 +3,9 @@
 run             the process: checks, then a peer until a signal, or several in turn if it has to start again
 peer            the life of one peer: start, entering the ring, serving, stop
 drain           the first part of a stop: ends the service to clients
-assembly        builds all parts of a peer, in the order of the layers, and connects them
+core            builds and starts registers, chunks and healing, on a clock, network and disk that are passed in
+object_layer    builds objects, accounts and backups on that; the simulators run these two modules, too
+assembly        builds the real clock, network and disk for them, and the status and the ports
 network         how these parts find and call other peers
 changes         informs the parts when the ring, a member or the peer's own condition changes
 settings        every option, its default and its limits

@@ -1,4 +1,7 @@
-"""Builds all parts of one peer, in the order of the layers, and connects them. `peer.runtime.peer` starts them."""
+"""Builds all parts of a real peer: the devices for its `Core`, and the status and the ports around that.
+
+`peer.runtime.peer` starts them.
+"""
 
 from __future__ import annotations
 
@@ -9,21 +12,18 @@ from dataclasses import replace
 from functools import partial
 
 from atoll import __version__
-from atoll.errors import AtollError, Unavailable
-from peer.base import erasure, logs, system
+from atoll.errors import AtollError
+from peer.base import logs, system
 from peer.base.buffers import BufferPool
-from peer.base.jobs.workers import Worker
 from peer.base.machine import API, S3, Fitness, Shared
 from peer.base.memory import Budget, memory_bytes
 from peer.base.stop_notice import StopNotice
 from peer.gateway.api.context import OPERATIONS, ApiContext
-from peer.gateway.api.data.moves import log_file
 from peer.gateway.api.operators.encryption import encrypt_bucket
 from peer.gateway.api.operators.health import minio_status
 from peer.gateway.api.server import ApiServer
 from peer.gateway.console.lab import Lab
 from peer.gateway.console.previews.service import Previews
-from peer.gateway.dav.locktable import LockTable
 from peer.gateway.http.accounting import AllPorts, Requests
 from peer.gateway.http.proxies import Proxies
 from peer.gateway.http.sharing import Seat, SharedPort
@@ -47,14 +47,7 @@ from peer.health.status.timeline.history import History
 from peer.health.status.timeline.journal import WARNING, ClusterJournal, Journal
 from peer.health.status.timeline.reporter import Reporter
 from peer.health.status.workers import WorkersView
-from peer.identity.access.notice import Widened
-from peer.identity.access.share_ids import ShareIds
-from peer.identity.access.shared_folders import SharedFolders
-from peer.identity.accounts.quotas.usage import lacks_of
-from peer.identity.accounts.service import AccountOptions, Accounts
-from peer.identity.accounts.signin.passwords import Argon2
-from peer.identity.accounts.sweep import Sweep, rules
-from peer.network.outgoing.webhook import Webhooks
+from peer.identity.accounts.service import AccountOptions
 from peer.network.rpc.bulkclient import BulkClient
 from peer.network.rpc.bulkserver import BulkServer
 from peer.network.rpc.exchange import Exchange
@@ -63,47 +56,33 @@ from peer.network.rpc.peers import Peers
 from peer.network.rpc.siblings import Siblings
 from peer.network.rpc.stats import Stats
 from peer.objects.buckets import MAX_LISTED
-from peer.objects.damage_search import DamageSearch
-from peer.objects.lifecycle.upkeep import Upkeep
-from peer.objects.references import NAMING
-from peer.objects.store import Objects
-from peer.replication import messages, meta
-from peer.replication.chunks.coordinator import Chunks
-from peer.replication.chunks.ranges import on_read_range
-from peer.replication.chunks.store import ChunkStore
-from peer.replication.env import Reply, answer_later
-from peer.replication.healing.service import Healing, HealingOptions
+from peer.replication import meta
+from peer.replication.agreement.epochs import stored_in
+from peer.replication.healing.service import HealingOptions
 from peer.replication.healing.storage import Storage
-from peer.replication.hints import Hints
-from peer.replication.messages import EpochOk
-from peer.replication.replica import Listeners, Replica
-from peer.replication.timekeeper import Timekeeper
-from peer.runtime import join, older_database, rejoin, tls_options
+from peer.runtime import older_database, rejoin, tls_options
 from peer.runtime.bulkservice import BulkService
 from peer.runtime.census import Census
 from peer.runtime.changes import Changes
 from peer.runtime.cluster_file import address_book
 from peer.runtime.compaction import Compaction
+from peer.runtime.core import Core, Devices
 from peer.runtime.dispatch import answer
 from peer.runtime.faults import dev_socket
 from peer.runtime.identity_files import cluster_keys, follow_root_key
-from peer.runtime.machine.file_identity import identity_of
 from peer.runtime.machine.mounts import has_rows_on_ssd, is_alone, shared_pool, shares_disk
 from peer.runtime.mail import carrier_of, hook_of, receivers_of
 from peer.runtime.masterkeys import masters_of
 from peer.runtime.network import Network
+from peer.runtime.object_layer import LayerOptions, ObjectLayer
 from peer.runtime.realenv import DiskThreads, LoopEnv
 from peer.runtime.recovery import stale_log, watermark
 from peer.runtime.settings import ACCOUNTS, MAX_CHUNK_BYTES, PeerConfig, parse_networks
 from peer.services.backup.configurator import BackupConfigurator
 from peer.services.backup.guarded_stores import guarded_store
-from peer.services.backup.service import Backups
 from peer.services.clusterkey.held import NOTE, ClusterKeys
 from peer.services.clusterkey.rotation import Rotation
 from peer.services.clusterkey.sealed import Keyring
-from peer.services.moves.service import Mover
-from peer.services.notifications.sender import Sender
-from peer.services.notifications.targets import Targets
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.datadir import DataDir
 from peer.storage.scratch import ScratchFile
@@ -174,10 +153,12 @@ class Assembly:
                 loop, directory, config.cluster_key_file, meta.load(self.rows, NOTE), keyring
             )
             self._storage()
-            self._replication()
+            self._core(self._devices())
+            self._segment_workers()
             self._peer_port()
             self._status()
             self._share_ports()
+            self._object_layer()
             self._surfaces()
         except BaseException:
             self.rows.close()
@@ -206,54 +187,31 @@ class Assembly:
         self.disk.after_loop_read = self.rows.cache.discount
         self.rows.cache.wake_disk = self.vitals.wake
 
-    def _replication(self) -> None:
-        """Build the replica of registers, the chunk store, the buffer pools, healing, and the connections to other
-        peers. `--join`, if given, replaces the seeds in the address book."""
-        config = self._config
-        self.book = address_book(self._directory)
+    def _devices(self) -> Devices:
+        """Build the buffer pools and the connections to other peers. `--join`, if given, replaces the seeds in the
+        address book."""
+        config, directory, shared = self._config, self._directory, self._shared
+        self.book = address_book(directory)
         self.book.seeds = config.join or self.book.seeds
         self.network = Network(self.book, self.running)
-        hints = Hints(self.env, self.rows, config.capacity_bytes or self._directory.total_bytes)
-        listeners = Listeners(self._on_epoch, self._end, hints.missed, self.changes.level)
-        self.replica = Replica(self.env, self.network, self.rows, self.me, listeners)
-        self.replica.spin_ups.own_disk = self.vitals.is_waking
-        epochs = self.replica.epochs
-        self.cluster_keys.follow(epochs.current)
-        self.replica.seal_root, self.replica.open_root = (
-            self.cluster_keys.seal_root,
-            self.cluster_keys.open_root,
-        )
-        self.files.may_sum = lambda: epochs.current is not None and epochs.current.format_level >= SEEKS_LEVEL
-        self.replica.throttle.disk_waits = lambda: (
-            self.vitals.rows.waited_for or self.vitals.segments.waited_for
-        )
-        if self._shared is not None:
-            self.replica.throttle.bandwidth.booked_s = self._shared.board.booked_s
-        self.timekeeper = Timekeeper(self.replica, self.rows, system.boot_id())
         self.stats = Stats()
         hello, address_of = self.network.hello, self.network.address_of
-        self.replica.preference.round_trip_s = self.book.round_trips.of
         self.peers = Peers(
             hello,
             self.cluster_keys.accepted,
-            partial(answer, self.replica),
+            lambda sender, message, reply: answer(self.replica, sender, message, reply),
             address_of,
             stats=self.stats,
             measured=self.book.round_trips.measured,
         )
-        self.network.connect(self.replica, self.peers)
-        self.replica.serve(messages.Join, self._on_join, votes=False)
-        epoch = self.replica.epochs.current
-        if epoch is not None and epoch.has_fragments:
-            erasure.load()
         # A joining peer learns the cluster's chunk size only when it is admitted. Untouched pages take no memory.
         first_size = config.chunk_bytes if config.found else MAX_CHUNK_BYTES
-        size = epoch.chunk_bytes if epoch is not None else first_size
+        size = epoch.chunk_bytes if (epoch := stored_in(self.rows)) is not None else first_size
         self.client_pool = BufferPool(self._budget.scaled(CLIENT_BUFFERS), name="client", chunk_bytes=size)
         self.replica_pool = BufferPool(REPLICA_BUFFERS, name="replica", chunk_bytes=size)
         self.serve_pool = BufferPool(SERVE_BUFFERS, name="serve", chunk_bytes=size)
         self._siblings = None
-        if (shared := self._shared) is not None and shared.inboxes:
+        if shared is not None and shared.inboxes:
             self._siblings = Siblings(shared.board, shared.inboxes, shared.slot, self.me)
         self.bulk = BulkClient(
             hello,
@@ -263,54 +221,63 @@ class Assembly:
             stats=self.stats,
             siblings=self._siblings,
         )
-        self.bulk.is_far = self.replica.is_far
-        self.store = ChunkStore(self.env, self.rows, self.disk, self.replica, self.replica_pool, hints)
-        siblings = tuple if self._shared is None else self._shared.board.members
-        replica = self.replica
-        replica.registers.set_sibling_check(
-            lambda member: (
-                member in siblings()
-                and member not in (self.me, *replica.degraded)
-                and replica.may_be_alive(member)
-            )
-        )
-        self.chunks = Chunks(
-            self.env,
-            self.replica,
-            self.store,
-            self.bulk,
-            self.client_pool,
-            self.replica_pool,
-            siblings,
-            work=self.disk.work,
-            budget=self._budget,
-        )
-        replica.serve(messages.ReadRange, partial(on_read_range, self.store, self.serve_pool))
-        self.chunks.peek = self.disk.peek
-        self.chunks.spread.is_cold = lambda: self.disk.is_cold
-        self.census = Census(self.env, self.rows, self.files, self.store, self.replica.identity.boot)
         storage = Storage(
             self.rows,
             self.disk,
             self.client_pool,
             held_bytes=lambda: self.files.stats["live_bytes"],
             counted=lambda: not self.files.counting,
-            scratch=ScratchFile(self._directory.segments_path, lambda: self.files.full),
-            walk_scratch=ScratchFile(self._directory.segments_path, lambda: self.files.full),
-            floor_bytes=self._directory.floor_bytes,
+            scratch=ScratchFile(directory.segments_path, lambda: self.files.full),
+            walk_scratch=ScratchFile(directory.segments_path, lambda: self.files.full),
+            floor_bytes=directory.floor_bytes,
         )
+        return Devices(
+            env=self.env,
+            network=self.network,
+            book=self.book,
+            bulk=self.bulk,
+            storage=storage,
+            replica_pool=self.replica_pool,
+            serve_pool=self.serve_pool,
+            capacity_bytes=config.capacity_bytes or directory.total_bytes,
+            is_disk_waking=self.vitals.is_waking,
+            siblings=tuple if shared is None else shared.board.members,
+            boot_id=system.boot_id(),
+            work=self.disk.work,
+            budget=self._budget,
+        )
+
+    def _core(self, devices: Devices) -> None:
+        """Build the core, and connect it with what only a real peer has: cluster keys, page cache and sockets."""
+        config, keys, vitals = self._config, self.cluster_keys, self.vitals
         options = HealingOptions(
             garbage_after_s=config.garbage_after_s,
             scrub_every_s=config.scrub_every_s,
             scrub_bytes_per_s=config.scrub_bytes_per_s,
             evict_after_s=config.evict_after_s,
         )
-        self.healing = Healing(
-            self.replica, self.chunks, storage, NAMING, self.network.is_known_alive, self._end, options
-        )
+        core = self.core = Core(self.me, devices, options, self.running, self._end)
+        self.replica, self.healing = core.replica, core.healing
+        self.store, self.chunks = core.store, core.chunks
+        replica, epochs = self.replica, self.replica.epochs
+        self.network.connect(replica, self.peers)
+        keys.follow(epochs.current)
+        core.on_epoch.insert(0, self._follow_keys)  # before anything is sent because of that epoch
+        replica.seal_root, replica.open_root = keys.seal_root, keys.open_root
+        replica.throttle.disk_waits = lambda: vitals.rows.waited_for or vitals.segments.waited_for
+        if self._shared is not None:
+            replica.throttle.bandwidth.booked_s = self._shared.board.booked_s
+        self.files.may_sum = lambda: epochs.current is not None and epochs.current.format_level >= SEEKS_LEVEL
+        self.bulk.is_far = replica.is_far
+        self.chunks.peek = self.disk.peek
+        self.chunks.spread.is_cold = lambda: self.disk.is_cold
+        self.healing.eviction.host_of = lambda member: (self.network.address_of(member) or ("",))[0]
+
+    def _segment_workers(self) -> None:
+        replica = self.replica
+        self.census = Census(self.env, self.rows, self.files, self.store, replica.identity.boot)
         self.census.on_partition = self.healing.build_digest
         self.healing.workers.also_shown.append(partial(self.census.status, replica))
-        self.healing.eviction.host_of = lambda member: (address_of(member) or ("",))[0]
         self.compaction = Compaction(
             self.env,
             self.files,
@@ -332,25 +299,11 @@ class Assembly:
         # The database counts twice, because btrfs also keeps extents that are partly overwritten.
         return 2 * self.rows.file_bytes + (directory.ballast.size if directory.ballast.held else 0)
 
-    def _on_epoch(self, epoch: Epoch) -> None:
+    def _follow_keys(self, epoch: Epoch) -> None:
         self.cluster_keys.follow(epoch)
         follow_root_key(self._directory, self.cluster_keys.open_root(epoch), self.cluster_keys.sealing_key)
-        self.changes.epoch(epoch)
-        self.accounts.counting.wake()
         if error := self.cluster_keys.missing():
             self._end(error)
-
-    def _on_join(self, message: messages.Join, reply: Reply[EpochOk]) -> None:
-        """Answer a JOIN message in a task, because an admission takes several calls to other peers. Raises Unavailable
-        if this peer is in no ring yet."""
-        if self.keys.founding:  # a peer that joins now could create a bucket without encryption
-            raise Unavailable("this cluster is being founded; try again")
-        running = self.running
-        admission = partial(
-            join.admit, self.replica, self.replica.epoch, self.peers, running.membership, message,
-            forgot=running.forgetful.add,
-        )  # fmt: skip
-        answer_later(self.env, admission, reply, "admission")
 
     def _peer_port(self) -> None:
         """Build the listener for other peers, and its services. It does not listen yet."""
@@ -410,7 +363,7 @@ class Assembly:
         damage_log = DamageLog(self.env, notes)
         self.reporter.on_damage, self.running.damage_found_s = damage_log.note, lambda: damage_log.found_s
         self.running.growth = lambda: self.sampler.samples
-        self.changes.connect(self.sources, self.book, self.peers, self.events, self.reporter)
+        self.changes.connect(self.core, self.sources, self.peers, self.events, self.reporter)
 
     def _fitness(self) -> Fitness:
         if self.cluster.inactive_reasons():
@@ -429,47 +382,44 @@ class Assembly:
             self.changes.on_readiness.append(seat.changed)
             self.api_port, self.s3_port = SharedPort(seat, API), SharedPort(seat, S3)
 
-    def _surfaces(self) -> None:
-        """Build the S3 and API servers, the objects and accounts behind them, and the workers for expiry and
-        notifications. Nothing listens or runs yet. Raises StartupError if the options for mails
-        or the code hook are wrong."""
-        config, sources = self._config, self.sources
-        objects = Objects(
-            self.replica,
-            self.chunks,
-            self.client_pool,
-            garbage=self.healing.garbage,
+    def _object_layer(self) -> None:
+        """Build objects, accounts and backups, and connect them with status. Raises StartupError if the options for
+        mails or the code hook are wrong."""
+        config, directory, running = self._config, self._directory, self.running
+        options = LayerOptions(
             masters=self._masters,
-            work=self.disk.work,
-            budget=self._budget,
+            sealer=self.cluster_keys.sealer,
+            upkeep_every_s=config.upkeep_every_s,
+            day_s=config.lifecycle_day_s,
+            open_store=partial(guarded_store, spool=config.data, clock_us=self.env.wall_us),
+            spool=config.data,
+            on_data_disk=partial(shares_disk, directories=(directory.rows_path, directory.segments_path)),
+            is_stuck=self.network.is_stuck,
+            accounts=AccountOptions(
+                **{name: getattr(config, name) for name in ACCOUNTS},
+                registration=config.registration,
+                registration_domains=tuple(config.registration_domains.replace(",", " ").split()),
+                public_url=tls_options.links_url(config),
+            ),
+            carrier=carrier_of(config, self.journal),
+            hook=hook_of(config),
         )
-        self.keys = self.running.keys = objects.keys
+        layer = self.layer = ObjectLayer(self.core, options)
+        objects, accounts = layer.objects, layer.accounts
+        self.accounts, self.backups = accounts, layer.backups
+        self.keys = running.keys = objects.keys
         self._masters.on_reload = self.cluster_keys.follow_masters
         self.keys.on_checked = partial(self.cluster_keys.follow_masters, checked=True)
         self.watch_keys = partial(objects.keys.watch, partial(objects.buckets.page, "", MAX_LISTED))
-        self.running.upload_turns = objects.uploads.queues.buffers
-        self.keys.founding = meta.load(self.rows, join.FOUNDER_KEY) is not None
-        self.upkeep = Upkeep(
-            self.replica, self.rows, objects, pass_every_s=config.upkeep_every_s, day_s=config.lifecycle_day_s
-        )  # fmt: skip
         objects.damage.all_answer = self.cluster.all_answer
-        damage_search = DamageSearch(self.replica, self.rows, self.chunks, self.healing, objects.damage)
-        self.running.losses = damage_search.report
-        self.widened = Widened(self.replica, objects)
-        self.cluster.widened_deny_buckets = self.widened.names
-        self.hasher = Argon2()
-        options = AccountOptions(
-            **{name: getattr(config, name) for name in ACCOUNTS},
-            registration=config.registration,
-            registration_domains=tuple(config.registration_domains.replace(",", " ").split()),
-            public_url=tls_options.links_url(config),
-        )
-        self.accounts = Accounts(
-            self.replica, self.cluster_keys.sealer, self.hasher, options, carrier=carrier_of(config, self.journal),
-            hook=hook_of(config), lacks=partial(lacks_of, self.healing),
-        )  # fmt: skip
-        if sources.board is not None:
-            accounts = self.accounts
+        self.cluster.widened_deny_buckets = layer.widened.names
+        running.upload_turns = objects.uploads.queues.buffers
+        running.losses = layer.damage_search.report
+        running.sums = lambda: accounts.counting.sums
+        running.notifications = layer.sender.info
+        running.backups, running.is_loading_backups = self.backups.reports, self.backups.is_loading
+        running.restore = lambda: self.backups.restores.report
+        if self._shared is not None:
             for kind in (
                 accounts.tenants,
                 accounts.users,
@@ -480,41 +430,12 @@ class Assembly:
                 accounts.policies,
                 accounts.groups,
             ):
-                kind.fresh.stamps = sources.board.stamps
-        objects.obey(self.accounts.quotas)
-        objects.report_shared_deletions(SharedFolders(objects, self.replica).after_deletion)
-        self.running.sums = lambda: self.accounts.counting.sums
-        self.mover = Mover(self.replica, self.rows, objects, self.accounts, log_file)
-        over = [
-            *rules(self.accounts, objects.buckets),
-            ShareIds(objects, self.replica).sweep_rule(self.accounts),
-            self.mover.records.expiry,
-            LockTable(self.replica).expiry,
-        ]
-        sweep = Sweep(self.replica, self.rows, over, pass_every_s=config.upkeep_every_s)
-        targets = Targets(self.replica, self.accounts.sealer, Webhooks())
-        sender = Sender(self.replica, self.rows, objects, targets)
-        self.running.notifications = sender.info
-        self.system_workers: list[Worker] = [self.upkeep, sweep, sender, damage_search]
-        """They start when the peer may vote, and may use every bucket."""
-        open_store = partial(guarded_store, spool=config.data, clock_us=self.env.wall_us)
-        on_data_disk = partial(
-            shares_disk, directories=(self._directory.rows_path, self._directory.segments_path)
-        )
-        self.backups = Backups(
-            self.replica,
-            self.rows,
-            objects,
-            self.accounts.sealer,
-            open_store,
-            on_data_disk=on_data_disk,
-            identify_file=identity_of,
-            spool=config.data,
-            is_stuck=self.network.is_stuck,
-        )
-        self.healing.workers.expect(*self.system_workers, self.backups.worker, self.accounts.counting)
-        self.running.backups, self.running.is_loading_backups = self.backups.reports, self.backups.is_loading
-        self.running.restore = lambda: self.backups.restores.report
+                kind.fresh.stamps = self._shared.board.stamps
+
+    def _surfaces(self) -> None:
+        """Build the S3 and API servers. They do not listen yet."""
+        config, sources, layer = self._config, self.sources, self.layer
+        objects = layer.objects
         note = partial(self.reporter.process, "client_hidden", level=WARNING)
         proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)
         self.rotation = Rotation(self.replica, self.cluster_keys, self.cluster.is_living)
@@ -528,9 +449,9 @@ class Assembly:
             proxies=proxies,
             sites=config.sites,
             replica=self.replica,
-            targets=targets,
+            targets=layer.targets,
             alerts=self.alerts,
-            mover=self.mover,
+            mover=layer.mover,
             backups=self.backups,
             backup_setup=BackupConfigurator(
                 self.replica, self.backups, objects, self.accounts.sealer, self.cluster, config.data
@@ -552,7 +473,7 @@ class Assembly:
                 self.peers,
                 self.events,
                 self.accounts,
-                sender,
+                layer.sender,
             ).render,
             shared=self.api_port,
             stop_notice=self.stop_notice,
@@ -570,7 +491,7 @@ class Assembly:
             budget=objects.uploads.queues.clients,
             proxies=proxies,
             replica=self.replica,
-            targets=targets,
+            targets=layer.targets,
             domain=config.domain,
             api_port=config.api_port,
             sites=config.sites,

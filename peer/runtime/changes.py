@@ -4,17 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.base import erasure
 from peer.base.reports.node_status import LIVING
 from peer.health.status.local.about import about
 from peer.health.status.local.sources import Sources
 from peer.health.status.local.vitals import DEGRADED, IDLE, WAKING
 from peer.health.status.timeline.events import Events
 from peer.health.status.timeline.reporter import Reporter
-from peer.network.membership.addressbook import AddressBook
 from peer.network.membership.service import MemberView
 from peer.network.rpc.peers import Peers
-from peer.runtime.cluster_file import joined_at
+from peer.runtime.core import Core
 from ring.epoch import Epoch
 
 
@@ -32,19 +30,19 @@ class Changes:
         """As `on_any`, but of a member only if it dies or returns. Suspicions must be cheap: overload brings many."""
         self._living: set[str] = set()
 
-    def connect(
-        self, sources: Sources, book: AddressBook, peers: Peers, events: Events, reporter: Reporter
-    ) -> None:
+    def connect(self, core: Core, sources: Sources, peers: Peers, events: Events, reporter: Reporter) -> None:
         """Set the parts that react to changes."""
         self._sources = sources
         self._running = sources.running
         self._replica = sources.replica
         self._healing = sources.healing
-        self._book = book
+        self._core = core
         self._peers = peers
         self._events = events
         self._reporter = reporter
         self._replica.identity.on_old_copy = self._old_copy
+        core.on_epoch.append(self._on_epoch)
+        core.on_level = peers.part_with_outdated
 
     def _tell_any(self, *, affects_readiness: bool = True) -> None:
         for listener in self.on_any:
@@ -57,27 +55,17 @@ class Changes:
         if (epoch := self._replica.epochs.current) is not None and (member := epoch.member(member_id)):
             self._reporter.old_copy(member.name)
 
-    def epoch(self, epoch: Epoch) -> None:
-        """Pass the epoch that is now in force to the address book, healing, status and gossip. Members that it no
-        longer lists are dropped from `Running.forgetful`."""
-        if epoch.has_fragments:
-            erasure.load()
-        self._book.ring(joined_at(epoch, self._replica.me))
-        self._running.forgetful.intersection_update(member.id for member in epoch.everybody)
-        self._healing.ring_changed(epoch)
+    def _on_epoch(self, epoch: Epoch) -> None:
+        """Pass the epoch that is now in force to status and gossip."""
         self._events.epoch(epoch)
         self._reporter.epoch(epoch)
         self._tell_any()
         if self._running.membership is not None:
             self._running.membership.update(epoch=epoch.order)
 
-    def level(self) -> None:
-        """The database is ready for a higher format level: close connections to peers that are too old for it."""
-        self._peers.part_with_outdated()
-
     def member(self, view: MemberView) -> None:
-        """Pass gossip's news of another member to status, healing and the order in which replicas are asked. If the
-        member is alive, end the back-off for dialling it. If it knows a newer epoch, fetch that in the background."""
+        """Pass gossip's news of another member to status, the core and the order in which replicas are asked. If the
+        member is alive, end the back-off for dialling it."""
         self._ask_later(view.id, view.flags)
         lives, lived = view.state in LIVING, view.id in self._living
         if lives:
@@ -91,11 +79,8 @@ class Changes:
         if view.state == "alive":
             self._peers.heard_of(view.id)
         elif view.state != "suspect":
-            self._book.round_trips.away(view.id)
-        self._healing.heard(view.id, view.state, view.boot)
-        tag = view.epoch[0] << 40 | view.epoch[1]
-        if tag > self._replica.tag:
-            self._replica.env.spawn(self._replica.epochs.catch_up(tag, view.id), "catch up")
+            self._core.devices.book.round_trips.away(view.id)
+        self._core.heard(view.id, view.state, view.boot, view.epoch)
 
     def flags(self, flags: frozenset[str]) -> None:
         """This peer's own condition has changed (`status.vitals`). Announce the flags in gossip and status, once gossip

@@ -36,7 +36,6 @@ from gossip.record import Record
 from peer.base.rootkey import new_root_key
 from peer.health.status.local.arrivals import ARRIVALS, ASKS_AGAIN_S
 from peer.network.membership.service import Membership
-from peer.network.rpc.peers import Peers
 from peer.replication import messages
 from peer.replication.agreement.removal import admit_all
 from peer.replication.env import Reply
@@ -87,6 +86,13 @@ class Caller(Protocol):
         """Return the reply of whichever peer answers there, or raise an AtollError."""
 
 
+class Dialer(Caller, Protocol):
+    """The part of `Peers` with which a member admits others."""
+
+    async def answers(self, host: str, port: int, member_id: str, timeout_s: float) -> bool | None:
+        """Whether this member runs at the address; None if the address is silent."""
+
+
 class NotAdmitted(StartupError):
     """A seed has refused a request to join, with the error code `why`."""
 
@@ -131,7 +137,7 @@ def founding_epoch(config: PeerConfig, member: Member, *more: Member, grows: boo
     )  # fmt: skip
 
 
-async def enter(config: PeerConfig, member: Member, replica: Replica, peers: Peers) -> None:
+async def enter(config: PeerConfig, member: Member, replica: Replica, peers: Caller) -> None:
     """Found a ring or be admitted to one, and store its epoch. The member id must be durable already.
 
     Raises StartupError if a seed refuses this peer or if there is no room for the epoch, Invalid if the only seed is
@@ -156,7 +162,7 @@ async def enter(config: PeerConfig, member: Member, replica: Replica, peers: Pee
 
 
 async def join(
-    config: PeerConfig, member: Member, peers: Peers, former: str = "", chance: random.Random = CHANCE
+    config: PeerConfig, member: Member, peers: Caller, former: str = "", chance: random.Random = CHANCE
 ) -> Epoch:
     """Ask the seeds in turn until one admits this peer, for half a minute at most; while a change of the ring is under
     way, without a limit. Return the epoch with the new member.
@@ -170,7 +176,7 @@ async def join(
 
 
 async def _ask_in_turn(
-    config: PeerConfig, member: Member, peers: Peers, former: str, chance: random.Random
+    config: PeerConfig, member: Member, peers: Caller, former: str, chance: random.Random
 ) -> Epoch:
     seeds = seeds_of(config)
     loop = asyncio.get_running_loop()
@@ -299,7 +305,7 @@ def port_advice(host: str, port: int) -> str:
 
 
 async def check_seeds(
-    config: PeerConfig, cluster_id: str, peers: Peers, may_lag: Sequence[tuple[str, int]] = ()
+    config: PeerConfig, cluster_id: str, peers: Caller, may_lag: Sequence[tuple[str, int]] = ()
 ) -> None:
     """Check that a restarted peer's `--join` does not point to another cluster. The seeds are asked in turn, and the
     first answer is enough.
@@ -382,7 +388,7 @@ class LeftOut(AtollError):
 
 
 async def check_membership(
-    epoch: Epoch, me: str, peers: Peers, places: Sequence[tuple[str, int]], chance: random.Random = CHANCE
+    epoch: Epoch, me: str, peers: Caller, places: Sequence[tuple[str, int]], chance: random.Random = CHANCE
 ) -> Epoch:
     """Ask other members, at `places`, whether a restarted peer is still a member. Up to ASKED_MOST, chosen at random,
     are asked at the same time, for SEED_CALL_S at most. No call is cancelled, because a link that is cancelled while it
@@ -415,14 +421,14 @@ async def check_membership(
     return newest
 
 
-async def newest_epoch(peers: Peers, places: Sequence[tuple[str, int]]) -> Epoch | None:
+async def newest_epoch(peers: Caller, places: Sequence[tuple[str, int]]) -> Epoch | None:
     """The newest epoch that the peers at `places` know; None if none of them answers."""
     replies = await _ask_for_epochs(peers, places, CHANCE)
     return max(_epochs_in(replies.values()), key=lambda known: known.order, default=None)
 
 
 async def _ask_for_epochs(
-    peers: Peers, places: Sequence[tuple[str, int]], chance: random.Random
+    peers: Caller, places: Sequence[tuple[str, int]], chance: random.Random
 ) -> dict[tuple[str, int], list[Any] | BaseException]:
     asked = chance.sample(places, min(len(places), ASKED_MOST))
     calls = [peers.call_address(host, port, messages.EpochGet(0), SEED_CALL_S) for host, port in asked]
@@ -439,7 +445,7 @@ def _epochs_in(replies: Iterable[list[Any] | BaseException]) -> Iterator[Epoch]:
 
 
 async def admit(
-    replica: Replica, ring: Epoch, peers: Peers, gossip: Membership | None, message: Join, reply: Reply[EpochOk],
+    replica: Replica, ring: Epoch, peers: Dialer, gossip: Membership | None, message: Join, reply: Reply[EpochOk],
     forgot: Callable[[str], None] = lambda member: None,
 ) -> None:  # fmt: skip
     """Change the ring to admit peers that know the cluster key, in the places of the dead members that the message
@@ -530,7 +536,7 @@ def _find(ring: Epoch, name: str) -> Member:
 
 
 async def _refuse_living(
-    old_id: str, again: bool, replica: Replica, peers: Peers, gossip: Membership | None
+    old_id: str, again: bool, replica: Replica, peers: Dialer, gossip: Membership | None
 ) -> None:
     """Check that the member `old_id` is dead, so that it may be replaced: dial it at its addresses in the ring and in
     gossip. `again` says that the joining peer was that member; it changes only the error's text.

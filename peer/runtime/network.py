@@ -19,7 +19,7 @@ UNMET_S = 30.0
 
 
 class Network:
-    """`replication.env.Network` on real sockets.
+    """`core.Network` on real sockets.
 
     Replica and network depend on each other: the replica calls members through the network, and the greeting of each
     connection contains the ring and the boot of the replica. So the network is made first, and `connect` completes it.
@@ -42,6 +42,17 @@ class Network:
         """Send a message to a member. `done` gets the reply, or an AtollError within about `deadline_s` from now
         (`rpc.peers.Peers.call`)."""
         self._peers.call(member_id, message, deadline_s, done)
+
+    async def call_address(
+        self, host: str, port: int, message: tuple[Any, ...], deadline_s: float
+    ) -> list[Any]:
+        return await self._peers.call_address(host, port, message, deadline_s)
+
+    async def answers(self, host: str, port: int, member_id: str, timeout_s: float) -> bool | None:
+        return await self._peers.answers(host, port, member_id, timeout_s)
+
+    def round_trip_s(self, member_id: str) -> float:
+        return self._book.round_trips.of(member_id)
 
     def is_linked(self, member_id: str) -> bool:
         return self._peers.is_linked(member_id)

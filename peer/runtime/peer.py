@@ -23,9 +23,7 @@ from peer.health.status.placement import rezoning
 from peer.health.status.timeline.journal import ERROR, INFO
 from peer.identity.accounts.signin.first import create_first_operator
 from peer.network.membership.service import Membership, Transport
-from peer.objects.callers import as_system
 from peer.replication import meta
-from peer.replication.agreement.epochs import store
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.env import durable
 from peer.replication.healing.departure import Removed
@@ -33,7 +31,6 @@ from peer.replication.ownrows import OwnRows
 from peer.runtime import advertise, founding, join, masterkeys, rejoin, summary, tls_options
 from peer.runtime.assembly import Assembly
 from peer.runtime.chunk_trial import try_chunks
-from peer.runtime.cluster_file import joined_at
 from peer.runtime.drain import close_ports, drain, drain_before_removal
 from peer.runtime.duplicate import Search
 from peer.runtime.housekeeping import do_housekeeping
@@ -63,7 +60,10 @@ def _keys_of(epoch: Epoch) -> tuple[str | bytes, bytes]:
 
 
 class Peer:
-    """One peer, from its open directory to its end. Call `stop` once, even if `start` has failed."""
+    """One peer, from its open directory to its end. Call `stop` once, even if `start` has failed.
+
+    It is the `Host` of its core, which calls the steps from `open` to `confirmed` in their order.
+    """
 
     def __init__(
         self,
@@ -83,7 +83,7 @@ class Peer:
         self._directory = directory
         self._loop = loop
         self._shared = shared
-        self._adopting = False
+        self._has_marked_lost = False
         self._ran = False
         self._built = False  # until then the constructor itself reports a damaged database
         self._parts = Assembly(config, directory, loop, self._end, self._damaged, shared)
@@ -96,6 +96,7 @@ class Peer:
         self._watermark = WatermarkKeeper(self._parts, directory, config.erase_after_s)
         self.me = self._parts.me
         self._parts.cluster_keys.on_change = self._use_keys
+        self._parts.core.on_workers.append(self._start_workers)
         self._parts.keys.find_obstacle = partial(masterkeys.find_obstacle, self._replica, self._parts.cluster)
 
     def waits_for(self) -> list[str]:
@@ -114,31 +115,53 @@ class Peer:
         LeftOut or Removed if it is no member any more.
         """
         config, parts = self._config, self._parts
+        await parts.core.start(self)
+        self._run_tasks()
+        parts.reporter.process("started", f"{self._name} has started, version {__version__}")
+        log.info(
+            "peer %s (id %s) of cluster %s answers on %s",
+            self._name, self.me, self._replica.epoch.cluster_id, address_text(config.advertised_host, config.api_port),
+        )  # fmt: skip
+
+    async def open(self, before: Epoch | None) -> bool:
+        config, parts = self._config, self._parts
         await in_thread(partial(summary.resume_journal, parts, self._directory.rows_path))
         here = config.advertised_host, config.peer_port
         was_at = parts.book.be_at(here)
-        before = self._replica.epochs.current
         if before is not None:
-            parts.book.ring(joined_at(before, self.me))
             await self._refuse_copy(before, here, was_at)
-        self._adopting, marked = await open_segments(
+        adopting, self._has_marked_lost = await open_segments(
             parts, self._directory.segments_path, self._directory.rows_path
         )
         await try_chunks(self._directory.segments_path)
         await parts.listener.start(config.host, config.peer_port)
-        newest = None if before is None else await self._check_membership(before)
-        await self._enter_ring()
+        return adopting
+
+    async def enter_ring(self) -> None:
+        """Make the member id durable, and found or join a ring. Raises StartupError if neither `--found` nor `--join` is
+        given, and otherwise as `join.enter`."""
+        config, parts = self._config, self._parts
+        if not (config.found or config.join):
+            raise StartupError(
+                f"{config.data} has not joined a cluster yet; start it with --join HOST:PEERPORT"
+            )
+        write = meta.write(rejoin.MEMBER_KEY, self.me.encode())
+        await durable(parts.env, partial(parts.rows.commit, [write]))
+        member = join.member_of(config, self.me, self._directory.total_bytes)
+        await join.enter(config, member, self._replica, parts.peers)
+
+    def check_ring(self, newest: Epoch) -> None:
         stored = self._directory.read_json(PEER_FILE)
-        for warning in founding.check(
-            config.founding, stored, self._replica.open_root(newest or self._replica.epoch)
-        ):
+        for warning in founding.check(self._config.founding, stored, self._replica.open_root(newest)):
             log.warning("%s", warning)
-        await self._replica.begin()
+
+    async def prepare(self, before: Epoch | None, newest: Epoch) -> None:
+        config, parts = self._config, self._parts
         await self._watermark.begin()
-        if newest is not None and _keys_of(newest) != _keys_of(self._replica.epoch):
+        if before is not None and _keys_of(newest) != _keys_of(self._replica.epoch):
             with suppress(Full, ReadOnly):  # a full disk still serves reads
                 await self._replica.epochs.install(newest)  # before the ports open to the former key (ROOT-1)
-        if not marked:
+        if not self._has_marked_lost:
             await parts.census.keep_newest()
         if config.found and not is_initialised(config.data) and parts.keys.masters.fingerprints:
             await self._replica.identity.confirm(lambda: self._replica.epoch)
@@ -153,17 +176,18 @@ class Peer:
         if parts.api_port is not None and self._directory.read_json(ROOT_FILE) is None:
             write_root_key(self._directory, opened, key)  # every disk of `atoll serve` has it
         parts.keys.check_own_copy(OwnRows(self._replica, parts.rows))
-        await parts.timekeeper.compare()  # before the first certificate and the first stamp
+
+    async def serve(self) -> None:
+        config, parts = self._config, self._parts
         self._secure()
         await self._start_gossip()
         await parts.api.start(config.host, config.api_port, self._running.certificates, parts.api_port)
         await parts.s3.start(config.host, config.s3_port, self._running.certificates, parts.s3_port)
-        self._run_tasks()
-        parts.reporter.process("started", f"{self._name} has started, version {__version__}")
-        log.info(
-            "peer %s (id %s) of cluster %s answers on %s",
-            self._name, self.me, self._replica.epoch.cluster_id, address_text(config.advertised_host, config.api_port),
-        )  # fmt: skip
+
+    def confirmed(self) -> None:
+        self._parts.env.spawn_loop(self._watermark.watch, "watermark")
+        for listener in (*self._parts.changes.on_readiness, self.on_confirmed):
+            self._loop.call_soon(listener)  # an error here would repeat the confirmation
 
     async def _refuse_copy(self, ring: Epoch, here: tuple[str, int], was_at: tuple[str, int] | None) -> None:
         """Raise StartupError if another process runs as this member, or may still do so (`Search.refuse`). `here` is
@@ -172,42 +196,6 @@ class Peer:
         joined = next(((one.host, one.peer_port) for one in ring.everybody if one.id == self.me), here)
         search = Search(self.me, ring.cluster_id, parts.peers, parts.exchange)
         await search.refuse(here, was_at or joined, parts.book.latest())
-
-    async def _check_membership(self, before: Epoch) -> Epoch:
-        """Ask other members whether this peer was removed from the ring while it was away, and raise LeftOut if so.
-        `before` is the epoch that it knew last. If it was removed after an operator asked it to leave, store the new
-        epoch and raise Removed instead, so that it does not come back by itself. Raises StartupError if only peers of
-        another ring respond. Returns the newest epoch that it has heard of."""
-        book, alone = self._parts.book, [one.id for one in before.everybody] == [self.me]
-        try:
-            # A ring of one asks its seeds before it serves, as an override may have left it behind (DISK-6).
-            places = book.seeds if alone else book.latest()
-            return await join.check_membership(before, self.me, self._parts.peers, places)
-        except StartupError:
-            if alone:  # another ring has taken a former address
-                return before
-            raise
-        except join.LeftOut as error:
-            if not error.asked:
-                raise
-            # Keep the new epoch, so that another start, by an operator, joins again.
-            await durable(self._parts.env, partial(store, self._parts.rows, error.epoch, ()))
-            raise Removed(str(error)) from error
-
-    async def _enter_ring(self) -> None:
-        """Make the member id durable and found or join a ring, unless the directory holds an epoch already. Raises
-        StartupError if it holds none, and neither `--found` nor `--join` is given. Otherwise raises as `join.enter`."""
-        config, parts = self._config, self._parts
-        if self._replica.epochs.current is not None:
-            return
-        if not (config.found or config.join):
-            raise StartupError(
-                f"{config.data} has not joined a cluster yet; start it with --join HOST:PEERPORT"
-            )
-        write = meta.write(rejoin.MEMBER_KEY, self.me.encode())
-        await durable(parts.env, partial(parts.rows.commit, [write]))
-        member = join.member_of(config, self.me, self._directory.total_bytes)
-        await join.enter(config, member, self._replica, parts.peers)
 
     def _secure(self) -> None:
         """If the options ask for TLS, load or issue the certificate, start the task that reloads it, and set the TLS
@@ -261,7 +249,6 @@ class Peer:
         parts, directory = self._parts, self._directory
         self._ran = True
         spawn_loop, pools = parts.env.spawn_loop, parts.sources.pools
-        spawn_loop(self._confirm, "identity")
         spawn_loop(partial(join.watch_key, self._config, self._replica, self._end), "cluster key")
         spawn_loop(partial(parts.census.run, self._replica.throttle), "census")
         spawn_loop(
@@ -289,19 +276,6 @@ class Peer:
         if (board := parts.sources.board) is not None:
             spawn_loop(lambda: rezoning.watch(self._replica, parts.cluster, board, self._config.zone), "zone")
 
-    async def _confirm(self) -> None:
-        """Wait until this peer may vote, then have its workers started. If its disk is an old copy, end the peer."""
-        try:
-            await self._replica.confirm()
-        except Amnesia as error:
-            return self._end(error)
-        log.info("identity confirmed: start %d", self._replica.identity.boot)
-        self._parts.env.spawn_loop(self._watermark.watch, "watermark")
-        self._parts.env.spawn(self._start_workers(), "start of workers")  # once, even if it fails
-        for listener in (*self._parts.changes.on_readiness, self.on_confirmed):
-            self._loop.call_soon(listener)  # an error here would repeat the confirmation
-        return None
-
     async def _note_key(self) -> None:
         """Remember the key with which a majority has admitted this peer, so that a line that is added to its file in the
         wrong place, or in place of it, is not taken for the key in use."""
@@ -311,25 +285,15 @@ class Peer:
             with suppress(AtollError):  # the next start tries again
                 await durable(parts.env, partial(parts.rows.commit, [write]))
 
-    async def _start_workers(self) -> None:
+    def _start_workers(self) -> None:
         """Start the background work that needs a vote, including the creation of `first_user`."""
-        parts, env, workers = self._parts, self._parts.env, self._parts.healing.workers
+        parts, env = self._parts, self._parts.env
         env.spawn(self._note_key(), "note of the cluster key")
-        env.spawn_loop(parts.timekeeper.run, "clocks")
         folders = self._directory.rows_path.parent, self._directory.segments_path
         env.spawn_loop(partial(leftovers.remove_later, folders, self._config.erase_after_s / 2), "leftovers")
-        parts.healing.begin(self._adopting)
-        with as_system():  # their tasks inherit it
-            for worker in parts.system_workers:
-                workers.add(worker)
         if parts.files.may_be_coarse:
-            workers.add(parts.compaction)
-        workers.add(parts.backups.worker)
-        parts.backups.begin()
-        env.spawn_loop(parts.mover.watch, "moves")
-        env.spawn_loop(parts.widened.look, "widened denies")
+            parts.healing.workers.add(parts.compaction)
         env.spawn_loop(parts.rotation.watch, "old seals")
-        workers.add(parts.accounts.counting)
         if parts.keys.founding:
             env.spawn_loop(self._turn_on_encryption, "encryption")
         if name := self._config.first_user:
@@ -447,7 +411,7 @@ class Peer:
             await membership.stop(leave=not membership.superseded)
         await parts.listener.close()
         with suppress(TimeoutError):
-            await asyncio.wait_for(parts.timekeeper.stop(), LAST_WRITE_S)
+            await asyncio.wait_for(parts.core.timekeeper.stop(), LAST_WRITE_S)
         await parts.env.close()
         for part in (parts.backups, parts.peers, parts.exchange, parts.bulk, parts.bulk_server):
             await part.close()

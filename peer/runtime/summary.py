@@ -67,7 +67,7 @@ def write(parts: Assembly, database: Path) -> None:
                 parts.files.summary(), healing.chunk_dataset.digests.summary(mine),
                 healing.fragment_dataset.digests.summary(seated), healing.garbage.summary(),
                 replica.register_dataset.digests.summary(mine), None if sums is None else sums.summary(),
-                healing.purge.summary(), parts.upkeep.summary(), healing.coder.misplaced.summary(),
+                healing.purge.summary(), parts.layer.upkeep.summary(), healing.coder.misplaced.summary(),
             )  # fmt: skip
             save(database, parts.rows.sequence, FILE, summary)
     except OSError as error:
@@ -143,7 +143,7 @@ def resume(parts: Assembly, summary: Summary, *, chunks: bool) -> None:
     if summary.sums is not None and (sums := parts.accounts.counting.sums) is not None:
         sums.resume(summary.sums)
     parts.healing.purge.resume(summary.purge)
-    parts.upkeep.resume(summary.upkeep)
+    parts.layer.upkeep.resume(summary.upkeep)
     parts.healing.coder.misplaced.resume(summary.misplaced)
     if chunks:
         parts.healing.chunk_dataset.digests.resume(summary.references)

@@ -237,7 +237,7 @@ GATE = {
         ),  # whether a bucket or a trial's file exists, for operators
         "objects/renames.py",  # it finishes what the gate has allowed (RENAME-5)
         "objects/multipart/completion.py",  # it cleans up after what the gate has allowed
-        "runtime/peer.py",  # workers
+        "runtime/object_layer.py",  # workers
         *(
             "identity/accounts/quotas/enforcement.py",
             "identity/accounts/quotas/reports.py",
@@ -247,7 +247,7 @@ GATE = {
         "identity/access/gate.py",
         "objects/",
         "identity/access/received.py",
-        "runtime/assembly.py",
+        "runtime/object_layer.py",
     ),
     r"\bcontext\.objects\b": (
         "gateway/http/sending.py",

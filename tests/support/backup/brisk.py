@@ -9,10 +9,9 @@ from functools import partial
 
 from peer.runtime import assembly
 from peer.services.backup.options import DEFAULT
-from peer.services.backup.service import Backups
 
 BRISK = replace(DEFAULT, round_s=0.4, absent_s=2.0)
 
 if __name__ == "__main__":
-    assembly.Backups = partial(Backups, options=BRISK)
+    assembly.LayerOptions = partial(assembly.LayerOptions, backups=BRISK)
     runpy.run_module("tools.cli", run_name="__main__", alter_sys=True)

@@ -12,7 +12,6 @@ from pathlib import Path
 from peer.gateway.s3.auth import signature
 from peer.runtime import assembly
 from peer.services.backup.options import DEFAULT
-from peer.services.backup.service import Backups
 from peer.services.rewind.past import Past
 from tests.support.cluster import held_moves
 from tests.support.model import slow_target
@@ -22,7 +21,9 @@ if __name__ == "__main__":
     shift_ns, real_ns = int(sys.argv.pop(1)) * 10**9, time.time_ns
     time.time_ns = lambda: real_ns() + shift_ns
     time.time = lambda: time.time_ns() / 1e9
-    assembly.Backups = partial(Backups, options=replace(DEFAULT, round_s=0.1, absent_s=2.0, max_retry_s=2.0))
+    assembly.LayerOptions = partial(
+        assembly.LayerOptions, backups=replace(DEFAULT, round_s=0.1, absent_s=2.0, max_retry_s=2.0)
+    )
     signature.MAX_SKEW_S += abs(shift_ns) // 10**9  # `atoll import` signs by the real clock
     Past.timelines.__defaults__ = (4,)  # versions in a page of a rewind
     held_moves.install()

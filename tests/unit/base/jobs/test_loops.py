@@ -15,6 +15,7 @@ from peer.base.jobs.throttle import Throttle
 from peer.base.jobs.workers import Worker, Workers
 from peer.base.machine import Board, Fitness, Shared
 from peer.gateway.http import sharing
+from peer.runtime.core import Core
 from peer.runtime.notify import Supervisor
 from peer.runtime.peer import Peer
 from peer.runtime.realenv import LoopEnv
@@ -71,11 +72,12 @@ def test_every_goes_on_after_any_error_and_counts_only_the_unexpected() -> None:
 
 def test_a_peer_starts_its_workers_once_although_its_confirmation_failed_at_first() -> None:
     async def scenario(env: LoopEnv) -> None:
-        peer = Mock(_parts=Mock(env=env, changes=Mock(on_readiness=[Mock(side_effect=KeyError)])))
-        peer._replica.confirm = AsyncMock(side_effect=[KeyError("unforeseen"), None])
-        peer._start_workers = AsyncMock()
-        await env.spawn_loop(lambda: Peer._confirm(peer), "identity")
-        assert peer._start_workers.call_count == 1
+        peer = Mock(_loop=Mock(), _parts=Mock(changes=Mock(on_readiness=[Mock(side_effect=KeyError)])))
+        peer.confirmed = lambda: Peer.confirmed(peer)
+        core = Mock(env=env, _start_workers=AsyncMock())
+        core.replica.confirm = AsyncMock(side_effect=[KeyError("unforeseen"), None])
+        await env.spawn_loop(lambda: Core._confirm(core, peer, False), "identity")
+        assert core._start_workers.call_count == 1
 
     on_a_peer(scenario)
 
