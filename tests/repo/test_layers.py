@@ -10,6 +10,7 @@ import sys
 from functools import cache
 from graphlib import TopologicalSorter
 
+from atoll import errors
 from tests.support.sources import PACKAGES, assert_none, sources
 from tools.cli.root import COMMANDS, LINUX_ONLY
 
@@ -387,6 +388,40 @@ def test_pure_packages_import_no_clock_randomness_or_io() -> None:
 def test_handlers_reach_objects_only_through_the_gate() -> None:
     """GATE-1: nothing else makes a permit, opens a bucket, or judges grants."""
     assert_none(f"{file}: {use}" for use, files in GATE.items() for file in users_of(use, besides=files))
+
+
+def test_simulators_leave_the_wiring_of_a_peer_to_the_product() -> None:
+    """CORE-1. What the product's start builds is read from its source, so a new part is covered at once."""
+    builders = ("peer/runtime/core.py", "peer/runtime/object_layer.py", "peer/replication/healing/service.py")
+    parts = {name for file in builders for name in calls_in(sources()[file]) if name[0].isupper()}
+    parts -= {name for name in parts if hasattr(errors, name) or name in ("Removed", "Evicted")}
+    assert {"Replica", "Healing", "Transition", "Objects", "Backups"} <= parts
+    steps = re.compile(
+        r"\b(replica|identity|healing|backups)\.(begin|confirm|ring_changed)\(|workers\.add\(|check_membership\("
+    )
+    simulators = {
+        file: text
+        for file, text in sources("tools").items()
+        if file.startswith(("tools/lab/sim/", "tools/lab/churn/"))
+    }
+    assert_none(f"{file}: {step[0]}" for file, text in simulators.items() for step in steps.finditer(text))
+    from_product = re.compile(r"\nfrom peer\.[\w.]+ import (\([^)]*\)|.*)")
+    assert_none(
+        f"{file} builds {name}"
+        for file, text in simulators.items()
+        for names in from_product.findall(text)
+        for name in parts.intersection(re.findall(r"\w+", names))
+        if name in calls_in(text)
+    )
+
+
+def calls_in(source: str) -> set[str]:
+    """The plain names that this code calls, or derives a class from."""
+    names = set()
+    for node in ast.walk(ast.parse(source)):
+        used = [node.func] if isinstance(node, ast.Call) else getattr(node, "bases", [])
+        names |= {one.id for one in used if isinstance(one, ast.Name)}
+    return names
 
 
 def test_handlers_parse_json_only_through_the_strict_reader() -> None:

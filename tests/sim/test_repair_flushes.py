@@ -20,7 +20,7 @@ from tests.support.effort import only
 from tests.support.replication.coder_world import LEAST_BYTES
 from tests.support.replication.repairing import Repairing, simulate
 from tools.lab.sim.cluster.peers import SimPeer
-from tools.lab.sim.objects.extents import SimExtents
+from tools.lab.sim.machine.extents import SimExtents
 
 CHUNKS = 48
 
@@ -34,11 +34,11 @@ class Syncs:
         real_append, real_sync = SimExtents.append, SimExtents.sync
 
         def append(files: SimExtents, *arguments: Any, **options: Any) -> None:
-            self.count[files._peer.id] += options.get("sync", True)
+            self.count[files._machine.id] += options.get("sync", True)
             real_append(files, *arguments, **options)
 
         def sync(files: SimExtents, extents: Sequence[Extent], done: Ended) -> None:
-            self.count[files._peer.id] += 1
+            self.count[files._machine.id] += 1
             flush = partial(real_sync, files, extents, done)
             flush() if self.stalled is None else self.stalled.append(flush)
 

@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 from click.testing import CliRunner
 
-from peer.services.backup.service import Backups
+from peer.runtime.object_layer import LayerOptions
 from tests.support.backup.windows import tiny_windows
 from tests.support.effort import seeds
 from tests.support.replication.sim_repeats import digests_elsewhere
@@ -30,7 +30,7 @@ FIRST_SEED = {"noted_ignored": 1, "read_before_listing": 1}
 def test_a_short_run_under_faults(encrypting: float, folder_bytes: int) -> None:
     """Goal (BACKUP-1, BACKUP-2): claims are true, files are pruned but not too early, and the backup ends complete."""
     options = BackupOptions(peers=3, faulty_s=25.0, operations=0, keep_s=12)
-    seed = 1 if encrypting else 3  # not every short run prunes
+    seed = 1  # not every short run prunes
     result = run_backup_seed(seed, replace(options, encrypting=encrypting, folder_bytes=(folder_bytes,)))
     assert result.problems == [] and result.safeguards["claims"] and result.safeguards["pruned"]
 
@@ -39,7 +39,7 @@ def test_a_short_run_under_faults(encrypting: float, folder_bytes: int) -> None:
 @pytest.mark.parametrize("seed", seeds(3, 30))
 def test_runs_with_tiny_pages_and_windows(seed: int, tmp_path: Path) -> None:
     """Goal (WINDOW-1): as above, if every key counts as one with very many versions."""
-    spooling = patch("tools.lab.sim.backup.world.Backups", partial(Backups, spool=tmp_path))
+    spooling = patch("tools.lab.sim.objects.whole_peer.LayerOptions", partial(LayerOptions, spool=tmp_path))
     with tiny_windows(), spooling, patch("peer.services.backup.target.listings.delete_leftovers"):
         assert run_backup_seed(seed).problems == []
 

@@ -31,6 +31,7 @@ def test_a_round_reads_every_page_of_a_journal() -> None:
             with patch.object(JournalReader, "read_round", return_value=None):
                 for number in range(4):
                     await put(world, number)
+                await asyncio.sleep(1)  # a put is acknowledged before its last owner has stored it
             await world.leader().request(lead._reader.read_round)
         read = dict(lead.claims.journals.cursors)
         await asyncio.sleep(10)

@@ -24,7 +24,7 @@ from ring.epoch import Epoch
 from tests.support.effort import only
 from tests.support.replication.coder_world import LEAST_BYTES, Coding, coding
 from tools.lab.sim.cluster.peers import SimPeer
-from tools.lab.sim.objects.bulk import BULK_PUT
+from tools.lab.sim.machine.bulk import BULK_PUT
 from tools.lab.sim.objects.clients import CHUNK_BYTES
 
 Scenario = Callable[[Coding], Awaitable[None]]
@@ -514,17 +514,17 @@ def test_a_full_holder_stops_the_coders_before_they_fill_the_others() -> None:
         for peer in c.peers:
             peer.disk.at_floor = True
         full = c.peers[0]
-        append = c.store(full).files.append
+        append = full.live_core.devices.storage.disk.append
 
         def refuse(buffer, length, name, done, leeway=0, sync=True):  # type: ignore[no-untyped-def]
             append(buffer, length, name, done, sync=sync)
 
-        c.store(full).files.append = refuse  # type: ignore[method-assign]
+        full.live_core.devices.storage.disk.append = refuse  # type: ignore[method-assign]
         await c.set_code("2+1")
         await asyncio.sleep(100)
         assert len(c.held()) <= 3 * 60 + 2 * 3 * worker.AT_ONCE
         assert all(f"room on {full.name}, whose disk is full" in c.coder(peer).last_error for peer in c.peers)
-        c.store(full).files.append = append  # type: ignore[method-assign]
+        full.live_core.devices.storage.disk.append = append  # type: ignore[method-assign]
         await c.in_form(100.0)
 
     coding(scenario)

@@ -15,8 +15,8 @@ from ring.changes import aborted, drained, undrained
 from tests.support.effort import only, seeds
 from tools.lab.sim.batch import run_seeds
 from tools.lab.sim.judges import linear
+from tools.lab.sim.machine.bulk import BULK
 from tools.lab.sim.machine.result import Result
-from tools.lab.sim.objects.bulk import BULK
 from tools.lab.sim.objects.clients import CHUNK_BYTES
 from tools.lab.sim.objects.codeschedules import Stage
 from tools.lab.sim.objects.expected import object_totals

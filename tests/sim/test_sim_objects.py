@@ -178,7 +178,7 @@ def test_a_peer_may_stop_during_the_final_reads_only_if_it_was_asked_to_leave(mo
 def test_a_replacement_that_stops_just_before_it_is_admitted_again_stays_in_the_simulation() -> None:
     async def schedule(world: ObjectWorld) -> None:
         async def stop_and_change(wanted):
-            cluster.peers[-1]._removed(Removed("its first admission was aborted"))
+            cluster.peers[-1].end(Removed("its first admission was aborted"))
             world.margins.leaves(cluster.peers[-1])
             world.nemesis.change = change
             return await change(wanted)

@@ -39,9 +39,9 @@ from peer.storage.records import TRAILER_BYTES, Extent, has_sum, lay_out, unpack
 from tests.support.replication.pools import OverwritingPool
 from tests.support.replication.world import POWER, Peer, Scenario, SimPeers, simulate
 from tests.support.waiting import until
+from tools.lab.sim.machine.bulk import Transfer
 from tools.lab.sim.machine.disk import SimRows
-from tools.lab.sim.objects.bulk import Transfer
-from tools.lab.sim.objects.extents import spoil_around
+from tools.lab.sim.machine.extents import spoil_around
 
 BULK = 91
 CHUNK_BYTES = 512 * 1024

@@ -1,9 +1,8 @@
 """Hundreds of members that come and go, on virtual time: gossip, the ring and its changes together.
 
-What runs in each member is the real code: the state machine of gossip with its codec, the replica with its epochs, proposals
-and identity, the workers that complete changes of the ring and remove dead members. The machines around it are simulated:
-`machine` does what `peer.runtime.assembly` does, in the same order. Every partition holds a register that clients keep
-changing, so that a change of the ring takes two epochs and new owners have something to merge. There are no chunks.
+Each member is the product's `Core`, with the state machine of gossip and its codec. Of its workers only those run that
+complete changes of the ring and remove dead members. Every partition holds a register that clients keep changing,
+so that a change of the ring takes two epochs and new owners have something to merge. There are no chunks.
 
     machine    the simulated machine, with gossip
     fleet      all machines, the network between them, and a record of which machine was away when

@@ -97,10 +97,10 @@ class Judge:
     ) -> str:
         """How this process differs from a settled one, in its epoch, its merging or its view of gossip; "" if it does
         not. `running` maps each running member's id to its expected (boot, epoch order)."""
-        current, transition = machine.live_replica.epochs.current, machine.transition
+        current, transition = machine.live_replica.epochs.current, machine.live_core.healing.transition
         if current is None or (current is not newest and current != newest):
             return "has another epoch"
-        if machine.live_replica.epochs.fenced or transition is None or not transition.merged:
+        if machine.live_replica.epochs.fenced or not transition.merged:
             return "has not finished the change of the ring"
         seen = {
             id: (one.belief[0], one.record.epoch)

@@ -1,6 +1,6 @@
 """The deterministic simulator: the real code of peers on virtual time, and the checkers that judge it.
 
-It may import every package; only other tools and tests import it. Start reading with `machine.machines`, then
+It may import every package; only other tools and tests import it. Start reading with `machine.host`, then
 `registers.world`, one seeded run of a cluster.
 
 What the simulators share:
@@ -15,7 +15,7 @@ What the simulators share:
     hours, background    the progress of long runs, from a thread
 
 The simulators, each with its `world`:
-    registers        peers that have only a replica
+    registers        peers that hold only registers
     objects          whole peers: objects, chunks, garbage collection
     backup           whole peers that keep a backup
     versions         a model of the protocol that keeps several versions of one key

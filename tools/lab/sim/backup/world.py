@@ -21,6 +21,7 @@ from unittest.mock import patch
 from atoll.errors import AtollError
 from peer.base.reports.backups import BackupReport
 from peer.identity.accounts.sealing import Sealer
+from peer.runtime.object_layer import LayerOptions
 from peer.services.backup.lineage import CONFIRMED, Lineage
 from peer.services.backup.options import Options
 from peer.services.backup.records import FOLDER_BYTES, Backup, Secrets, seal
@@ -43,7 +44,7 @@ from tools.lab.sim.machine.result import Result
 from tools.lab.sim.machine.run import end_watchers
 from tools.lab.sim.objects.ending import BUCKET
 from tools.lab.sim.objects.version_clients import VERSIONED
-from tools.lab.sim.objects.whole_peer import Store
+from tools.lab.sim.objects.whole_peer import Store, Unsealed
 from tools.lab.sim.objects.world import LEFT_OUT, ObjectOptions, ObjectWorld
 
 NAME: Final = "offsite"
@@ -120,15 +121,6 @@ class BackupOptions(ObjectOptions):
     )  # those draw one; 0 is format 1
 
 
-class _Unsealed:
-    """In place of a Sealer, whose bytes are random."""
-
-    def seal(self, data: bytes, about: bytes) -> bytes:
-        return data
-
-    open = seal
-
-
 def _mock_age() -> Cipher:
     """In place of age, whose bytes are random."""
     cipher = copy.copy(PLAIN)
@@ -175,7 +167,6 @@ class BackupWorld(ObjectWorld):
         self.judge.keep_s = self._keep_in_force
         self._readings: dict[int, float] = {}
         """What the peers' clocks have shown -> when."""
-        self.cluster.on_serving = self._on_serving
 
     def run(self) -> Result:
         with patch("peer.services.backup.instance.cipher_of", lambda _: self._cipher):
@@ -199,10 +190,12 @@ class BackupWorld(ObjectWorld):
     def _true_us(self) -> int:
         return int((WALL_START_S + self.loop.time()) * 1e6)
 
+    def _layer_options(self, peer: SimPeer) -> LayerOptions:
+        view = self.views[peer.name] = self.target.through(peer.live_core.env.sleep)
+        return replace(super()._layer_options(peer), open_store=lambda *_: view, backups=self.engine)
+
     def _on_start(self, peer: SimPeer) -> None:
-        super()._on_start(peer)
-        env, replica, rows = peer.env, peer.replica, peer.rows
-        assert env is not None and replica is not None and rows is not None
+        env, rows = peer.live_core.env, peer.live_core.rows
         wall_us = env.wall_us
 
         def read_clock() -> int:
@@ -211,11 +204,8 @@ class BackupWorld(ObjectWorld):
             return now_us
 
         env.wall_us = read_clock  # type: ignore[method-assign]
-        view = self.views[peer.name] = self.target.through(env.sleep)
-        objects = self.stores[peer.name].objects
-        self.backups[peer.name] = Backups(
-            replica, rows, objects, cast(Sealer, _Unsealed()), lambda *_: view, options=self.engine
-        )
+        super()._on_start(peer)
+        self.backups[peer.name] = self.stores[peer.name].layer.backups
         if peer.disk.saved is not None:  # it stays, as if a crash had undone its removal
             sequence, journal = peer.disk.saved
             self.counts["journals continued" if sequence == rows.sequence else "journals outdated"] += 1
@@ -242,12 +232,6 @@ class BackupWorld(ObjectWorld):
             self.nemesis.revive(peer)
 
         await asyncio.gather(*map(restart, peers))
-
-    def _on_serving(self, peer: SimPeer) -> None:
-        store = self.stores[peer.name]
-        store.begin()
-        store.healing.workers.add(self.backups[peer.name].worker)
-        self.backups[peer.name].begin()
 
     def leader(self) -> SimPeer:
         """The first peer that believes it leads the backup."""
@@ -351,7 +335,7 @@ class BackupWorld(ObjectWorld):
             keep_s=keep_s,
             folder_bytes=self._folder_bytes,
         )
-        sealed = seal(cast(Sealer, _Unsealed()), NAME, Secrets(None, SALT))
+        sealed = seal(cast(Sealer, Unsealed()), NAME, Secrets(None, SALT))
         address = "https://target.invalid/copy"
         backup = Backup(NAME, NAME, address, "", sealed, False, "", keep_s, (), 0, self._true_us(), 0)
         if self._is_encrypted:

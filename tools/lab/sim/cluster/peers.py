@@ -1,8 +1,4 @@
-"""A cluster of simulated peers: each is a real Replica on a simulated machine that can be made to fail.
-
-What the process of a real peer does around its Replica is done here in the same order: start, wait for the identity to be
-confirmed, serve, and stop for good if its disk turns out to be an old copy.
-"""
+"""A cluster of simulated peers, to which clients send requests. Each runs on a machine that can be made to fail."""
 
 from __future__ import annotations
 
@@ -12,37 +8,31 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
+from math import inf
 from typing import Any
 
 import msgpack
 
-from atoll.errors import AtollError, Conflict, Full, NotFound, Unavailable, UnknownOutcome
-from peer.base.jobs.workers import Workers
-from peer.replication import messages
-from peer.replication.agreement.identity import Amnesia
-from peer.replication.healing.antientropy import AntiEntropy
-from peer.replication.healing.departure import Departure, Removed
-from peer.replication.healing.eviction import Eviction
-from peer.replication.healing.indexing import Indexing
-from peer.replication.healing.transition import Transition
-from peer.replication.quorum import Round
+from atoll.errors import AtollError, Conflict, NotFound, Unavailable, UnknownOutcome
+from peer.network.membership.addressbook import Address
+from peer.replication.healing.departure import Evicted, Removed
+from peer.replication.healing.service import HealingOptions
 from peer.replication.replica import Replica
 from peer.runtime import dispatch, join
-from ring.changes import joined
+from peer.runtime.core import Core
 from ring.epoch import Epoch
 from ring.levels import READS
 from ring.members import LEAVING
 from tools.lab.sim.cluster import releases, spell
 from tools.lab.sim.cluster.first_ring import REPLICAS, founding_epoch, member
 from tools.lab.sim.judges import linear
-from tools.lab.sim.machine.disk import SimRows
-from tools.lab.sim.machine.env import SimEnv
-from tools.lab.sim.machine.machines import ReplicaMachine
+from tools.lab.sim.machine.host import REGISTERS_ONLY, PeerMachine, Setup
 from tools.lab.sim.machine.network import SimNetwork, Weather
 from tools.lab.sim.machine.run import Run
 
 CLIENT_DELAY_S = 0.0005
 BAD_START_S = 10.0
+RESTART_S = 0.5  # until a supervisor repeats a start that has failed
 EVICTIONS = {
     "removed": "removed by itself",
     "held_back": "removal held back",
@@ -70,7 +60,7 @@ def outcome_of(error: AtollError) -> str:
     return linear.MISMATCH if isinstance(error, Conflict) and not contended else linear.FAILED
 
 
-class SimPeer(ReplicaMachine):
+class SimPeer(PeerMachine):
     """A machine of a `Cluster`, to which clients send requests. Its member id never changes."""
 
     def __init__(self, cluster: Cluster, index: int, zone: str) -> None:
@@ -78,7 +68,6 @@ class SimPeer(ReplicaMachine):
         self.cluster = cluster
         self.member = replace(member(index), zone=zone)
         self.refused = ""
-        self.eviction: Eviction | None = None
         self.removed = False  # removed from the ring for good
         self.evicted = False  # removed automatically, while it was dead
         # It once ran on an old copy of its disk, so others may refuse it on the right one, too.
@@ -96,120 +85,64 @@ class SimPeer(ReplicaMachine):
             else 0
         )
 
-    def _opened(self, env: SimEnv, rows: SimRows, replica: Replica) -> None:
+    def _setup(self) -> Setup:
+        return self.cluster.setup_of(self)
+
+    def _built(self, core: Core) -> None:
         self.refused = ""
         if self.cluster.level < READS:
-            releases.draw_release(replica, self.network, self.rng)
-        if self.network.lines is not None:
-            replica.preference.round_trip_s = partial(self.network.lines.round_trip_s, self.id)
+            releases.draw_release(core.replica, self.network, self.rng)
         self.cluster.on_start(self)
-        self.run.story.event(self.name, f"starts, boot {replica.identity.boot}")
+        self.run.story.event(self.name, f"starts, boot {core.replica.identity.boot}")
 
-    def _outdated(self, error: Amnesia) -> None:
-        self.run.story.safeguards["amnesia detected late"] += 1
-        self.run.story.event(self.name, "stops: it turns out to run on an old disk")
-        self.stop(str(error))
+    def _seeds(self) -> list[Address]:
+        """The peers that serve, in a random order; all others if none does."""
+        others = [peer for peer in self.cluster.peers if peer is not self]
+        seeds = [peer for peer in others if peer.serving] or others
+        return [peer.address for peer in self.rng.sample(seeds, len(seeds))]
+
+    @property
+    def address(self) -> Address:
+        return self.member.host, self.member.peer_port
+
+    def machine_at(self, address: Address) -> SimPeer | None:
+        return next((peer for peer in self.cluster.peers if peer.address == address), None)
+
+    def confirmed(self) -> None:
+        super().confirmed()
+        self.run.story.event(self.name, "serves")
 
     def _task_failed(self, name: str, error: BaseException) -> None:
         if not isinstance(error, AtollError):  # that is the answer to some request
             super()._task_failed(name, error)
 
-    async def _live(self, env: SimEnv, replica: Replica, founding: Epoch | None) -> None:
-        """Found, join or rejoin the ring, have the identity confirmed, then serve and call the cluster's
-        `on_serving`. Ends the process if its disk is an old copy, or if the ring has removed the peer meanwhile. The
-        peer checks for its removal only if eviction is on or it was leaving."""
-        cluster = self.cluster
-        while True:
-            try:
-                await replica.begin()
-                if founding is not None:
-                    await replica.epochs.install(founding)
-                break
-            except Full, Unavailable:  # a real process would end here, and be started again
-                await env.sleep(0.5)
-        cluster.network.attach(self.id, env, self._watched(replica))
-        asked = was_leaving(replica)
-        if (cluster.evict_after_s or asked) and await was_removed(env, replica):
-            cluster.story.safeguards["came back removed"] += 1
-            self.removed, self.evicted = True, not asked
+    def _start_failed(self, error: AtollError) -> None:
+        story = self.run.story
+        if isinstance(error, join.LeftOut | Removed):
+            story.safeguards["came back removed"] += 1
+            self.removed, self.evicted = True, isinstance(error, join.LeftOut)
             return self.stop("removed from the ring while it was away")
-        while replica.epochs.current is None:
-            await self._join(env, replica)
-        try:
-            await replica.confirm()
-        except Amnesia as error:
-            cluster.story.event(
-                self.name, "is refused: its disk is older than what the others have seen of it"
-            )
-            cluster.story.safeguards["amnesia detected"] += 1
-            return self.stop(str(error))
-        cluster.story.event(self.name, "serves")
-        self.serving = True
-        return cluster.on_serving(self)
+        story.note(self.name, f"cannot start: {error}")
+        self.network.died(self.id)
+        self.live_core.env.call_later(RESTART_S, self._start_again)
+        return None
 
-    def heal(self) -> None:
-        """Start the transition worker, anti-entropy if the cluster is `sweeping`, and eviction if it has
-        `evict_after_s`. Replaces `on_epoch` with a listener that wakes the first two and watches for this peer's
-        removal."""
-        assert self.env is not None and self.rows is not None
-        env, replica = self.env, self.live_replica
-        workers = Workers(env, replica.notes, replica.throttle)
-        transition = Transition(replica, self.rows, lambda gone: 0)
-        sweep = AntiEntropy(
-            env, replica.me, replica.copies, lambda: replica.epochs.current, replica.may_be_alive
-        )
-        departure = Departure(replica, self._removed)
-        workers.add(transition)
-        indexing = Indexing(replica, self.rows)
-        # Some peers list from their rows for a while, beside others that do not.
-        env.call_later(self.rng.choice((0.0, 0.0, 0.0, 5.0)), partial(workers.add, indexing))
-        if self.cluster.sweeping:
-            workers.add(sweep)
-        self.transition = transition
-        if self.cluster.evict_after_s:
-            self.eviction = Eviction(replica, self.believes_alive, self.cluster.evict_after_s)
-            workers.add(self.eviction)
+    def _start_again(self) -> None:
+        self.crash()
+        self.start(self.founding)
 
-        def changed(epoch: Epoch) -> None:
-            """Wake the transition and anti-entropy, and let `departure` check whether the epoch removes this peer."""
-            transition.wake()
-            sweep.wake()
-            departure.ring_changed(epoch)
-
-        self.on_epoch = changed
-        changed(replica.epoch)
-
-    async def _join(self, env: SimEnv, replica: Replica) -> None:
-        """Ask a random serving peer for admission, and install the epoch that contains this peer. If that fails,
-        returns after a short back-off, so that the caller can retry."""
-        seeds = [peer for peer in self.cluster.peers if peer is not self and peer.serving]
-        try:
-            if not seeds:
-                raise NotServing("no seed is up")
-            seed = self.rng.choice(seeds)
-            asking = seed.change_ring(lambda base: joined(base, self.member))
-            epoch = await join.or_from_voters(
-                asking, self, [(seed.member.host, seed.member.peer_port)], self.id
-            )
-            await replica.epochs.install(epoch)
-        except Conflict as error:
-            self.cluster.story.safeguards["change refused"] += 1
-            self.cluster.story.note(self.name, f"is not admitted yet: {error}")
-            await env.sleep(0.2 + 0.3 * self.rng.random())
-        except AtollError:
-            await env.sleep(0.2 + 0.2 * self.rng.random())
-
-    async def call_address(self, host: str, port: int, message: tuple[Any, ...], deadline_s: float) -> Any:
-        """Implements `join.Caller`."""
-        there = next((peer.id for peer in self.cluster.peers if peer.member.peer_port == port), None)
-        if there is None or self.env is None:
-            raise Unavailable("the connection was refused")
-        return await self.env.answer(partial(self.live_replica.send, there, message, deadline_s))
-
-    def _removed(self, why: Removed) -> None:
-        """Mark the peer as removed from the ring, and `stop` it."""
-        self.removed = True
-        self.stop("removed from the ring")
+    def end(self, error: AtollError) -> None:
+        story = self.run.story
+        if isinstance(error, Removed):
+            self.cluster.on_leaving(self, error)
+            self.removed, self.evicted = True, isinstance(error, Evicted)
+        elif self.serving:
+            story.safeguards["amnesia detected late"] += 1
+            story.event(self.name, "stops: it turns out to run on an old disk")
+        else:
+            story.safeguards["amnesia detected"] += 1
+            story.event(self.name, "is refused: its disk is older than what the others have seen of it")
+        self.stop(str(error))
 
     def stop(self, why: str) -> None:
         """Set `refused` to `why`, and end the process in the next turn of the loop, like `crash`. If its peer was
@@ -232,7 +165,6 @@ class SimPeer(ReplicaMachine):
         """Also add the counters of the process to the cluster's, and fail its open requests with Gone."""
         self.cluster.collect(self)
         super().crash()
-        self.eviction = None
         requests, self._requests = self._requests, {}
         for answer in requests:
             if not answer.done():
@@ -299,7 +231,7 @@ class SimPeer(ReplicaMachine):
         doubted = (self.id, other) in self.network.doubted
         return not doubted and other in up and self.network.connects(self.id, other, up)
 
-    def _watched(self, replica: Replica) -> Callable[[str, list[Any], Callable[[Any], None]], None]:
+    def _handler(self, replica: Replica) -> Callable[[str, list[Any], Callable[[Any], None]], None]:
         """The replica's message handler, wrapped to count refusals (`spell.REFUSALS`) and delayed answers to
         `spell.READS` as safeguards in the story. If the story keeps `details`, replies other than errors also become
         lines."""
@@ -362,14 +294,24 @@ class Cluster:
             for _ in range(size):
                 self.add(f"zone-{number}")
         self.counts: Counter[str] = Counter()
+        self.setup_of: Callable[[SimPeer], Setup] = self._with_registers_only
         self.on_start: Callable[[SimPeer], None] = lambda peer: None
-        """Called for each new process, once its replica exists and before anything runs."""
+        """Called for each new process, once its core exists and before anything runs."""
+        self.on_leaving: Callable[[SimPeer, Removed], None] = lambda *_: None
+        """Called when a running peer learns of its removal, before it ends."""
         self.on_removed: Callable[[SimPeer], None] = lambda peer: None
         """Called for each peer that finds out that it is no longer in the ring, and ends."""
-        self.on_serving: Callable[[SimPeer], None] = SimPeer.heal
-        """Starts the workers of each process that begins to serve."""
         self.on_answer: Callable[[SimPeer, float, AtollError | None], None] = lambda *_: None
         """Called at the end of each client's request, with its peer, its start and its error."""
+
+    def _with_registers_only(self, peer: SimPeer) -> Setup:
+        # Some peers list from their rows for a while, beside others that do not.
+        delays_s = REGISTERS_ONLY | {"worker index": peer.rng.choice((0.0, 0.0, 0.0, 5.0))}
+        if not self.sweeping:
+            delays_s["worker anti-entropy"] = inf
+        if not self.evict_after_s:
+            delays_s["worker eviction"] = inf
+        return Setup(HealingOptions(evict_after_s=self.evict_after_s), holds_chunks=False, delays_s=delays_s)
 
     def add(self, zone: str = "") -> SimPeer:
         """Add a machine with an empty disk. By default each `disks` in a row share a zone."""
@@ -478,18 +420,16 @@ class Cluster:
 
     def collect(self, peer: SimPeer) -> None:
         """Add the counters of the peer's process, if it has one, to `counts`. A second call counts them again."""
-        replica = peer.replica
-        if replica is None:
+        if peer.core is None:
             return
+        replica, healing = peer.core.replica, peer.core.healing
         for name, count in (*replica.registers.counts.items(), *replica.scans.counts.items()):
             self.counts[name] += count
-        if peer.transition is not None:
-            self.counts["partitions or rows merged"] += peer.transition.done
-            for name in ("settled", "discarded"):
-                self.counts[f"partitions or rows {name}"] += peer.transition.detail[name]
-        if peer.eviction is not None:
-            for name, word in EVICTIONS.items():
-                self.counts[word] += peer.eviction.detail[name]
+        self.counts["partitions or rows merged"] += healing.transition.done
+        for name in ("settled", "discarded"):
+            self.counts[f"partitions or rows {name}"] += healing.transition.detail[name]
+        for name, word in EVICTIONS.items():
+            self.counts[word] += healing.eviction.detail[name]
         self.counts["bound extensions"] += replica.acceptor.promises.extensions
         self.counts["damaged rows met"] += replica.acceptor.damaged
 
@@ -499,22 +439,3 @@ def links_between(ones: Iterable[SimPeer], others: Sequence[SimPeer]) -> set[tup
     ids = {one.id for one in ones}
     pairs = {(one, other.id) for one in ids for other in others if other.id not in ids}
     return pairs | {(other, one) for one, other in pairs}
-
-
-def was_leaving(replica: Replica) -> bool:
-    """Whether a starting peer is leaving the ring, according to the epoch on its own disk."""
-    epoch = replica.epochs.current
-    me = epoch.member(replica.me) if epoch is not None else None
-    return me is not None and me.state == LEAVING
-
-
-async def was_removed(env: SimEnv, replica: Replica) -> bool:
-    """Whether a starting peer is no longer in the ring, according to the first member that answers. False if none
-    answers, or if that member's epoch is joint."""
-    epoch = replica.epochs.current
-    for other in epoch.everybody if epoch is not None else ():
-        ask = Round(env, replica.send, messages.EpochGet(0), 1, 1.0)
-        if other.id != replica.me and await ask.start([other.id]):
-            newest = Epoch.decode(ask.reply.epoch)
-            return newest.kind == "final" and newest.member(replica.me) is None
-    return False

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable, Coroutine
+from math import inf
 from typing import Any
 
 from atoll.errors import AtollError
@@ -43,6 +44,15 @@ class Timer(loop.Timer):
         super().cancel()
 
 
+class OwnClock(Clocks):
+    """Ignores all comparisons, so both of its times stay the machine's own."""
+
+    def begin(self, *_: object, **__: object) -> None:
+        pass
+
+    compared = vouched = begin
+
+
 class SimEnv:
     """The Env of peer/replication for one boot of one peer. `skew_s` is its wall clock's error."""
 
@@ -55,6 +65,8 @@ class SimEnv:
         self.dead = False
         self.paused = False
         self.on_task_failure: Callable[[str, BaseException], None] | None = None
+        self.delays_s: dict[str, float] = {}
+        """How long to hold back the loops with these names; `inf` leaves one out. A worker's is "worker NAME"."""
         self._origin_s = self.rng.random() * MONOTONIC_SPREAD_S
         self._late: list[Callable[[], object]] = []
         self._tasks: dict[asyncio.Task[Any], None] = {}
@@ -104,7 +116,14 @@ class SimEnv:
 
     def spawn_loop(self, run: Callable[[], Coroutine[Any, Any, Any]], name: str) -> asyncio.Task[Any]:
         """Run it once, so that a bug in the software fails the run."""
+        if delay_s := self.delays_s.get(name):
+            return self.spawn(self._run_after(delay_s, run), name)
         return self.spawn(run(), name)
+
+    async def _run_after(self, delay_s: float, run: Callable[[], Coroutine[Any, Any, Any]]) -> None:
+        if delay_s < inf:
+            await self.sleep(delay_s)
+            await run()
 
     async def answer(self, ask: Callable[[Callable[[Any], None]], object]) -> Any:
         """Call `ask` with a callback, and wait for the first value that this gets. An AtollError is raised."""
@@ -132,6 +151,11 @@ class SimEnv:
         raise error
 
     # Called by the simulation
+
+    def believe_own_clock(self) -> None:
+        """Call it before a peer is built on this process."""
+        self.clocks = OwnClock(lambda: self.own_us(), self.now)
+        self.delays_s["clocks"] = inf
 
     def post(self, callback: Callable[[], object]) -> None:
         """Run the callback now; if the peer is paused, when it resumes; if it is dead, never."""

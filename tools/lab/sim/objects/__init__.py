@@ -2,8 +2,8 @@
 
 Modules:
     world, day, expected                 one run; the options of a long one; what many must contain
-    whole_peer, bulk, extents            what a whole peer has besides its registers; transfers and files of chunk bytes
-    expiry, notified                     the worker that lets objects expire; the target of notifications
+    whole_peer                           the object layer of a process, and what the judges observe of it
+    expiry, notified                     the record of what expires; the target of notifications
     clients, uploads, version_clients    what all clients share; puts in parts; a bucket that keeps versions
     recreated                            an encrypted bucket that is deleted and created again
     moving                               deletions during a move, with the real periods; status must become healthy

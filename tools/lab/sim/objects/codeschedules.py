@@ -18,7 +18,7 @@ from ring.code import Code
 from ring.epoch import Epoch
 from tools.lab.sim.cluster.peers import SimPeer
 from tools.lab.sim.judges import linear
-from tools.lab.sim.objects.bulk import BULK_PUT
+from tools.lab.sim.machine.bulk import BULK_PUT
 from tools.lab.sim.objects.clients import CHUNK_BYTES
 from tools.lab.sim.objects.ending import BUCKET
 from tools.lab.sim.objects.world import ObjectWorld

@@ -44,7 +44,8 @@ from ring.code import tolerated_losses
 from tools.lab.sim.cluster.peers import SimPeer, links_between
 from tools.lab.sim.control import Control, Replaced, answering, built_with, by_name, wrapped
 from tools.lab.sim.judges import linear
-from tools.lab.sim.objects import codeschedules, whole_peer, windowschedules, zoneschedules
+from tools.lab.sim.machine import env
+from tools.lab.sim.objects import codeschedules, windowschedules, zoneschedules
 from tools.lab.sim.objects.world import ObjectOptions, ObjectWorld, Schedule, run_object_seed
 
 Real = Callable[..., Any]
@@ -389,7 +390,7 @@ OBJECT_CONTROLS = by_name(
     ),
     _control(
         "expired_by_own_clock", "objects expire because one machine's clock is ahead", a_year_ahead,
-        Replaced(whole_peer, "Timekeeper", lambda *_: None), shows=("CLOCK-2",), compares_clocks=True, day_s=600.0,
+        Replaced(env, "Clocks", env.OwnClock), shows=("CLOCK-2",), compares_clocks=True, day_s=600.0,
     ),
     _versioned(
         "place_of_clock", "versions have the order of their coordinators' clocks", clocks_apart,

@@ -245,7 +245,7 @@ class Ending:
         differs from the member's rows (SUM-1)."""
         wrong = []
         for peer in members:
-            sums = self._stores[peer.name].counting.sums
+            sums = self._stores[peer.name].layer.accounts.counting.sums
             if sums is None or sums.todo:
                 wrong.append(f"{peer.name} has not counted its rows")
                 continue
@@ -268,7 +268,7 @@ class Ending:
             if not head.is_marker:
                 expected.setdefault(bucket_in(row), {})[key, head.place] = head.size, int(row[0] != PART)
         try:
-            found, complete = await store.usage.of(list(expected))
+            found, complete = await store.layer.accounts.usage.of(list(expected))
         except AtollError as error:
             return [f"the usage cannot be told: {error}"]
         right = [

@@ -17,9 +17,6 @@ from peer.objects.conditions import Conditions
 from peer.objects.heads import Bucket, Head
 from peer.objects.lifecycle.rules import Lifecycle
 from peer.objects.lifecycle.upkeep import Upkeep
-from peer.objects.store import Objects
-from peer.replication.env import RowStore
-from peer.replication.replica import Replica
 from tools.lab.sim.cluster.peers import outcome_of
 from tools.lab.sim.judges import linear, versioned
 from tools.lab.sim.judges.linear import Op
@@ -91,31 +88,20 @@ class Expiry:
             raise
         self.removals[at] = key.decode(), replace(op, end=self._now())
 
+    def watch(self, who: str, upkeep: Upkeep) -> None:
+        """Make the worker of peer `who` pause at random before each deletion, and record the deletion."""
+        env, expire, remove = upkeep.env, upkeep._expire, upkeep._remove
+        chance = random.Random(f"expiry {who} {env.rng.random()}")
 
-class JudgedUpkeep(Upkeep):
-    """The upkeep worker of one peer, with its deletions recorded. `who` names the peer in the history."""
+        async def expire_late(bucket: Bucket, key: bytes, head: Head) -> None:
+            await env.sleep(PAUSE_S * chance.random())
+            self.judge_time(who, key, head, upkeep._day_s)
+            with self.deleting(who, key, head):
+                await expire(bucket, key, head)
 
-    def __init__(
-        self, replica: Replica, rows: RowStore, objects: Objects, expiry: Expiry, who: str, *,
-        pass_every_s: float, day_s: float,
-    ) -> None:  # fmt: skip
-        """`expiry` records the deletions. `pass_every_s` and `day_s` are those of `Upkeep`."""
-        super().__init__(replica, rows, objects, pass_every_s=pass_every_s, day_s=day_s)
-        self._expiry = expiry
-        self._who = who
-        self._chance = random.Random(f"expiry {who} {self.env.rng.random()}")
+        async def remove_late(bucket: Bucket, key: bytes, expired: Conditions) -> None:
+            await env.sleep(PAUSE_S * chance.random())
+            with self.removing(who, key, expired):
+                await remove(bucket, key, expired)
 
-    async def _expire(self, bucket: Bucket, key: bytes, head: Head) -> None:
-        """Delete an expired object after a random pause, and record the outcome unless it is unknown. Raises the
-        deletion's AtollError."""
-        await self.env.sleep(PAUSE_S * self._chance.random())
-        self._expiry.judge_time(self._who, key, head, self._day_s)
-        with self._expiry.deleting(self._who, key, head):
-            await super()._expire(bucket, key, head)
-
-    async def _remove(self, bucket: Bucket, key: bytes, expired: Conditions) -> None:
-        """Remove an expired version after a random pause, and record the outcome unless it is unknown. Raises the
-        removal's AtollError."""
-        await self.env.sleep(PAUSE_S * self._chance.random())
-        with self._expiry.removing(self._who, key, expired):
-            await super()._remove(bucket, key, expired)
+        upkeep._expire, upkeep._remove = expire_late, remove_late  # type: ignore[method-assign]

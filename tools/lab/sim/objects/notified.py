@@ -21,7 +21,7 @@ REFUSED = 0.05
 """The share of events that the target refuses."""
 
 
-class Receiver(Targets):
+class Receiver:
     """The only target of a run. It is not stored in the cluster, as its secret would be random."""
 
     def __init__(self, rng: random.Random) -> None:
@@ -31,6 +31,10 @@ class Receiver(Targets):
         self._places: dict[str, str] = {}
         """Value of an object -> the sequencer of its event, in the order in which they first arrived."""
         self._confirmed: set[str] = set()
+
+    def stand_in(self, targets: Targets) -> None:
+        """Have a peer find this target under every name, and deliver to it."""
+        targets.known, targets.send = self.known, self.send  # type: ignore[method-assign]
 
     async def known(self, name: str) -> Target:
         """The only target, whatever `name` is."""

@@ -1,53 +1,41 @@
-"""The chunks, workers and objects of one simulated process, on top of its replica. All of it is the real code."""
+"""The product's object layer in a simulated process, and what the judges observe of it."""
 
 from __future__ import annotations
 
 import asyncio
 import random
-from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
+from typing import NoReturn, cast
 
-from peer.base.buffers import BufferPool
-from peer.identity.accounts.quotas.counting import Counting
-from peer.identity.accounts.quotas.usage import Usage, lacks_of
+from peer.identity.accounts.sealing import Sealer
 from peer.objects.encryption.masters import Masters
-from peer.objects.references import NAMING
-from peer.objects.store import Objects
 from peer.replication.ballot import NONE
-from peer.replication.chunks.coordinator import Chunks
-from peer.replication.chunks.rows import BOTH, Tables, named_extents
-from peer.replication.chunks.store import ChunkStore
 from peer.replication.garbage.attempts import Attempts
 from peer.replication.garbage.walk import WalkLimits
-from peer.replication.healing.adoption import is_adopting
-from peer.replication.healing.departure import Evicted, Removed
-from peer.replication.healing.service import Healing, HealingOptions
-from peer.replication.healing.storage import Storage
-from peer.replication.hints import Hints
-from peer.replication.timekeeper import Timekeeper
-from peer.services.notifications.sender import Sender
+from peer.replication.healing.service import HealingOptions
+from peer.runtime.object_layer import LayerOptions, ObjectLayer
 from tools.lab.sim.cluster.peers import SimPeer
-from tools.lab.sim.faults.survival import Survival
+from tools.lab.sim.machine.host import Setup
 from tools.lab.sim.machine.scratch import MemoryScratch
-from tools.lab.sim.objects.bulk import SimBulk
-from tools.lab.sim.objects.expiry import Expiry, JudgedUpkeep
-from tools.lab.sim.objects.extents import SimExtents
-from tools.lab.sim.objects.margins import Margins
-from tools.lab.sim.objects.notified import Receiver
 
 INLINE_MAX = 24
 
 
-def _walk_of(member: str, boot: int) -> tuple[WalkLimits | None, MemoryScratch]:
-    """Most processes walk in tiny pages and runs, some with a scratch file that is full or damaged."""
-    rng = random.Random(f"{member} {boot}")
-    tiny = WalkLimits(page_rows=rng.choice((4, 16)), page_every_s=0.0, keep_every_pages=3, run_bytes=1000)
-    scratch = MemoryScratch(rng.choice((0, 2000, 1 << 30, 1 << 30)), rots=rng.random() < 0.2)
-    return tiny if rng.random() < 0.6 else None, scratch
+class Unsealed:
+    """In place of a Sealer, whose bytes are random."""
+
+    def seal(self, data: bytes, about: bytes) -> bytes:
+        return data
+
+    open = seal
+
+
+def _no_target(*_: object) -> NoReturn:
+    raise AssertionError("this run has no backup")
 
 
 @dataclass(frozen=True)
@@ -62,114 +50,53 @@ class StoreOptions:
     upkeep_s: float = 15.0
     has_master_key: bool = False
     samples_heads: bool = False  # repair takes the rows for cold, and two chunks for many (COPY-6)
-    compares_clocks: bool = (
-        False  # otherwise each peer believes its own, which is harder on the order of versions
-    )
+    compares_clocks: bool = False
+
+    def setup(self, peer: SimPeer) -> Setup:
+        """Most processes walk in tiny pages and runs, some with a scratch file that is full or damaged."""
+        rng = random.Random(f"{peer.id} {peer.starts}")
+        tiny = WalkLimits(page_rows=rng.choice((4, 16)), page_every_s=0.0, keep_every_pages=3, run_bytes=1000)
+        scratch = MemoryScratch(rng.choice((0, 2000, 1 << 30, 1 << 30)), rots=rng.random() < 0.2)
+        is_tiny = rng.random() < 0.6 and self.pass_every_s <= 60  # rare passes keep the real pace
+        healing = HealingOptions(
+            garbage_after_s=self.grace_s,
+            garbage_every_s=self.pass_every_s,
+            tombstone_age_s=self.purge_s,
+            scrub_every_s=self.scrub_s,
+            evict_after_s=peer.cluster.evict_after_s,
+            walk_limits=tiny if is_tiny else None,
+        )
+        return Setup(healing, compares_clocks=self.compares_clocks, walk_scratch=scratch)
+
+    def layer(self) -> LayerOptions:
+        return LayerOptions(
+            masters=Masters([bytes(32)] if self.has_master_key else []),
+            sealer=cast(Sealer, Unsealed()),
+            upkeep_every_s=self.day_s or self.upkeep_s,
+            day_s=self.day_s,
+            open_store=_no_target,
+            inline_max=INLINE_MAX,
+        )
 
 
 class Store:
-    """The chunks, workers and objects of one process."""
+    """The chunks, workers and objects of one process. They stay readable after it has ended."""
 
-    def __init__(
-        self,
-        peer: SimPeer,
-        options: StoreOptions,
-        expiry: Expiry,
-        receiver: Receiver | None,
-        margins: Margins | None = None,
-    ) -> None:
-        """Build all parts on the peer's replica, and set the peer's `hints` and `on_epoch`. `begin` starts the workers."""
-        assert peer.env is not None and peer.replica is not None and peer.rows is not None
-        env, replica, rows = peer.env, peer.replica, peer.rows
-        self.peer, self._margins = peer, margins
-        self._timekeeper = Timekeeper(replica, rows) if options.compares_clocks else None
-        self.adopting = is_adopting(rows)
-        damaged = Counter[Tables]()
-        named = [
-            extent
-            for kind in BOTH
-            for _, extent in named_extents(rows, partial(damaged.update, [kind]), kinds=[kind])
-        ]
-        self.files = SimExtents(peer, named)
-        self.pool = BufferPool(16, name="client", chunk_bytes=4096)
-        replica_pool = BufferPool(64, name="replica", chunk_bytes=4096)
-        bulk = SimBulk(peer, replica_pool)
-        hints = Hints(env, rows, 1 << 40)
-        peer.hints = hints
-        store = ChunkStore(env, rows, self.files, replica, replica_pool, hints)
-        for one in (store, store.fragments):
-            one.damaged = damaged[one.tables]  # as a real start counts them
-        self.chunks = Chunks(env, replica, store, bulk, self.pool, replica_pool)
-        self.pools = self.pool, replica_pool, *self.chunks.fragments.pools
-        bulk.listen(store)
-        if margins is not None:
-            margins.watch(peer, self.chunks)
-        limits, scratch = _walk_of(peer.id, replica.identity.boot)
-        healing = HealingOptions(
-            garbage_after_s=options.grace_s,
-            garbage_every_s=options.pass_every_s,
-            tombstone_age_s=options.purge_s,
-            scrub_every_s=options.scrub_s,
-            evict_after_s=peer.cluster.evict_after_s,
-            walk_limits=limits if options.pass_every_s <= 60 else None,  # rare passes keep the real pace
-        )
-        storage, view = Storage(rows, self.files, self.pool, walk_scratch=scratch), peer.believes_alive
-        self.healing = Healing(replica, self.chunks, storage, NAMING, view, self._removed, healing)
-        if margins is not None:
-            margins.watch_attempts(self.healing.attempts)
-        peer.on_epoch = self.healing.ring_changed
-        garbage = self.healing.garbage
+    def __init__(self, peer: SimPeer, options: LayerOptions, *, samples_heads: bool) -> None:
+        core = peer.live_core
+        self.peer, self.layer = peer, ObjectLayer(core, options)
+        self.chunks, self.healing, self.objects = core.chunks, core.healing, self.layer.objects
+        self.pools = core.devices.storage.pool, core.devices.replica_pool, *self.chunks.fragments.pools
         self._assumed = 0
         for dataset in (self.healing.chunk_dataset, self.healing.fragment_dataset):
             dataset.on_many = partial(self._count_assumed, dataset.on_many)
-            if options.samples_heads:
+            if samples_heads:
                 dataset.rows_are_cold = lambda: True
-        masters = Masters([bytes(32)] if options.has_master_key else [])
-        self.objects = Objects(replica, self.chunks, self.pool, INLINE_MAX, garbage, masters)
-        self.counting = Counting(replica)
-        self.usage = Usage(replica, self.counting, lambda: lacks_of(self.healing))
-        watch(replica.attempts)
-        self.upkeep = JudgedUpkeep(
-            replica, rows, self.objects, expiry, peer.name,
-            pass_every_s=options.day_s or options.upkeep_s, day_s=options.day_s,
-        )  # fmt: skip
-        self.sender = None if receiver is None else Sender(replica, rows, self.objects, receiver)
+        watch(core.replica.attempts)
 
     def _count_assumed(self, on_many: Callable[[], None]) -> None:
         self._assumed += 1
         on_many()
-
-    def begin(self) -> None:
-        """Start the background workers. The peer's identity must be confirmed."""
-        self.peer.transition = self.healing.transition
-        self.peer.eviction = self.healing.eviction if self.peer.cluster.evict_after_s else None
-        self.healing.begin(self.adopting)
-        self.healing.workers.add(self.upkeep)
-        self.healing.workers.add(self.counting)
-        if self.sender is not None:
-            self.healing.workers.add(self.sender)
-        if self._timekeeper is not None:
-            self.peer.live_replica.env.spawn(self._timekeeper.run(), "clocks")
-        self.healing.ring_changed(self.peer.live_replica.epoch)
-
-    def _removed(self, why: Removed) -> None:
-        """Mark the peer as removed from the ring, and as evicted if `why` says so, and stop it. Records a failure if it
-        is still in `cluster.peers` and has the only good copy of a chunk that a head names."""
-        if (
-            alone := Survival(self.peer.cluster).last_copies(self.peer)
-        ) and self.peer in self.peer.cluster.peers:
-            self.peer.cluster.failures.append(
-                f"P6 broken: {self.peer.name} left with the only copy of {alone} chunks"
-            )
-        cluster = self.peer.cluster
-        if (
-            self._margins is not None
-            and not isinstance(why, Evicted)
-            and not (self.peer.removed or cluster.evict_after_s)
-        ):
-            self._margins.leaves(self.peer)
-        self.peer.removed, self.peer.evicted = True, isinstance(why, Evicted)
-        self.peer.stop(str(why))
 
     def counts(self) -> dict[str, int]:
         """Selected non-zero counters of this process's chunk layer and of its workers, keyed by name. Those of
@@ -178,12 +105,11 @@ class Store:
         for group in (
             *(worker.detail for worker in healing.workers.statuses() if worker.name == "adoption"),
             self.chunks.store.counts, healing.garbage.detail, healing.attempts.counts, healing.anti_entropy.detail,
-            healing.purge.detail, healing.scrub.detail, self.upkeep.detail,
+            healing.purge.detail, healing.scrub.detail, self.layer.upkeep.detail,
         ):  # fmt: skip
             found.update({name: found.get(name, 0) + count for name, count in group.items() if count})
         found |= {f"hints {name}": count for name, count in healing.handoff.detail.items() if count}
-        if self.sender is not None:
-            found |= {f"events {name}": count for name, count in self.sender.detail.items() if count}
+        found |= {f"events {name}": count for name, count in self.layer.sender.detail.items() if count}
         for word, group in (
             ("coder", healing.coder.detail),
             ("fragments", self.chunks.store.fragments.counts),

@@ -31,6 +31,8 @@ from peer.replication.chunks import coordinator
 from peer.replication.chunks import put as chunk_put
 from peer.replication.chunks.store import SMALL_BYTES
 from peer.replication.healing import chunksync
+from peer.replication.healing.departure import Evicted, Removed
+from peer.runtime.object_layer import LayerOptions
 from ring.code import LEAST_BYTES
 from ring.hashing import partition_of
 from ring.members import LEAVING
@@ -160,7 +162,8 @@ class ObjectWorld(ObjectRun):
         self.cluster.evict_after_s = _evict_after_s(seed, options)
         self.cluster.on_removed = self._on_removed
         self.cluster.on_start = self._on_start
-        self.cluster.on_serving = lambda peer: self.stores[peer.name].begin()
+        self.cluster.on_leaving = self._on_leaving
+        self.cluster.setup_of = lambda peer: self.options.setup(peer)
         self.nemesis = Nemesis(self.cluster, self.stream("nemesis"), options.climate)
         if options.minority:
             self.nemesis = MinorityNemesis(cluster, self.stream("nemesis"), self._use_busy_key)
@@ -226,7 +229,27 @@ class ObjectWorld(ObjectRun):
         is_mixed = self.options.schedule is None and not self.options.minority
         if is_mixed and _drawn(f"earlier {self.seed} {peer.name}") < UNLINKED:
             self.cluster.network.unlinked.add(peer.id)
-        self.stores[peer.name] = Store(peer, self.options, self.expiry, self.receiver, self.margins)
+        store = Store(peer, self._layer_options(peer), samples_heads=self.options.samples_heads)
+        self.stores[peer.name] = store
+        self.expiry.watch(peer.name, store.layer.upkeep)
+        if self.receiver is not None:
+            self.receiver.stand_in(store.layer.targets)
+        if self.margins is not None:
+            self.margins.watch(peer, store.chunks)
+            self.margins.watch_attempts(store.healing.attempts)
+
+    def _layer_options(self, peer: SimPeer) -> LayerOptions:
+        return self.options.layer()
+
+    def _on_leaving(self, peer: SimPeer, why: Removed) -> None:
+        """Record a failure if a machine of the cluster leaves with the only good copy of a chunk that a head names."""
+        cluster = self.cluster
+        if (alone := Survival(cluster).last_copies(peer)) and peer in cluster.peers:
+            self.problems.append(f"P6 broken: {peer.name} left with the only copy of {alone} chunks")
+        if self.margins is not None and not (
+            isinstance(why, Evicted) or peer.removed or cluster.evict_after_s
+        ):
+            self.margins.leaves(peer)
 
     def _on_news(self, peer: SimPeer, other: SimPeer, state: str) -> None:
         """Tell the healing service of `peer` that `other` is "alive" or "dead". Does nothing if `peer` is down."""

@@ -395,8 +395,7 @@ def _active(world: World) -> list[str]:
 def _merged(peer: SimPeer) -> bool:
     """Whether the peer is in a joint epoch and has merged everything that it will own."""
     epoch = peer.replica.epochs.current if peer.replica is not None else None
-    transition = peer.transition
-    return epoch is not None and epoch.kind == "joint" and transition is not None and transition.merged
+    return epoch is not None and epoch.kind == "joint" and peer.live_core.healing.transition.merged
 
 
 async def _change(world: World, through: SimPeer, change: Callable[[Epoch], Epoch]) -> None:

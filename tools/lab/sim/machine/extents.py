@@ -24,7 +24,7 @@ from peer.storage.records import (
     lay_out,
     unpack_trailer,
 )
-from tools.lab.sim.cluster.peers import SimPeer
+from tools.lab.sim.machine.machines import Machine
 
 APPEND_S, READ_S, NAME_S = 0.002, 0.001, 0.0005
 
@@ -39,19 +39,23 @@ def spoil_around(wanted: range, name: bytes, payload: memoryview) -> None:
 class SimExtents:
     """The chunk files of one process, on its machine's disk (the `Disk` that replication asks for)."""
 
-    def __init__(self, peer: SimPeer, named: Iterable[Extent]) -> None:
-        """Begins a new segment for this process. `named`: the extents that committed rows refer to."""
-        assert peer.env is not None
-        self._peer = peer
-        self._env = peer.env
-        self._disk = peer.disk
+    def __init__(self, machine: Machine) -> None:
+        """Begins a new segment for this process."""
+        assert machine.env is not None
+        self._machine = machine
+        self._env = machine.env
+        self._disk = machine.disk
         self._disk.newest_segment += 1
         self._segment = self._disk.newest_segment
         self._next = 0
-        self._named = set(named)
+        self._named: set[Extent] = set()
         self._pins: Counter[Extent] = Counter()
         self._dying: set[Extent] = set()
         self._unsynced: dict[Extent, tuple[bytes, bytes]] = {}  # name and bytes, which a crash loses
+
+    def open(self, named: Iterable[Extent]) -> None:
+        """Note extents that committed rows refer to."""
+        self._named.update(named)
 
     def name_of(self, buffer: Buffer, length: int, done: Callable[[bytes], None]) -> None:
         """Call `done` later with the BLAKE3 hash of the first `length` bytes of the buffer's payload."""
@@ -233,5 +237,5 @@ class SimExtents:
 
     def _later(self, delay_s: float, act: Callable[[], None], *, needs_disk: bool = True) -> None:
         """Run `act` after 0.5 to 1.5 times `delay_s`, once the disk spins."""
-        spin_up_s = self._peer.traits.motor.wait_s(self._env.loop.time()) if needs_disk else 0.0
-        self._env.call_later(spin_up_s + delay_s * (0.5 + self._peer.rng.random()), act)
+        spin_up_s = self._machine.traits.motor.wait_s(self._env.loop.time()) if needs_disk else 0.0
+        self._env.call_later(spin_up_s + delay_s * (0.5 + self._machine.rng.random()), act)

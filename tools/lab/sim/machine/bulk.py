@@ -16,7 +16,9 @@ from peer.replication.chunks.ranges import answer_range
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.fragments import holder
 from peer.replication.messages import DECODERS, FAILED, MISSING, OK
-from tools.lab.sim.cluster.peers import SimPeer
+from peer.replication.replica import Replica
+from tools.lab.sim.machine.env import SimEnv
+from tools.lab.sim.machine.network import SimNetwork
 
 BULK, BULK_PUT, BULK_FRAGMENT, BULK_RANGE = 90, 96, 97, 89  # the simulator's own operations
 _NO_BUFFER = (FAILED, "ServiceUnavailable", "no buffer is free")
@@ -71,13 +73,13 @@ class Crossing:
     """The bytes of a transfer on a slow line (`lines.Flow`). They stand still while an end is paused or cut off."""
 
     def __init__(
-        self, peer: SimPeer, member: str, size: int, silence_s: float, transfer: Transfer,
+        self, network: SimNetwork, pair: tuple[str, str], chunks: float, silence_s: float, transfer: Transfer,
         moved: Callable[[], None], crossed: Callable[[], None],
     ) -> None:  # fmt: skip
-        """`peer` has called `member`; both must run. `size` is scaled, so that a whole chunk weighs as a real one."""
-        self._network, self._pair = peer.network, (peer.id, member)
-        self._env, self._other = (peer.network.nodes[one][0] for one in self._pair)
-        self._left_bytes = DEFAULT_CHUNK_BYTES * min(1.0, size / peer.cluster.chunk_bytes)
+        """`pair` is (caller, called); both must run. The bytes fill so many `chunks`, of which each weighs as a real one."""
+        self._network, self._pair = network, pair
+        self._env, self._other = (network.nodes[one][0] for one in pair)
+        self._left_bytes = DEFAULT_CHUNK_BYTES * min(1.0, chunks)
         self._silence_s, self._moved_s = silence_s, self._env.now()
         self._transfer, self._moved, self._crossed = transfer, moved, crossed
 
@@ -103,18 +105,17 @@ class SimBulk:
     """Both ends of a peer's bulk transfers. A transfer is one message, so its bytes arrive all at once or not at all. On
     a slow line, a `Crossing` precedes the message that sends bytes, or follows the answer that brings some."""
 
-    def __init__(self, peer: SimPeer, pool: BufferPool) -> None:
-        """Link to the network as the peer's present process, which must run. `pool` has the buffers for serving."""
-        assert peer.env is not None
-        self._peer = peer
-        self._env = peer.env
+    def __init__(self, network: SimNetwork, me: str, env: SimEnv, pool: BufferPool) -> None:
+        """`pool` has the buffers for serving. Call `listen` before any other method."""
+        self._network, self._me, self._env = network, me, env
         self._pool = pool
-        self._link = peer.cluster.network.link(peer.id, peer.env)
+        self._link = network.link(me, env)
         self.on_progress: Callable[[str], None] = lambda member: None
 
-    def listen(self, store: ChunkStore) -> None:
+    def listen(self, replica: Replica, store: ChunkStore) -> None:
         """Serve the transfers of other peers."""
-        serve: Callable[..., None] = self._peer.live_replica.serve  # these are no messages of real peers
+        self._replica = replica
+        serve: Callable[..., None] = replica.serve  # these are no messages of real peers
         serve(Bulk, partial(self.serve, store), votes=False)
         serve(BulkPut, partial(self._put, store))
         serve(GetFragment, partial(self._get_fragment, store), votes=False)
@@ -129,7 +130,7 @@ class SimBulk:
         transfer = Transfer(done)
 
         def cross(sender: str, size: int, crossed: Callable[[], None]) -> None:
-            me, network = self._peer.id, self._peer.network
+            me, network = self._me, self._network
             if not (
                 size
                 and network.lines
@@ -137,9 +138,9 @@ class SimBulk:
                 and member_id in network.nodes
             ):
                 return crossed()
-            moved = partial(self.on_progress, member_id)
+            moved, chunks = partial(self.on_progress, member_id), size / self._replica.epoch.chunk_bytes
             return network.lines.begin(
-                sender, Crossing(self._peer, member_id, size, silence_s, transfer, moved, crossed)
+                sender, Crossing(network, (me, member_id), chunks, silence_s, transfer, moved, crossed)
             )
 
         def send() -> None:
@@ -169,7 +170,7 @@ class SimBulk:
             room[: len(data)] = data
             return transfer.end((tuple(reply[:-1]), len(data)))
 
-        self._env.call_later(0.0002, partial(cross, self._peer.id, len(payload or b""), send))
+        self._env.call_later(0.0002, partial(cross, self._me, len(payload or b""), send))
         return transfer
 
     def serve(
@@ -219,7 +220,7 @@ class SimBulk:
             put = decode(message.header)
             more: dict[str, Any]
             if isinstance(put, PutFragment):
-                name, more = holder.complete(put, lease, self._peer.live_replica.epoch), {"sum": put.sum}
+                name, more = holder.complete(put, lease, self._replica.epoch), {"sum": put.sum}
             else:
                 assert isinstance(put, PutChunk)
                 name, more = put.name, {"instead_of": put.instead_of}
