@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-import peer
+import atoll
 from peer.objects import weights
 from peer.objects.lifecycle import upkeep
 from peer.replication.copying import digests
@@ -102,7 +102,7 @@ def database(tmp_path: Path) -> Path:
 
 
 def test_another_version_takes_a_saved_file_once(database: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(peer, "__version__", "99.0.0")
+    monkeypatch.setattr(atoll, "__version__", "99.0.0")
     take_saved = runpy.run_path(summary.__file__)["take_saved"]
     assert take_saved(database, 7, "saved") == (1, b"two")
     assert take_saved(database, 7, "saved") is None
