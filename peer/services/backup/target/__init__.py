@@ -41,5 +41,5 @@ batches              groups writes to a folder, so that they share disk flushes
 s3_store, s3_requests, s3_faults    the implementation for S3; its HTTP client; classifying its errors
 s3_past              a read-only view of an S3 target at an earlier time
 escaping             a wrapper that escapes names which some S3 stores leave out of listings
-ciphers, age_writer  encryption in the age format; a faster encryptor for X25519 keys
+ciphers, fast_age    encryption in the age format; faster code for X25519 keys
 """

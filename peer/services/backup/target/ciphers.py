@@ -133,7 +133,7 @@ def for_identities(text: str) -> Cipher:
             ) from None
     if not identities:
         raise invalid_argument(f"the identity file holds no key; {_PRIVATE_KEY_HINT}")
-    return _Age([str(identity.to_public()) for identity in identities], identities)
+    return _X25519Identities(identities)
 
 
 def _for_ssh(pem: bytes) -> Cipher:
@@ -224,10 +224,10 @@ class _Age:
 
 
 class _X25519(_Age):
-    """Encrypts with `age_writer`, which is faster than pyrage."""
+    """Encrypts with `fast_age`, which is faster than pyrage."""
 
     def __init__(self, public: str) -> None:
-        from peer.services.backup.target.age_writer import AgeWriter, key_of
+        from peer.services.backup.target.fast_age import AgeWriter, key_of
 
         super().__init__([public], [])
         self._new_file = partial(AgeWriter, key_of(str(self._recipients[0])))
@@ -249,6 +249,22 @@ class _X25519(_Age):
         finally:
             if close := getattr(blocks, "aclose", None):
                 await close()
+
+
+class _X25519Identities(_Age):
+    """Decrypts small files with `fast_age`. pyrage gets all that it declines, and so reports every error."""
+
+    def __init__(self, identities: list[Any]) -> None:
+        from peer.services.backup.target.fast_age import AgeReader
+
+        super().__init__([str(identity.to_public()) for identity in identities], identities)
+        self._readers = [AgeReader(str(identity)) for identity in identities]
+
+    def open(self, data: bytes) -> bytes:
+        for reader in self._readers:
+            if (opened := reader.open(bytes(data))) is not None:
+                return opened
+        return super().open(data)
 
 
 async def _stream_through(

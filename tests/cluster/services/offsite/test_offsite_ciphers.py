@@ -17,6 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from atoll.errors import Invalid
 from peer.services.backup.target.ciphers import SLICE_BYTES, Cipher, for_identities, for_recipient
+from peer.services.backup.target.fast_age import CHUNK_BYTES, AgeReader
 from peer.services.backup.target.store import TargetError
 from tests.support.backup.scripted_store import blocks_of
 from tests.support.s3.programs import found
@@ -71,6 +72,29 @@ def test_the_age_program_opens_what_is_sealed_and_the_reverse(kind: str, tmp_pat
     for sealed in (seals.seal(DATA), joined(seals.seal_stream(blocks_of(DATA)))):
         assert run("age", "-d", "-i", tmp_path / "key", data=sealed) == DATA
     assert joined(opens.open_stream(blocks_of(run("age", "-r", public.strip(), data=DATA)))) == DATA
+
+
+@pytest.mark.parametrize("size", [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1])
+def test_the_fast_reader_opens_files_of_one_chunk(size: int) -> None:
+    identity, data = pyrage.x25519.Identity.generate(), random.randbytes(size)
+    sealed = for_recipient(str(identity.to_public())).seal(data)
+    assert AgeReader(str(identity)).open(sealed) == (data if size <= CHUNK_BYTES else None)
+    assert AgeReader(str(pyrage.x25519.Identity.generate())).open(sealed) is None
+
+
+def test_the_fast_reader_declines_every_changed_bit_and_length() -> None:
+    identity = pyrage.x25519.Identity.generate()
+    reader, sealed = AgeReader(str(identity)), for_recipient(str(identity.to_public())).seal(b"plain")
+    flipped = [(int.from_bytes(sealed) ^ 1 << bit).to_bytes(len(sealed)) for bit in range(8 * len(sealed))]
+    cut = [sealed[:length] for length in range(len(sealed))]
+    assert {reader.open(data) for data in (*flipped, *cut, sealed + b"\0")} == {None}
+
+
+def test_the_fast_reader_declines_the_first_chunk_of_a_longer_file() -> None:
+    identity = pyrage.x25519.Identity.generate()
+    cipher = for_recipient(str(identity.to_public()))
+    first_chunk = cipher.seal(bytes(CHUNK_BYTES + 1))[: len(cipher.seal(bytes(CHUNK_BYTES)))]
+    assert AgeReader(str(identity)).open(first_chunk) is None
 
 
 def test_each_file_has_secrets_of_its_own() -> None:
@@ -159,7 +183,7 @@ def test_a_wrong_key_and_damage_are_told_apart() -> None:
         assert whole.value.cause == streamed.value.cause == cause
 
 
-@pytest.mark.parametrize("cipher", [SEALS, OPENS], ids=["age_writer", "pyrage"])
+@pytest.mark.parametrize("cipher", [SEALS, OPENS], ids=["fast_age", "pyrage"])
 def test_a_source_that_fails_gives_no_valid_file_and_leaves_no_thread(cipher: Cipher) -> None:
     got = []
 
