@@ -159,6 +159,7 @@ class Assembly:
             self._status()
             self._share_ports()
             self._object_layer()
+            self.core.on_epoch.append(self._require_keys)  # last, so that the journal has the epoch first
             self._surfaces()
         except BaseException:
             self.rows.close()
@@ -302,6 +303,8 @@ class Assembly:
     def _follow_keys(self, epoch: Epoch) -> None:
         self.cluster_keys.follow(epoch)
         follow_root_key(self._directory, self.cluster_keys.open_root(epoch), self.cluster_keys.sealing_key)
+
+    def _require_keys(self, _: Epoch) -> None:
         if error := self.cluster_keys.missing():
             self._end(error)
 

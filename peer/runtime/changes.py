@@ -42,7 +42,7 @@ class Changes:
         self._reporter = reporter
         self._replica.identity.on_old_copy = self._old_copy
         core.on_epoch.append(self._on_epoch)
-        core.on_level = peers.part_with_outdated
+        core.on_level = peers.part_with_outdated  # those that are too old for the new format level
 
     def _tell_any(self, *, affects_readiness: bool = True) -> None:
         for listener in self.on_any:

@@ -67,7 +67,7 @@ class Devices:
     book: AddressBook
     bulk: Bulk
     storage: Storage
-    """Its pool has the buffers for clients and workers."""
+    """`storage.pool` has the buffers for clients and workers."""
     replica_pool: BufferPool
     serve_pool: BufferPool
     capacity_bytes: int
@@ -93,10 +93,10 @@ class Host(Protocol):
         """Found or join a ring, and install its epoch. Called only if there is none."""
 
     def check_ring(self, newest: Epoch) -> None:
-        """The last chance to refuse a start before it is recorded."""
+        """Raise if the options contradict the ring. The start is not recorded yet."""
 
     async def prepare(self, before: Epoch | None, newest: Epoch) -> None:
-        """The start is recorded, and the clocks are not compared yet."""
+        """Write the identity files and check the keys. The start is recorded, and the clocks are not compared yet."""
 
     async def serve(self) -> None:
         """Start gossip, and open the ports for clients."""
@@ -207,10 +207,11 @@ class Core:
         try:
             await self.replica.confirm()
         except Amnesia as error:
-            return self._end(error)
+            self._end(error)
+            return
         log.info("identity confirmed: start %d", self.replica.identity.boot)
         self.env.spawn(self._start_workers(adopting), "start of workers")  # once, even if it fails
-        return host.confirmed()
+        host.confirmed()
 
     async def _start_workers(self, adopting: bool) -> None:
         self.env.spawn_loop(self.timekeeper.run, "clocks")

@@ -52,7 +52,7 @@ def read_masters(file: Path, source: str) -> list[bytes]:
 def masters_in(text: str | bytes, source: str) -> list[bytes]:
     """Parse master keys. Errors name `source`, and never show the text."""
     if isinstance(text, bytes):  # comments may be in any code page
-        text = text_of(text[:MAX_TEXT_BYTES], source, errors="replace")
+        text = text_of(text[:MAX_TEXT_BYTES], source, errors="replace").encode("ascii", "replace").decode()
     lines = [line.partition("#")[0].strip() for line in text.removeprefix("\ufeff").splitlines()]
     keys = [line for line in lines if line]
     if not keys or len(keys) > MAX_KEYS or not all(map(_KEY.fullmatch, keys)):

@@ -215,7 +215,8 @@ class SeenStarts:
         self._rows.commit(writes, committed)
 
     def persist_if_due(self) -> None:
-        """Every PERSIST_EVERY_S, store higher commit sequences, as far as ID-8 asks."""
+        """Every PERSIST_EVERY_S, store the starts if one has advanced by more than one commit, or if the disk is busy
+        anyway (ID-8)."""
         if self._env.now() - self._persisted_s <= PERSIST_EVERY_S:
             return
         self._persisted_s = self._env.now()
@@ -405,12 +406,13 @@ class Identity:
                 self.seen.note(member, (boot, nonce), sequence)
         self.seen.note_lineage(message, self.boot)
         if self.seen.is_durable:
-            return reply(Items(known_before))
+            reply(Items(known_before))
+            return
 
         def done(error: AtollError | None) -> None:
             reply(NoRoom(status_of(error)) if error is not None else Items(known_before))
 
-        return self.seen.persist(done)
+        self.seen.persist(done)
 
     def known_lineages(self) -> lineages.Lineages:
         """Those that members have reported to this peer, and its own."""

@@ -236,9 +236,8 @@ class _Found:
         self._request = request
         self._view = View(request.prefix_bytes, request.delimiter, request.markers)
         self._shards = {prefix[SHARD_IN_ROW_KEY] for prefix in request.prefixes}
-        self._tombstones: dict[bytes, dict[bytes, bytes]] = defaultdict(
-            dict
-        )  # by shard, if they are to be packed
+        self._tombstones: dict[bytes, dict[bytes, bytes]] = defaultdict(dict)
+        """By shard, if they are to be packed."""
         self._remaining = request.limit
         self.entries: dict[bytes, bytes] = {}
         self.objects: list[bytes] = []
@@ -361,9 +360,8 @@ class Seek:
         owners_by_shard = tuple(map(ring.owners_of_row, _prefixes(space).values()))
         self._groups = [Group(owners, prefixes) for owners, prefixes in _grouped(space, owners_by_shard)]
         everyone = dict.fromkeys(member for group in self._groups for member in group.owners.everyone)
-        self._ask_majorities(
-            ring.prefer(list(everyone))
-        )  # one order for all shards, so that few peers are asked
+        # One order for all shards, so that few peers are asked.
+        self._ask_majorities(ring.prefer(list(everyone)))
 
     def _ask_majorities(self, order: Sequence[str]) -> None:
         """Ask a majority of each shard's owners, and only the first of them for rows. In a joint epoch, ask all for rows."""
@@ -548,12 +546,10 @@ def _compare(
 ) -> tuple[dict[bytes, bytes], Iterable[bytes]]:
     """Return the deciding entry of each key (UNCLEAR if there is none), and the keys that any owner shows."""
     first, *others = answers
-    if all(answer.entries == first.entries for answer in others) and all(
-        len(group.answers) == len(answers) for group in groups.values()
-    ):
-        return first.entries, _shown_keys(
-            [first], shown
-        )  # the usual case: all answer for all shards, and agree
+    all_agree = all(answer.entries == first.entries for answer in others)
+    all_answer_for_all_shards = all(len(group.answers) == len(answers) for group in groups.values())
+    if all_agree and all_answer_for_all_shards:  # the usual case
+        return first.entries, _shown_keys([first], shown)
     newest = {}
     copies = Counter(chain.from_iterable(answer.entries.items() for answer in answers))
     for (key, entry), count in copies.items():

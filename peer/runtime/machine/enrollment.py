@@ -22,6 +22,7 @@ from peer.base.remedies import TWO_MACHINES
 from peer.base.system import exists
 from peer.network.rpc.hello import WIRE_LEVEL, Hello
 from peer.network.rpc.listener import Listener
+from peer.network.rpc.listener import log as listener_log
 from peer.network.rpc.peers import Peers
 from peer.replication import messages
 from peer.replication.env import Reply
@@ -255,7 +256,6 @@ async def _join_or_bootstrap(
     bootstrap = Bootstrap(env, peers, candidate, report)
     arrivals = [Arrival(disk.member, disk.config.replace) for disk in disks]
     # `report` names each problem once. The listener would log it at every attempt of every machine.
-    listener_log = logging.getLogger(Listener.__module__)
     previous_level = listener_log.level
     listener_log.setLevel(logging.ERROR)
     try:

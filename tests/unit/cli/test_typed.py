@@ -11,6 +11,7 @@ import pytest
 
 from atoll.base.textfile import secret_warnings
 from atoll.errors import AtollError, Invalid
+from peer.objects.encryption.masters import masters_in
 from peer.runtime import mail, masterkeys
 from peer.runtime.option import parse_time
 from peer.runtime.recovery.export import Export
@@ -145,6 +146,10 @@ def test_an_origin_that_never_matches_gets_a_form_that_does(typed: str, sent: st
 
 def test_origins_that_can_match_stay() -> None:
     assert list(map(as_browsers_send, RIGHT)) == RIGHT
+
+
+def test_only_a_newline_ends_a_comment_in_a_master_key_file() -> None:
+    assert masters_in(f"# one\u2028comment\n{'ab' * 32}\n".encode(), "master.key") == [b"\xab" * 32]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "cp1252", "utf-16"])

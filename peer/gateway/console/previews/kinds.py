@@ -104,7 +104,7 @@ _SHOWN_ENDINGS: Final = frozenset((
 ))  # fmt: skip
 """Only these get a type by their name. Guests name files, too, so HTML must not be among them."""
 _OFTEN_MISTYPED: Final = ("heic", "heif", "hif", "3gp", "3g2")
-"""Clients that do not know HEIF give it all kinds of types, and Python's table takes 3GP for audio."""
+"""Clients that do not know HEIF give it all kinds of types, and some take 3GP for audio."""
 
 
 def type_of(name: str, content_type: str) -> str:

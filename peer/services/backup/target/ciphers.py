@@ -96,7 +96,7 @@ def for_recipient(text: str) -> Cipher:
             f"that is not a key to which age encrypts; {_PUBLIC_KEY_HINT}, and not the name of its file"
         )
     try:
-        cipher = _Age([public], []) if public.startswith("ssh-") else _X25519(public)
+        cipher = _Age([public], []) if public.startswith("ssh-") else _X25519Recipient(public)
         cipher.seal(b"")
     except BaseException as error:
         if not _is_bad_input(error):
@@ -223,7 +223,7 @@ class _Age:
         return _stream_through(work, self.open, blocks)
 
 
-class _X25519(_Age):
+class _X25519Recipient(_Age):
     """Encrypts with `fast_age`, which is faster than pyrage."""
 
     def __init__(self, public: str) -> None:
@@ -252,7 +252,7 @@ class _X25519(_Age):
 
 
 class _X25519Identities(_Age):
-    """Decrypts small files with `fast_age`. pyrage gets all that it declines, and so reports every error."""
+    """Decrypts small files with `fast_age`. Any other file goes to pyrage, which reports the errors."""
 
     def __init__(self, identities: list[Any]) -> None:
         from peer.services.backup.target.fast_age import AgeReader
@@ -261,8 +261,9 @@ class _X25519Identities(_Age):
         self._readers = [AgeReader(str(identity)) for identity in identities]
 
     def open(self, data: bytes) -> bytes:
+        data = bytes(data)
         for reader in self._readers:
-            if (opened := reader.open(bytes(data))) is not None:
+            if (opened := reader.open(data)) is not None:
                 return opened
         return super().open(data)
 

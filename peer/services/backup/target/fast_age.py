@@ -77,10 +77,10 @@ class AgeReader:
 
     def open(self, data: bytes) -> bytes | None:
         """Return None unless `data` is an intact file of one chunk, for this key alone."""
+        if len(data) > _HEADER_BYTES + _NONCE_BYTES + CHUNK_BYTES + _TAG_BYTES:
+            return None
         header, payload = data[:_HEADER_BYTES], data[_HEADER_BYTES:]
         nonce, chunk = payload[:_NONCE_BYTES], payload[_NONCE_BYTES:]
-        if len(chunk) > CHUNK_BYTES + _TAG_BYTES:
-            return None
         try:
             share, wrapped = (base64.b64decode(header[place] + b"=") for place in (_SHARE, _WRAPPED_KEY))
             secret = self._private.exchange(X25519PublicKey.from_public_bytes(share))

@@ -73,6 +73,7 @@ def test_machines_say_what_differs_and_then_found_in_one_epoch(tmp_path: Path) -
         two.start("--cluster-key-file", str(tmp_path / "other.key"))
         says(three, f"{two.address}: it has another cluster key")
         says(two, f"{three.address}: it has another cluster key")
+        assert "on the peer port" not in two.log + three.log, "each problem is named only once"
         assert two.stop() == 0
         two.start("--replicas", "2")
         listed = one.options.index("--join") + 1

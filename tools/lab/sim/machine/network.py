@@ -1,6 +1,6 @@
 """The simulated network between peers: seeded delay, loss, duplication, reordering, cuts and resets.
 
-It offers what `peer.network.rpc.Peers.call` offers: a message to a member and exactly one answer, a reply list
+It offers what `peer.network.rpc.peers.Peers.call` offers: a message to a member and exactly one answer, a reply list
 or Unavailable. Every message is packed and unpacked as on the wire, so tuples arrive as lists and what
 msgpack cannot carry fails here too. It is harsher than the TCP connections it stands for: messages
 overtake each other, come twice, and may reach a process that has restarted since.
