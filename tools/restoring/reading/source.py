@@ -153,7 +153,8 @@ class Source:
         if (salt := self._wait(backup.read_salt(self._store, cipher))) is None:
             advice = self.damage_advice()
             raise Damaged(
-                f"the backup has lost {marks.SALTS}, and has no intact record{advice and f'; {advice}'}"
+                f"neither {marks.SALTS} nor any record has the salt that `salt_check` in {marks.MARKER} names, so that"
+                f" file or all the others are damaged{advice and f'; {advice}'}"
             )
         return HiddenNames(name_key_of(salt), backup.marker.folder_bytes)
 

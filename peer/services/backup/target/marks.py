@@ -29,7 +29,7 @@ from peer.services.backup.target.control import MAX_MARK_BYTES, ROOT, decode_mar
 from peer.services.backup.target.folders import Horizon, folders_in
 from peer.services.backup.target.names import Record, time_to_name
 from peer.services.backup.target.pruning import Pruning, read_pruned_us, suspect_time_us
-from peer.services.backup.target.records import HasFormat
+from peer.services.backup.target.records import HIDDEN_FORMAT, HasFormat
 from peer.services.backup.target.store import Store, TargetError
 
 MARKER: Final = f"{ROOT}backup.json"
@@ -47,6 +47,11 @@ class Marker(msgspec.Struct, frozen=True, omit_defaults=True):
     """If the names of objects are hidden, the length of the longest folder. Else 0."""
     salt_check: str = ""
     """If they are hidden, the checksum of the only salt that the backup ever has."""
+
+    def __post_init__(self) -> None:
+        # Without these fields, hidden names would be taken for the objects' own.
+        if self.format == HIDDEN_FORMAT and not (self.folder_bytes and self.salt_check):
+            raise ValueError(f"format {HIDDEN_FORMAT} needs the fields `folder_bytes` and `salt_check`")
 
 
 class WriterMark(NamedTuple):

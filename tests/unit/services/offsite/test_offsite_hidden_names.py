@@ -23,6 +23,7 @@ from peer.services.backup.target.hidden_names import (
     HiddenNames,
     name_key_of,
 )
+from peer.services.backup.target.marks import MARKER, Marks
 from peer.services.backup.target.names import (
     LAST_US,
     VISIBLE,
@@ -99,6 +100,23 @@ def test_keys_are_copied_in_their_own_order() -> None:
         return [(summary.key, summary.folder) async for summary, _ in merged(summaries, None, NAMES)]
 
     assert asyncio.run(order()) == [(key, NAMES.folder_of("photos", key)) for key in ordered]
+
+
+@pytest.mark.parametrize("field", [b"folder_bytes", b"salt_check"])
+def test_a_damaged_marker_is_named_and_not_taken_for_one_with_visible_names(field: bytes) -> None:
+    cipher = for_identities(str(pyrage.x25519.Identity.generate()))
+    store = CopierWorld(cipher).store
+
+    async def story() -> None:
+        await create_backup(
+            store, cipher, backup_id="id", salt=SALT, cluster="one", generation=0, keep_s=86_400,
+            folder_bytes=LONG_FOLDER_BYTES,
+        )  # fmt: skip
+        await store.put(MARKER, (await store.read(MARKER, 1000)).replace(field, field[:-1] + b"r"))
+        with pytest.raises(TargetError, match=f"backup.json is damaged.*{field.decode()}"):
+            await Marks.read(store)
+
+    asyncio.run(story())
 
 
 def test_a_bad_sector_in_the_salt_does_not_lock_the_backup(monkeypatch: pytest.MonkeyPatch) -> None:
