@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO, Self
+from typing import BinaryIO, NamedTuple, Self
 
 from atoll.client.content.filenames import RESERVED, is_reserved
 from atoll.errors import Invalid
@@ -233,11 +233,19 @@ class Shadows:
             raise Unmappable(f"its folder would have the same name as the object {files[0]!r}")
 
 
+class _OpenFolder(NamedTuple):
+    path: str
+    """Relative to the tree."""
+    whole_path: str
+    status: os.stat_result
+    fd: int
+
+
 class LocalTree:
     """A folder to write files into. It is created by `make` or with the first file. Links in it are never followed.
 
     The methods take a path below the folder as `parts`, the list of its names that `parts_of` returns; they do not
-    check the names again. Thread-safe, as every call opens the path again from the folder itself.
+    check the names again. Thread-safe, as every call has a descriptor of its own.
     """
 
     def __init__(self, root: Path, *, exact: bool = True) -> None:
@@ -248,14 +256,17 @@ class LocalTree:
         self._path = root
         self._lock = threading.Lock()
         self._root: int | None = None
+        self._last: _OpenFolder | None = None
+        """Where the last file was created. Most files follow one in the same folder."""
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Close the folder's descriptor, if it was opened."""
+        """Close the descriptors that were opened."""
         if self._root is not None:
             os.close(self._root)
+        self._remember(None)
 
     def make(self) -> int | None:
         """Create the folder unless it exists, and return its descriptor (None on Windows), which the caller must not
@@ -273,7 +284,7 @@ class LocalTree:
     def create(self, parts: list[str], permissions: int | None = None) -> PartFile:
         """Start writing the file with the path `parts`, under a temporary name, and create the folders above it. Raises
         Unmappable if something else is in the way."""
-        folder = self._open_folder(parts[:-1])
+        folder = self._open_for_file(parts[:-1])
         try:
             return PartFile(folder, parts[-1], self.spellings if self._exact else None, permissions)
         except OSError as problem:
@@ -351,6 +362,30 @@ class LocalTree:
             yield folder
         finally:
             folder.close()
+
+    def _open_for_file(self, parts: list[str]) -> Folder:
+        """Like `_open_folder`, but with one system call for all levels if the path still leads to the last folder."""
+        path = "/".join(parts)
+        with self._lock, suppress(OSError):
+            last = self._last
+            if (
+                last
+                and last.path == path
+                and os.path.samestat(last.status, os.lstat(path, dir_fd=self._root))
+            ):
+                return Folder(last.whole_path, os.dup(last.fd))
+        folder = self._open_folder(parts)
+        if parts and folder.fd is not None:
+            with suppress(OSError):
+                status = os.fstat(folder.fd)
+                self._remember(_OpenFolder(path, folder.path, status, os.dup(folder.fd)))
+        return folder
+
+    def _remember(self, folder: _OpenFolder | None) -> None:
+        with self._lock:
+            before, self._last = self._last, folder
+        if before:
+            os.close(before.fd)
 
     def _open_folder(self, parts: list[str], *, make: bool = True) -> Folder:
         """Open the folder at `parts`, which the caller must close. With `make`, missing

@@ -135,8 +135,7 @@ def test_command_up(bench: Bench, given: Input) -> None:
 
 @each(TREE, SMALL, LARGE)
 def test_command_down(bench: Bench, given: Input) -> None:
-    def side(store: Store, turn: Turn) -> None:
-        folder = uploaded(bench, store, given, turn)
+    def download(store: Store, folder: Path, turn: Turn) -> None:
         with bench.scratch() as copy:
             with turn.timed(store):
                 if store is bench.minio:
@@ -146,6 +145,11 @@ def test_command_down(bench: Bench, given: Input) -> None:
                 else:
                     store.atoll("sync", f"s3://{folder.name}", copy)
             assert same(folder, copy)
+
+    def side(store: Store, turn: Turn) -> None:
+        folder = uploaded(bench, store, given, turn)
+        download(store, folder, replace(turn))  # the kernel may have dropped the upload from its cache
+        download(store, folder, turn)
 
     beside_minio(bench, f"{command_for(given)}, down", "rclone, MinIO", side)
 

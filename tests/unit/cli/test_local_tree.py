@@ -1,0 +1,39 @@
+"""Goal: a tree that keeps its last folder open still writes only where the path leads now."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from tools.clikit.localtree import LocalTree, Unmappable
+
+
+@pytest.mark.parametrize("moved", ["a", "a/b"])
+def test_a_folder_that_was_moved_away_gets_no_further_file(tmp_path: Path, moved: str) -> None:
+    with LocalTree(tmp_path / "tree") as tree:
+        tree.create(["a", "b", "first"]).commit()
+        (tmp_path / "tree" / moved).rename(tmp_path / "away")
+        tree.create(["a", "b", "second"]).commit()
+    assert os.listdir(tmp_path / "tree/a/b") == ["second"]
+
+
+@pytest.mark.parametrize("replaced", ["a", "a/b"])
+def test_a_link_in_place_of_the_last_folder_is_not_followed(tmp_path: Path, replaced: str) -> None:
+    (tmp_path / "outside/a/b").mkdir(parents=True)
+    with LocalTree(tmp_path / "tree") as tree:
+        tree.create(["a", "b", "first"]).commit()
+        (tmp_path / "tree" / replaced).rename(tmp_path / "away")
+        (tmp_path / "tree" / replaced).symlink_to(tmp_path / "outside" / replaced)
+        with pytest.raises(Unmappable, match="a link"):
+            tree.create(["a", "b", "second"])
+    assert os.listdir(tmp_path / "outside/a/b") == []
+
+
+def test_no_descriptor_stays_open(tmp_path: Path) -> None:
+    before = os.listdir("/proc/self/fd")
+    with LocalTree(tmp_path) as tree:
+        for name in ("a/1", "a/2", "b/1", "top", "a/3"):
+            tree.create(name.split("/")).commit()
+    assert len(os.listdir("/proc/self/fd")) <= len(before)
