@@ -39,6 +39,7 @@ def test_a_server_is_reinstalled_drilled_burnt_and_joined(site):
     typed = kit.replace(cluster, cluster[:-1] + "01"[cluster[-1] == "0"])
     assert f"its cluster must be {cluster}" in server.setup("--from", "-", stdin=typed)
     assert names(server) == {"first"}
+    server.atoll("backup", "status", "--wait")  # a drill ends with 7 if the backup changes meanwhile
 
     spare = site.machine("spare")
     (mine := spare.home / "my-kit").write_text(kit)

@@ -185,7 +185,8 @@ async def peers(*made: EchoPeer) -> AsyncIterator[None]:
         for peer in made:
             await peer.close()
         await until(lambda: len(asyncio.all_tasks()) == 1)
-        assert not [t.name for t in threading.enumerate() if t.name.startswith("bulk")]
+        # A thread whose connection has just ended is no longer known to `close`, and may still be returning.
+        await until(lambda: not any(thread.name.startswith("bulk") for thread in threading.enumerate()))
         assert not any(p.replica_buffers.stats.lent for p in made)
 
 
