@@ -23,7 +23,9 @@ def clean(text: str, *, unicode: bool = True) -> str:
 
 def clean_name(name: str, *, unicode: bool = True) -> str:
     """Like `clean`, for a name such as a key: names that differ stay different (CLEAN-2)."""
-    return clean(name.replace("\\", "\\\\"), unicode=unicode)
+    # `clean` alone would show the surrogate U+DC80 like the control character U+0080.
+    distinct = name.replace("\\", "\\\\").encode(errors="backslashreplace").decode()
+    return clean(distinct, unicode=unicode)
 
 
 class NoControls(LineFilter):
