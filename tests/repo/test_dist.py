@@ -16,6 +16,7 @@ import tarfile
 import tomllib
 from contextlib import suppress
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.request import urlopen
 from zipfile import ZipFile
 
@@ -78,8 +79,12 @@ def tracked(*folders: str) -> set[str]:
 
 
 def fetch(url: str) -> bytes:
-    with urlopen(url, timeout=120) as answer:
-        return answer.read()
+    try:
+        with urlopen(url, timeout=120) as answer:
+            return answer.read()
+    except HTTPError as error:
+        error.close()  # it holds the connection
+        raise
 
 
 def test_every_file_has_the_version_and_a_checksum(dist: Path) -> None:
@@ -124,13 +129,14 @@ def test_all_that_is_installed_with_the_wheel_is_listed_with_a_licence(dist: Pat
 def test_every_way_to_install_adds_only_atoll(dist: Path, tmp_path: Path, source: str) -> None:
     """Goal: the command, the client and `atoll.testing` work beside a program's modules, and beside PyPI's `ring`."""
     sources = {"wheel": dist / WHEEL, "archive": dist / f"{STEM}.tar.gz", "git": f"git+{ROOT.as_uri()}"}
-    python = install(tmp_path, sources[source], RING, "pytest")
+    python = install(tmp_path, sources[source], "pytest")
     shown = run(tmp_path, *UV, "pip", "show", "--files", "--python", python, "atoll").partition("Files:")[2]
     assert {name.split("/")[0] for name in shown.split()} == {"..", "atoll", f"{STEM}.dist-info"}
-    run(tmp_path, python, "-c", "from atoll import Client; from ring import lru")
     for layout in LAYOUTS:
         check_own_modules(python, tmp_path / layout, layout)
         assert "Usage: atoll ring" in run(tmp_path / layout, python, "-m", "atoll", "ring", "--help")
+    run(tmp_path, *UV, "pip", "install", "--python", python, RING)
+    run(tmp_path, python, "-c", "from atoll import Client; from ring import lru")
     check_testing_page(python, tmp_path / "project")
 
 
