@@ -364,13 +364,15 @@ class LocalTree:
             folder.close()
 
     def _open_for_file(self, parts: list[str]) -> Folder:
-        """Like `_open_folder`, but with one system call for all levels if the path still leads to the last folder."""
+        """Like `_open_folder`, but opens nothing if the path still leads to the last folder, and through no link."""
         path = "/".join(parts)
+        parents = ("/".join(parts[:depth]) for depth in range(1, len(parts)))
         with self._lock, suppress(OSError):
             last = self._last
             if (
                 last
                 and last.path == path
+                and not any(is_link(os.lstat(above, dir_fd=self._root)) for above in parents)
                 and os.path.samestat(last.status, os.lstat(path, dir_fd=self._root))
             ):
                 return Folder(last.whole_path, os.dup(last.fd))

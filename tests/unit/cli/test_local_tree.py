@@ -31,6 +31,16 @@ def test_a_link_in_place_of_the_last_folder_is_not_followed(tmp_path: Path, repl
     assert os.listdir(tmp_path / "outside/a/b") == []
 
 
+@pytest.mark.parametrize("moved", ["a", "a/b", "a/b/c"])
+def test_a_link_to_the_last_folder_itself_is_not_followed(tmp_path: Path, moved: str) -> None:
+    with LocalTree(tmp_path / "tree") as tree:
+        tree.create(["a", "b", "c", "first"]).commit()
+        (tmp_path / "tree" / moved).rename(tmp_path / "away")
+        (tmp_path / "tree" / moved).symlink_to(tmp_path / "away")
+        with pytest.raises(Unmappable, match="a link"):
+            tree.create(["a", "b", "c", "second"])
+
+
 def test_no_descriptor_stays_open(tmp_path: Path) -> None:
     before = os.listdir("/proc/self/fd")
     with LocalTree(tmp_path) as tree:
