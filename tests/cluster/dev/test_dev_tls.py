@@ -56,7 +56,7 @@ def atoll(home: Path, *words: str) -> str:
 
 def signs_in(said: str) -> None:
     """Check that the printed address, name and password sign an operator in."""
-    found = re.search(r"(http://[^/\s]+)/#\S+.*? or (\w+) with (\S+)", said, re.DOTALL)
+    found = re.search(r"(http://[^/\s]+)/#\S+.*? or sign in as (\w+) with (\S+)", said, re.DOTALL)
     assert found, said
     wanted = json.dumps({"user": found[2], "password": found[3]}).encode()
     with urllib.request.urlopen(f"{found[1]}/v1/auth/login", wanted) as answer:
