@@ -11,6 +11,7 @@ import pytest
 from peer.base.jobs.bandwidth import Bandwidth
 from peer.replication import messages
 from peer.replication.healing.chunksync import AT_ONCE
+from peer.replication.healing.ratelimit import RETRY_S
 from ring.changes import drained
 from tests.support.effort import only
 from tests.support.replication.repairing import Repairing, simulate
@@ -123,6 +124,20 @@ def test_the_last_limit_wins_and_survives_restarts_and_joins() -> None:
         before = cluster.sent[messages.RATE]
         await asyncio.sleep(20)
         assert cluster.sent[messages.RATE] == before
+
+    simulate(scenario, 3, None)
+
+
+def test_a_peer_that_starts_just_after_it_missed_the_limit_is_told_at_once() -> None:
+    """As a new member does: the others learn of it from the ring, before it listens."""
+
+    async def scenario(cluster: Repairing) -> None:
+        first, _, late = cluster.peers
+        late.crash()
+        cluster.replica(first).send(first.id, messages.Rate(0, 1, LIMIT), 5.0, lambda _: None)
+        await asyncio.sleep(0.5)
+        await cluster.start(late)
+        await cluster.until(lambda: obeyed(cluster) == {LIMIT}, RETRY_S / 4)
 
     simulate(scenario, 3, None)
 

@@ -31,7 +31,7 @@ class RateLimit:
         self._bandwidth.is_remote = self._is_remote
         self._version, self._bandwidth.bytes_per_s = replica.notes.load(_KEY, (0, 0))
         self._storing = asyncio.Lock()
-        self._announcing: set[str] = set()
+        self._announcing: dict[str, asyncio.Task[None]] = {}
         replica.serve(messages.Rate, self._on_rate, votes=False)
 
     def _is_remote(self, member: str) -> bool:
@@ -56,9 +56,13 @@ class RateLimit:
 
     def announce(self, member: str) -> None:
         """Send the limit to a member in the background, if one was ever set."""
-        if self._version and member != self._replica.me and member not in self._announcing:
-            self._announcing.add(member)
-            self._replica.env.spawn_loop(partial(self._announce, member), "tell the limit")
+        if not self._version or member == self._replica.me:
+            return
+        # A member that has just started fetches at full speed, so it must not wait for the retry of an earlier attempt.
+        if earlier := self._announcing.get(member):
+            earlier.cancel()
+        run = partial(self._announce, member)
+        self._announcing[member] = self._replica.env.spawn_loop(run, "tell the limit")
 
     async def _announce(self, member: str) -> None:
         replica = self._replica
@@ -69,7 +73,8 @@ class RateLimit:
                     return
                 await replica.env.sleep(RETRY_S)
         finally:
-            self._announcing.discard(member)
+            if self._announcing.get(member) is asyncio.current_task():
+                del self._announcing[member]
 
     def _is_live_member(self, member: str) -> bool:
         epoch = self._replica.epochs.current
