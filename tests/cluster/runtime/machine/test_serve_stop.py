@@ -164,7 +164,8 @@ def test_removing_a_disk_fails_no_request(tmp_path: Path) -> None:
             assert world.atoll("node", "remove", "m1-disk4", "--confirm", "m1-disk4").returncode == 0
             wait_until(lambda: members(machine) == 3, "the disk is removed", 120)
             for connection in idle:
-                if not select.select([connection.sock], [], [], 0)[0]:  # as a pool checks it
+                # As a pool checks it. A peer that was not ready yet has closed the connection with its answer.
+                if connection.sock and not select.select([connection.sock], [], [], 0)[0]:
                     connection.request("PUT", f"/v1/buckets/{BUCKET}/objects/late", b"late", ROOT)
                     assert (answer := connection.getresponse()).status == 200, answer.read()
             traffic.wait_for(3)
