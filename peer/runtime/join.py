@@ -470,7 +470,7 @@ async def admit(
             )
         if again and ring.member(replaces) is not None:
             forgot(replaces)
-        elif again:
+        elif again and not await _was_put_back(replica, ring, message.member, peers):
             await _refuse_removed(replica, ring, asked[0])
         arrivals = [_resolved(ring, one) for one in asked]
         for one in arrivals:
@@ -488,6 +488,14 @@ async def admit(
         if code == UNDER_WAY:
             ARRIVALS.expect(((one.member.name, one.member.zone) for one in asked), ASKS_AGAIN_S)
         reply(Failed(code, str(error)))
+
+
+async def _was_put_back(replica: Replica, ring: Epoch, member: Member, peers: Dialer) -> bool:
+    """Whether a returning disk has taken over the name and address of its successor, which no longer answers there."""
+    successor = _successor_in(ring, member)
+    if successor in ("", replica.me):
+        return False
+    return not await peers.answers(member.host, member.peer_port, successor, SEED_CALL_S)
 
 
 async def _refuse_removed(replica: Replica, ring: Epoch, back: Arrival) -> None:
@@ -511,16 +519,20 @@ def _resolved(ring: Epoch, asked: Arrival) -> Arrival:
     """`asked` with the id of the member that it replaces; with none if a former request has been granted."""
     if asked.same and ring.member(asked.instead) is None:
         # An old copy of this disk may have rejoined while the disk itself was away.
-        successors = (other.id for other in ring.members if _is_in_place_of(other, asked.member))
-        return next((Arrival(asked.member, successor) for successor in successors), asked)
+        successor = _successor_in(ring, asked.member)
+        return Arrival(asked.member, successor) if successor else asked
     if asked.same or not asked.instead:
         return asked
     return asked._replace(instead="" if ring.member(asked.member.id) else _find(ring, asked.instead).id)
 
 
-def _is_in_place_of(other: Member, member: Member) -> bool:
+def _successor_in(ring: Epoch, member: Member) -> str:
+    """The id of another member with the name and address of `member`; "" if there is none."""
     place = member.name, member.host, member.peer_port
-    return other.id != member.id and (other.name, other.host, other.peer_port) == place
+    for other in ring.members:
+        if other.id != member.id and (other.name, other.host, other.peer_port) == place:
+            return other.id
+    return ""
 
 
 def _find(ring: Epoch, name: str) -> Member:

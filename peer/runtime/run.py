@@ -145,7 +145,7 @@ async def _serve(
         await life(config, directory, stop, supervisor)
         if not shares and cluster_file.has_left(config.data):  # `serve` gives its own advice
             log.warning(
-                "this peer was removed on request; to let it join again, run `%s` and start it",
+                "this peer was removed or replaced on request; to let it join again, run `%s` and start it",
                 older_database.approval(config.data),
             )
     finally:

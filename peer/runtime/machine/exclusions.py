@@ -122,8 +122,9 @@ def copy_of(other: Path, peer_name: str) -> Exclusion:
 
 
 def removed(path: Path, peer_name: str, key_from: Path | None) -> Exclusion:
-    remedy = f"leave it out; or let it join again: `{approval_command(path, key_from=key_from)}`"
-    return Exclusion("left", f"its peer {peer_name} was removed on request", remedy)
+    command = approval_command(path, key_from=key_from)
+    remedy = f"leave it out; or, if you need the disk or files are missing, let it join again: `{command}`"
+    return Exclusion("left", f"its peer {peer_name} was removed or replaced on request", remedy)
 
 
 def replaced(peer_name: str) -> Exclusion:

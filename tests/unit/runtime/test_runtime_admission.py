@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from peer.replication.healing.former import record
 from peer.replication.messages import FAILED, OK, Join, decode
 from peer.runtime.join import JOIN_LEVEL, admit, request
 from ring.changes import Arrival, aborted, admitted, completed, drained, joined
@@ -161,6 +162,31 @@ def test_a_dead_peer_is_replaced_in_one_change() -> None:
         for through in (a, b):
             again = await ask(through, "p3", 9, Surroundings(), again=False)
             assert Epoch.decode(again[1]) == epoch
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize(
+    ("is_same_place", "successor_answers", "is_admitted"),
+    [(True, False, True), (True, True, False), (False, False, False)],
+)
+def test_a_replaced_disk_returns_only_if_it_is_put_back_in_the_place_of_its_successor(
+    is_same_place: bool, successor_answers: bool, is_admitted: bool
+) -> None:
+    """Goal (REJOIN-5): one start with an empty directory does not shut the real disk out."""
+
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        original, successor = member(8), c.member
+        await record(a.replica, a.replica.epoch, [original], on_request=True)
+        c.crash()
+        back = replace(successor, id=member(9).id) if is_same_place else member(9)
+        around, answers = Surroundings(there=successor_answers), []
+        message = Join(0, JOIN_LEVEL, back, original.id, True)
+        await admit(a.replica, a.replica.epoch, around, around, message, answers.append)
+        if is_admitted:
+            assert ids(Epoch.decode(answers[0][1])) == [a.id, b.id, back.id]
+        else:
+            assert "was removed from the cluster on request" in answers[0][2]
 
     simulate(scenario)
 

@@ -76,12 +76,15 @@ def test_a_removed_disk_stays_out_until_the_operator_says_otherwise(tmp_path: Pa
         store(machine)
         before = members(machine)
         assert world.atoll("node", "remove", "m1-disk1", "--confirm", "m1-disk1").returncode == 0
-        wait_until(lambda: "m1-disk1 was removed on request" in machine.log, "it has left", HEALS_S)
+        wait_until(
+            lambda: "m1-disk1 was removed or replaced on request" in machine.log, "it has left", HEALS_S
+        )
         assert machine.stop() == 0 and "`atoll peer`" not in machine.log
         machine.start()
         world.wait_healthy(peers=1)
         assert (
-            machine.log.count("was removed on request") == 2 and not (machine.disks[0] / "peer.pid").exists()
+            machine.log.count("was removed or replaced on request") == 2
+            and not (machine.disks[0] / "peer.pid").exists()
         )
         assert machine.call("GET", OBJECT).body == BODY
         (machine.disks[0] / "use-this-disk").touch()

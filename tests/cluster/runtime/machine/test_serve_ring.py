@@ -130,7 +130,9 @@ def test_what_was_removed_while_it_was_dead_waits_for_approval(tmp_path: Path) -
 
         kill_and_remove("m4-disk2", left=7)
         fourth.start()
-        wait_until(lambda: fourth.log.count("m4-disk2 was removed on request") == 2, "it stays out")
+        wait_until(
+            lambda: fourth.log.count("m4-disk2 was removed or replaced on request") == 2, "it stays out"
+        )
         world.wait_healthy(7)
         (fourth.disks[1] / USE_FILE).touch()
         world.wait_healthy(8)
