@@ -16,8 +16,8 @@ REJOIN-3  If a member still answers under the former id, it is not replaced (`jo
     not become a second peer.
 REJOIN-4  If the directory has no `peer.json`, the database does not count as lost, because the disk may not be mounted yet.
 REJOIN-5  A peer that an operator has removed or replaced is refused (`healing.former`). It returns only if it is started
-    with DIR/use-this-disk, and then asks as a new member. A disk that is put back in the place of its successor needs no
-    approval: that successor may have been an empty mount point, which joined without anybody asking for it.
+    with DIR/use-this-disk, and then asks as a new member. It is not refused if it has the name and address of a dead
+    member. That successor may have been an empty mount point, which joined without anybody asking for it.
 """
 
 from __future__ import annotations
