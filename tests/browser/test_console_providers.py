@@ -194,4 +194,4 @@ def test_the_table_gives_tenant_and_policy_and_operators_are_told_so(
         assert "password" not in until(page, "Quota", "[role=menu]")
         page.get_by_role("menuitem", name="Policies and groups").click()
         told = until(page, "come from its table", "dialog")
-        assert "readonly" in told and "replaces what was set" in told
+        assert "readonly" in told and "Change the table with atoll provider set" in told

@@ -7,6 +7,7 @@ import contextlib
 import gc
 import linecache
 import logging
+import re
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -183,6 +184,10 @@ def traced(pools: list[BufferPool], at: Callable[[Place], None]) -> Iterator[Non
         sys.settrace(before)
 
 
+OPENS_BLOCK = re.compile(r"with |try:|.* as \w+,$")
+"""Also one item of a `with` that has several lines."""
+
+
 def lent_after_an_exception(story: Story, place: Place) -> int:
     world, pools, act = story
     world.loop.call_exception_handler = lambda context: None  # a real peer logs these, and goes on
@@ -196,7 +201,7 @@ def lent_after_an_exception(story: Story, place: Place) -> int:
     with contextlib.suppress(Exception), traced(pools, fail):
         act()
     world.loop.run_until_complete(asyncio.sleep(SETTLE_S))
-    if linecache.getline(*place).lstrip().startswith(("with ", "try:")):
+    if OPENS_BLOCK.match(linecache.getline(*place).strip()):
         # Only a tracer can raise between a block and its `__exit__`. The pool then finds the dropped lease (BUF-2).
         gc.collect()
         for pool in pools:

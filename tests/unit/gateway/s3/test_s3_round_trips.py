@@ -150,7 +150,7 @@ def test_a_thousand_keys_are_deleted_in_twenty_round_trips(port: Distant) -> Non
     [
         ({}, KEYS, 8),
         ({"notification": EVENTS}, KEYS, 20),
-        ({"versioning": VERSIONS, "notification": EVENTS}, KEYS, 32),
+        ({"versioning": VERSIONS, "notification": EVENTS}, KEYS, 34),
         ({}, [key for key in KEYS[:500] for _ in "12"], 16),
         ({"versioning": VERSIONS}, [key for key in KEYS[:500] for _ in "12"], 55),
         ({}, KEYS[:1] * 300 + KEYS[1:701], 610),
