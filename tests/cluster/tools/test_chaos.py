@@ -420,6 +420,11 @@ def leave_copies(machines: Machines, peer: int, chance: Random) -> Iterator[None
     with machines.client() as client:
         client.command_workers("pause", "coder")
         machines.kill(peer)
+    with machines.client((peer + 1) % 3) as client:
+        # Until then a put leaves two fragments beside its copies, and repair adds the third.
+        wait_until(
+            lambda: any(node.state == "dead" for node in client.cluster().nodes), "it is believed dead"
+        )
         client.put(BUCKET, "copies", content(1, 300_000))
     yield
 
