@@ -157,15 +157,21 @@ def test_removing_a_disk_fails_no_request(tmp_path: Path) -> None:
         (machine,) = world.machines
         account = Account(f"http://{machine.host}:{machine.port}", ACCESS, SECRET)
         account.do("PUT", BUCKET)
-        idle = [stack.enter_context(closing(begin(machine, "GET", "none"))) for _ in range(12)]
-        for connection in idle:
+        idle = []
+
+        def open_another() -> bool:
+            connection = stack.enter_context(closing(begin(machine, "GET", "none")))
             connection.getresponse().read()
+            if connection.sock:  # a peer that is not ready yet closes it with its answer
+                idle.append(connection)
+            return len(idle) == 12
+
+        wait_until(open_another, "twelve connections stay open")
         with clients([account], [use_new_key] * 6, 0.02) as traffic:
             assert world.atoll("node", "remove", "m1-disk4", "--confirm", "m1-disk4").returncode == 0
             wait_until(lambda: members(machine) == 3, "the disk is removed", 120)
             for connection in idle:
-                # As a pool checks it. A peer that was not ready yet has closed the connection with its answer.
-                if connection.sock and not select.select([connection.sock], [], [], 0)[0]:
+                if not select.select([connection.sock], [], [], 0)[0]:  # as a pool checks it
                     connection.request("PUT", f"/v1/buckets/{BUCKET}/objects/late", b"late", ROOT)
                     assert (answer := connection.getresponse()).status == 200, answer.read()
             traffic.wait_for(3)
