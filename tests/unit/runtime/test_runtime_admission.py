@@ -185,6 +185,8 @@ def test_a_replaced_disk_returns_only_if_it_is_put_back_in_the_place_of_its_succ
         await admit(a.replica, a.replica.epoch, around, around, message, answers.append)
         if is_admitted:
             assert ids(Epoch.decode(answers[0][1])) == [a.id, b.id, back.id]
+            await admit(a.replica, a.replica.epoch, around, around, message, answers.append)
+            assert answers[1] == answers[0], "asked again, after a lost answer"
         else:
             assert "was removed from the cluster on request" in answers[0][2]
 
