@@ -123,7 +123,7 @@ def copy_of(other: Path, peer_name: str) -> Exclusion:
 
 def removed(path: Path, peer_name: str, key_from: Path | None) -> Exclusion:
     command = approval_command(path, key_from=key_from)
-    remedy = f"leave it out; or, if you need the disk or files are missing, let it join again: `{command}`"
+    remedy = f"leave it out; or, if files are missing or you want it back, let it join again: `{command}`"
     return Exclusion("left", f"its peer {peer_name} was removed or replaced on request", remedy)
 
 
