@@ -45,6 +45,20 @@ def test_a_change_is_claimed_within_seconds_and_then_nothing_is_written() -> Non
     run(schedule)
 
 
+def test_a_deleted_account_is_claimed_at_the_target_before_the_status_shows_it() -> None:
+    """A deletion counts as a change at the time of its copy, which is after its round."""
+
+    async def schedule(world: BackupWorld) -> None:
+        tenant = await ask(world, lambda store: store.layer.accounts.tenants.create("dropped"))
+        await asyncio.sleep(20)
+        await ask(world, lambda store: store.layer.accounts.tenants.delete(tenant))
+        deleted_us = world.leader().replica.env.wall_us()
+        await world.nemesis.until(lambda: report(world)["complete_us"] >= deleted_us, 10.0)
+        assert report(world)["claimed_us"] >= deleted_us
+
+    run(schedule)
+
+
 def test_the_limit_holds_for_all_peers_together() -> None:
     async def schedule(world: BackupWorld) -> None:
         await world._set(world._backup._replace(bytes_per_s=2000))

@@ -47,6 +47,8 @@ class ClaimSchedule:
         self.copied_round = 0
         """The last round in which a file was copied."""
         self._catalog_changed_us = 1
+        self._catalog_round = -1
+        """The last round that has queued a change to the catalog which is now copied."""
         self._changed_round = 0
         """The last round in which a journal had an entry, or a file was copied."""
         self._urgent_round = self._eventual_round = -1
@@ -61,7 +63,9 @@ class ClaimSchedule:
     def record_copy(self, round_number: int) -> None:
         self.copied_round = self._changed_round = round_number
 
-    def record_catalog_change(self, changed_us: int) -> None:
+    def record_catalog_change(self, round_number: int, changed_us: int) -> None:
+        """The change was queued in that round. Its copy can have a later time: a newer state's, or the copy's own."""
+        self._catalog_round = max(self._catalog_round, round_number)
         self._catalog_changed_us = max(self._catalog_changed_us, changed_us)
 
     @property
@@ -79,7 +83,10 @@ class ClaimSchedule:
 
     def is_write_due(self, round: Round, now_s: float) -> bool:
         fulfils_request = self.written_round < self._urgent_round <= round.number
-        claims_catalog_change = self.written_us < self._catalog_changed_us <= round.time_us
+        claims_catalog_change = (
+            self.written_round < self._catalog_round
+            or self.written_us < self._catalog_changed_us <= round.time_us
+        )
         covers_catalog_change = self._written_covered_us < self._catalog_changed_us <= self.covered_us
         if fulfils_request or claims_catalog_change or covers_catalog_change:
             return True

@@ -260,7 +260,7 @@ class Leader:
             )
         if done.wrote and area in (ACCOUNTS, BUCKETS):
             # Restores withhold permissions that are newer than the claim, so this change gets its claim at once.
-            self._schedule.record_catalog_change(last_change_us)
+            self._schedule.record_catalog_change(job.round, last_change_us)
         if done.wrote and last_change_us > self._round_began_us:
             # The change is newer than the current round's claim. So have a later claim written too, without hurry.
             self._schedule.require_eventually(self.claims.round + 1)
