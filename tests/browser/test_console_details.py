@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 import hashlib
 import random
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from itertools import count
@@ -16,6 +17,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import PATIENCE_S, page_of, until, violations
+from tests.support.console.media import video
 from tests.support.console.photos import photo
 from tests.support.console.steps import Owner, choose, register, upload
 from tests.support.s3.customer_keys import SSE_C
@@ -39,6 +41,8 @@ class Desk:
         if self.page.locator(".viewer").count():
             self.page.keyboard.press("Escape")
             self.page.locator(".viewer").wait_for(state="detached")
+            # The viewer steps back in the history, which would undo the next change of the address.
+            expect(self.page).to_have_url(re.compile("/$"))
         self.page.evaluate("to => location.hash = to", f"#/{BUCKET}/{self.folder}/")
         choose(self.page, name)
 
@@ -101,6 +105,22 @@ def test_a_photo_tells_when_it_was_taken_and_its_pixels(desk: Desk) -> None:
     desk.put("a.jpg", photo(400, 300, turned=True))
     desk.select("a.jpg")
     assert "1 June 2024 at 12:30:00" in until(desk.page, "300 × 400", "aside")
+
+
+def test_a_preview_is_accessible_and_opens_the_viewer(desk: Desk) -> None:
+    page = desk.page
+    desk.put("letter.txt", b"Dear reader")
+    desk.select("letter.txt")
+    until(page, "Dear reader", "aside")
+    assert not violations(page)
+    page.get_by_role("button", name="Open letter.txt").click()
+    until(page, "Dear reader", ".viewer")
+
+
+def test_the_controls_of_a_films_preview_can_be_reached(desk: Desk) -> None:
+    desk.put("film.webm", video(codec="libvpx", container="webm"))
+    desk.select("film.webm")
+    desk.page.locator("aside video").hover()  # fails if something covers it
 
 
 def test_csv_is_a_table_in_any_usual_form_and_its_cells_stay_text(desk: Desk) -> None:

@@ -64,8 +64,10 @@ export function details(here, entry, { open, share, more }) {
   const top = [
     shows
       ? h(
-        "button",
-        { type: "button", class: "bare to-viewer", "aria-label": `Open ${entry.name}`, onclick: open },
+        "div",
+        { class: "to-viewer", onclick: open },
+        // The button covers the preview. Within it, the file's text would count as its label.
+        h("button", { type: "button", "aria-label": `Open ${entry.name}` }),
         untracked(() => preview(bucket, entry, (made) => (of_picture.value = made.dataset.facts ?? ""))),
       )
       : "",
