@@ -128,7 +128,10 @@ def removed(path: Path, peer_name: str, key_from: Path | None) -> Exclusion:
 
 
 def replaced(peer_name: str) -> Exclusion:
-    remedy = "leave it out; or empty it once the cluster is healthy and no file is missing, and it joins as a new disk"
+    remedy = (
+        "leave it out; or empty it once the cluster is healthy and no file is missing, and it joins as a new disk."
+        ' If files are missing, see "A disk has files that the cluster lacks" in docs/recover.md'
+    )
     return Exclusion("left", f"its peer {peer_name} was replaced by another disk", remedy)
 
 

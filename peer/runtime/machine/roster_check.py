@@ -81,17 +81,20 @@ class RosterCheck:
                 expected_path = _expected_path(entry, former_path_of)
                 self.absent[entry.key] = replace(entry, path=expected_path, retired=is_retired)
 
+    def has_successor(self, scan: DiskScan) -> bool:
+        """Whether this disk is retired and another one has its name, so that it cannot return."""
+        entry = self.previous_entry(scan)
+        is_name_taken = any(other.name == scan.name and not other.retired for other in self.previous.disks)
+        return entry is not None and entry.retired and is_name_taken
+
     def _is_retired(self, scan: DiskScan, entry: RosterEntry | None) -> bool:
         """Whether a disk that is present counts as retired. `entry` is its entry in the previous roster."""
-        was_retired = entry is not None and entry.retired
-        is_name_taken = any(other.name == scan.name and not other.retired for other in self.previous.disks)
-        if was_retired and is_name_taken:  # its replacement has its name, so it cannot return
+        if self.has_successor(scan):
             return True
         if scan.known.left:  # the disk itself says that it was removed; the operator may approve its return
             return not scan.approved
         # It stays retired unless it has a new id, which means that the operator has joined it again, with `atoll peer`.
-        has_same_id = entry is not None and entry.member == scan.member
-        return was_retired and has_same_id
+        return entry is not None and entry.retired and entry.member == scan.member
 
     @property
     def active(self) -> list[RosterEntry]:

@@ -163,7 +163,7 @@ class Triage:
 
     def _why_retired(self, path: Path, scan: DiskScan) -> Exclusion:
         """Explain why a disk is no longer a member: it has `left` on request, or another disk has replaced it."""
-        if scan.known.left and not scan.approved:
+        if scan.known.left and not scan.approved and not self._check.has_successor(scan):
             return exclusions.removed(path, scan.name, self._newer_key_source(scan))
         if self._may_have_unique_writes(scan):
             return exclusions.diverged(path, scan)

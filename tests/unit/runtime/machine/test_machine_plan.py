@@ -245,6 +245,21 @@ def test_a_disk_that_was_removed_on_request_starts_only_at_the_operators_word() 
     assert (peers(box.plan()), options(box.plan(), 1).replace) == (AS_FOUNDED[:2], "")
 
 
+def test_a_removed_disk_is_not_offered_a_return_once_another_has_its_name() -> None:
+    box = started(2)
+    removed = box.mounted[at(2)]
+    removed.set(known=replace(removed.seen.known, left=True))
+    assert "touch" in box.start().disks[1].remedy
+    box.mounted[at(2)] = Medium(TB)
+    assert peers(box.start()) == AS_FOUNDED[:2]
+    box.paths.append(at(3))
+    box.mounted[at(3)] = removed
+    for approved in (False, True):
+        removed.set(approved=approved)
+        disk = box.plan().disks[2]
+        assert disk.state == "left" and "touch" not in disk.remedy and "docs/recover.md" in disk.remedy
+
+
 @pytest.mark.parametrize(
     ("found", "state"),
     [
