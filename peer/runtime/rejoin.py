@@ -188,7 +188,7 @@ async def come_back(
         except Removed:
             if not is_approved:
                 raise
-            epoch = await _admitted(replace(asked, replace=""), member, peers, former="")
+            epoch = await _admitted(asked, member, peers, former="")
     finally:
         await peers.close()
     await _exchange(directory, back, epoch)

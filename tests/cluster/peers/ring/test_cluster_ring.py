@@ -146,6 +146,28 @@ def test_a_dead_peer_removed_by_an_operator_rejoins_under_a_new_id(tmp_path: Pat
 
 
 @pytest.mark.slow
+def test_a_replaced_peer_returns_by_replacing_its_dead_successor(tmp_path: Path) -> None:
+    """Goal: the advice works that an approved peer gets if a member at another address has its name."""
+    with filled(tmp_path, 4) as world:
+        world.kill(1)
+        world.start(3, "--name", "peer-2", "--replace", "peer-2")
+        world.wait_ready(3)
+        wait_settled(world, [0, 2, 3], 3)
+        world.kill(3)
+        approval = world.place(1).directory / "use-this-disk"
+        approval.touch()
+        world.start(1)
+        wait_until(lambda: not world.running(1), "it is refused", CHANGE_S)
+        assert "--replace peer-2" in world.place(1).log.read_text()
+        approval.touch()  # each start uses it up
+        world.start(1, "--replace", "peer-2", "--join", f"127.0.0.1:{world.place(0).peer_port}")
+        world.wait_ready(1)
+        wait_settled(world, [0, 1, 2], 3)
+        check_old(world, 1)
+        audit(world, [0, 1, 2])
+
+
+@pytest.mark.slow
 def test_a_join_completes_once_an_operator_removes_a_dead_peer(tmp_path: Path) -> None:
     """Goal: the join of a new peer waits for a dead one until an operator removes that one. Then all data are on their
     owners."""
