@@ -8,7 +8,7 @@ import logging
 import os
 import socket
 from collections.abc import Callable
-from typing import Any, NoReturn
+from typing import Any
 
 from atoll.errors import StartupError
 from peer.base.failures import caught
@@ -19,24 +19,45 @@ EXHAUSTED_PAUSE_S = 0.2
 """The pause after a failed accept. Most likely the file descriptors are used up, and some must be closed first."""
 
 
-async def accept(
-    listening: socket.socket, name: object, accepted: Callable[[socket.socket, Any], None]
-) -> NoReturn:
-    """Call `accepted(socket, address)` for each connection, until cancelled. `name` names the port in the log. A failed
-    accept is tried again, and raises nothing. An exception of `accepted` is reported, and closes that connection."""
-    loop = asyncio.get_running_loop()
-    while True:
+class Acceptor:
+    """Calls `accepted(socket, address)` for each connection, until it is closed. A failed accept is tried again. An
+    exception of `accepted` is reported, and closes that connection.
+
+    This is no loop around `sock_accept`, which drops a socket if it is cancelled just after it has accepted that."""
+
+    def __init__(
+        self, listening: socket.socket, name: object, accepted: Callable[[socket.socket, Any], None]
+    ) -> None:
+        """`listening` must be non-blocking. `name` names the port in the log."""
+        self._loop = asyncio.get_running_loop()
+        self._listening, self._name, self._accepted = listening, name, accepted
+        self._pause: asyncio.TimerHandle | None = None
+        self._watch()
+
+    def close(self) -> None:
+        """Accept no more connections. Call it before the listening socket is closed."""
+        if self._pause is not None:
+            self._pause.cancel()
+        self._loop.remove_reader(self._listening.fileno())
+
+    def _watch(self) -> None:
+        self._loop.add_reader(self._listening.fileno(), self._accept)
+
+    def _accept(self) -> None:
         try:
-            sock, address = await loop.sock_accept(listening)
+            sock, address = self._listening.accept()
+        except BlockingIOError, ConnectionAbortedError:  # the other side has closed it meanwhile
+            return
         except OSError as error:
-            if error.errno != errno.ECONNABORTED:  # the other side had closed it before it was accepted
-                log.error("cannot accept on %s: %s", name, error.strerror)
-                await asyncio.sleep(EXHAUSTED_PAUSE_S)
-            continue
+            log.error("cannot accept on %s: %s", self._name, error.strerror)
+            self._loop.remove_reader(self._listening.fileno())
+            self._pause = self._loop.call_later(EXHAUSTED_PAUSE_S, self._watch)
+            return
         try:
-            accepted(sock, address)
+            sock.setblocking(False)
+            self._accepted(sock, address)
         except Exception as error:  # noqa: BLE001 - the port must stay open
-            caught(f"a connection to {name} failed", error, fault=True)
+            caught(f"a connection to {self._name} failed", error, fault=True)
             sock.close()
 
 

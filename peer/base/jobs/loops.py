@@ -7,8 +7,8 @@ LOOP-2  A timer that repeats is set again even if its work raises. The event loo
 The list of workers has what an operator may pause or throttle, and what has a queue to show. These loops are not in it:
 
 The peer cannot serve or stay a member without them, so they must not be paused:
-    identity, boot reports, clocks, own address, ring notes, gossip contacts, master keys, certificates, peer port,
-    tls port, stalled clients, housekeeping, cycles, twin
+    identity, boot reports, clocks, own address, ring notes, gossip contacts, master keys, certificates,
+    stalled clients, housekeeping, cycles, twin
 They report on the peer, also while its workers are paused or have not started:
     vitals, journal, health journal, history, growth, events, supervisor, alerts, old seals, links, restores
 They end when their one task is done (census shows its progress beside the workers):

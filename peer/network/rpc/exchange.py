@@ -90,28 +90,28 @@ class Exchange:
         return None
 
     async def accept(self, sock: socket.socket, session: Session) -> None:
-        """Serve one inbound exchange in a task of its own, which closes the connection."""
+        """Serve one inbound exchange in a task of its own, and then close the connection."""
         task = asyncio.create_task(self._serve(sock, session), name="gossip exchange")
         self._serving.add(task)
         task.add_done_callback(self._serving.discard)
+        task.add_done_callback(lambda _: sock.close())  # also if it is cancelled before it begins
 
     async def _serve(self, sock: socket.socket, session: Session) -> None:
-        """Answer one exchange within SERVE_TIMEOUT_S, and close the connection. Errors are logged."""
-        with sock:
-            try:
-                async with asyncio.timeout(SERVE_TIMEOUT_S):
-                    payload = await _read(sock, session)
-                    await _write(sock, session, await self._handler(payload))
-                    self.stats.exchanges_served += 1
-                    await asyncio.get_running_loop().sock_recv(sock, 1)  # the caller closes first
-                    tell_round_trip(sock, session, self._measured)
-            except ProtocolError as e:
-                self.stats.malformed += 1
-                log.warning("a gossip exchange with %s failed: %s", session.where, e)
-            except (AtollError, TimeoutError, EOFError, OSError) as e:
-                log.info("a gossip exchange with %s failed: %s", session.where, e or type(e).__name__)
-            except Exception as e:  # noqa: BLE001 - it is reported there
-                caught(f"a gossip exchange with {session.where} failed", e)
+        """Answer one exchange within SERVE_TIMEOUT_S. Errors are logged."""
+        try:
+            async with asyncio.timeout(SERVE_TIMEOUT_S):
+                payload = await _read(sock, session)
+                await _write(sock, session, await self._handler(payload))
+                self.stats.exchanges_served += 1
+                await asyncio.get_running_loop().sock_recv(sock, 1)  # the caller closes first
+                tell_round_trip(sock, session, self._measured)
+        except ProtocolError as e:
+            self.stats.malformed += 1
+            log.warning("a gossip exchange with %s failed: %s", session.where, e)
+        except (AtollError, TimeoutError, EOFError, OSError) as e:
+            log.info("a gossip exchange with %s failed: %s", session.where, e or type(e).__name__)
+        except Exception as e:  # noqa: BLE001 - it is reported there
+            caught(f"a gossip exchange with {session.where} failed", e)
 
     async def close(self) -> None:
         """Drop the exchanges that are being served, and refuse further ones. Idempotent."""

@@ -12,14 +12,13 @@ import errno
 import logging
 import socket
 from collections.abc import Callable, Mapping
-from functools import partial
+from contextlib import ExitStack
 from typing import Any, Final, Protocol
 
 from atoll.base.addresses import address_text
 from atoll.errors import AtollError, Refused, StartupError
-from peer.base.accepting import accept
+from peer.base.accepting import Acceptor
 from peer.base.failures import Failures
-from peer.base.jobs.loops import supervised
 from peer.base.tasks import cancel_all
 from peer.network.rpc.hello import Hello, Keys, Session, WrongKeyError, answer
 from peer.network.rpc.siblings import Siblings
@@ -64,10 +63,9 @@ class Listener:
         self._keys = keys
         self._services = services
         self._siblings = siblings
-        self._socket: socket.socket | None = None
-        self._accepting: asyncio.Task[None] | None = None
+        self._port = ExitStack()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._strangers = 0
+        self._strangers: set[socket.socket] = set()
         self._refusals = Failures()
 
     async def start(self, host: str, port: int) -> int:
@@ -88,24 +86,23 @@ class Listener:
                     f"the peer port {where} is in use: stop the other process or choose another --peer-port"
                 ) from None
             raise StartupError(f"cannot listen on the peer port {where}: {e.strerror or e}") from None
+        self._port.enter_context(sock)
         sock.setblocking(False)
-        self._socket = sock
         if self._siblings is not None:
             self._siblings.listen(self._accepted)
-        accepting = partial(accept, sock, "the peer port", self._accepted)
-        self._accepting = asyncio.create_task(supervised(accepting, "peer port"), name="peer port")
+        self._port.callback(Acceptor(sock, "the peer port", self._accepted).close)
         return int(sock.getsockname()[1])
 
     def _accepted(self, sock: socket.socket, address: tuple[Any, ...] = ()) -> None:
         """Identify the other side of a new connection in a task of its own. Close the connection instead if
         MAX_STRANGERS others are still unidentified. A private connection has no `address`."""
-        if self._strangers >= MAX_STRANGERS:
+        if len(self._strangers) >= MAX_STRANGERS:
             self.stats.strangers_dropped += 1
             sock.close()
             return
         sock.setblocking(False)
-        self._strangers += 1  # here, because more connections may be accepted before the task begins
-        self.stats.strangers = self._strangers
+        self._strangers.add(sock)  # here, because more connections may be accepted before the task begins
+        self.stats.strangers = len(self._strangers)
         where = address_text(*address[:2]) if address else "a peer of this machine"
         task = asyncio.create_task(self._serve(sock, where), name="peer port stranger")
         self._tasks.add(task)
@@ -120,8 +117,8 @@ class Listener:
             sock.close()
             raise
         finally:
-            self._strangers -= 1
-            self.stats.strangers = self._strangers
+            self._strangers.remove(sock)
+            self.stats.strangers = len(self._strangers)
         if session is None:
             sock.close()
             return
@@ -175,9 +172,8 @@ class Listener:
         Idempotent."""
         if self._siblings is not None:
             self._siblings.close()
-        tasks = [*self._tasks] + ([self._accepting] if self._accepting else [])
-        await cancel_all(*tasks)
-        self._accepting = None
-        if self._socket is not None:
-            self._socket.close()
-            self._socket = None
+        self._port.close()
+        await cancel_all(*self._tasks)
+        while self._strangers:  # their tasks were cancelled before they began
+            self._strangers.pop().close()
+        self.stats.strangers = 0

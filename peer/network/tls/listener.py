@@ -15,10 +15,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from peer.base.accepting import accept
+from peer.base.accepting import Acceptor
 from peer.base.client_budget import FEW_CONNECTIONS, ClientBudget
 from peer.base.failures import caught
-from peer.base.jobs.loops import supervised
 from peer.base.short_reads import ShortReads
 from peer.network.tls.certificates import Certificates
 from peer.network.tls.redirect import redirect
@@ -60,7 +59,7 @@ class TlsListener:
         self._on_plain = on_plain
         self._budget = budget
         self.sockets: list[socket.socket] = []
-        self._accepting: list[asyncio.Task[None]] = []
+        self._acceptors: list[Acceptor] = []
         self._half_open: dict[asyncio.Task[bool], None] = {}  # oldest first
 
     async def open(self, host: str, port: int, backlog: int) -> None:
@@ -77,12 +76,7 @@ class TlsListener:
         except OSError:
             self.close()
             raise
-        self._accepting = [
-            asyncio.create_task(
-                supervised(partial(accept, sock, sock.getsockname(), self.accepted), "tls port")
-            )
-            for sock in self.sockets
-        ]
+        self._acceptors = [Acceptor(sock, sock.getsockname(), self.accepted) for sock in self.sockets]
 
     @property
     def half_open(self) -> int:
@@ -96,11 +90,11 @@ class TlsListener:
             task.cancel()
 
     def close_port(self) -> None:
-        for task in self._accepting:
-            task.cancel()
+        for acceptor in self._acceptors:
+            acceptor.close()
         for sock in self.sockets:
             sock.close()
-        self.sockets, self._accepting = [], []
+        self.sockets, self._acceptors = [], []
 
     def accepted(self, sock: socket.socket, _: object) -> None:
         """Begin the handshake of a new connection."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 import socket
 from collections.abc import Coroutine
@@ -126,7 +127,7 @@ def test_unauthenticated_connections_beyond_the_limit_are_dropped(
 def test_the_limit_on_unauthenticated_connections_holds_for_a_burst(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Goal: MAX_STRANGERS also holds for connections that are accepted in one turn of the event loop."""
+    """Goal: MAX_STRANGERS also holds for connections that wait in the backlog together."""
     monkeypatch.setattr(listener_module, "MAX_STRANGERS", 3)
 
     async def main() -> None:
@@ -139,6 +140,55 @@ def test_the_limit_on_unauthenticated_connections_holds_for_a_burst(
                 assert a.stats.strangers == 3
 
     run(main())
+
+
+def test_a_connection_that_arrives_while_the_port_closes_is_closed(run: Run) -> None:
+    """A socket that is only dropped fails the test by its ResourceWarning."""
+
+    async def main() -> None:
+        for turns in range(8):
+            peer = EchoPeer(1)
+            async with peers(peer):
+                await asyncio.sleep(0)
+                with socket.create_connection(peer.address, timeout=10) as client:
+                    for _ in range(turns):
+                        await asyncio.sleep(0)
+                    await peer.listener.close()
+                    assert peer.stats.strangers == 0
+                    with contextlib.suppress(ConnectionResetError):
+                        assert client.recv(1) == b""
+
+    run(main())
+
+
+def test_an_exchange_that_is_dropped_before_it_begins_is_closed(run: Run) -> None:
+    async def main() -> None:
+        async with pair() as (a, b):
+            sock, session = await connect(
+                b.address, keys=[KEY], hello=lambda: a.hello, kind="gossip", wanted=b.id, timeout_s=10
+            )
+            with sock:
+                await a.exchange.accept(sock, session)
+                await a.exchange.close()
+                assert sock.fileno() == -1
+
+    run(main())
+
+
+def test_the_port_accepts_again_after_it_had_no_descriptors(
+    run: Run, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    def exhausted(listening: socket.socket) -> None:
+        monkeypatch.undo()
+        raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+
+    async def main() -> None:
+        async with pair() as (a, b):
+            monkeypatch.setattr(socket.socket, "accept", exhausted)
+            assert await a.call(b.id, "echo", 1, deadline_s=30) == [1]
+
+    run(main())
+    assert "cannot accept on the peer port: Too many open files" in caplog.text
 
 
 def test_a_port_in_use_names_the_remedy(run: Run) -> None:
