@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 from atoll.base.addresses import address_text
 from atoll.errors import Invalid, ProtocolError, Refused, StartupError, Unavailable
-from peer.base import failures
+from peer.base import accepting, failures
 from peer.network.rpc import exchange as exchange_module
 from peer.network.rpc import frames
 from peer.network.rpc import listener as listener_module
@@ -142,6 +142,25 @@ def test_the_limit_on_unauthenticated_connections_holds_for_a_burst(
     run(main())
 
 
+def test_the_limit_on_unauthenticated_connections_holds_within_one_turn_of_the_loop(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The port and the inbox for siblings can each deliver a connection in the same turn."""
+    monkeypatch.setattr(listener_module, "MAX_STRANGERS", 1)
+
+    async def main() -> None:
+        a = EchoPeer(1)
+        async with peers(a):
+            with contextlib.ExitStack() as silent:
+                for _ in range(2):
+                    ours, theirs = socket.socketpair()
+                    silent.enter_context(ours)
+                    a.listener._accepted(theirs)
+                assert (a.stats.strangers, a.stats.strangers_dropped) == (1, 1)
+
+    run(main())
+
+
 def test_a_connection_that_arrives_while_the_port_closes_is_closed(run: Run) -> None:
     """A socket that is only dropped fails the test by its ResourceWarning."""
 
@@ -189,6 +208,28 @@ def test_the_port_accepts_again_after_it_had_no_descriptors(
 
     run(main())
     assert "cannot accept on the peer port: Too many open files" in caplog.text
+
+
+def test_an_acceptor_that_is_closed_during_its_pause_stays_closed(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    attempts, acceptors = [], []
+
+    def exhausted(listening: socket.socket) -> None:
+        attempts.append(listening)
+        asyncio.get_running_loop().call_soon(acceptors[0].close)
+        raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+
+    async def main() -> None:
+        with socket.create_server(("127.0.0.1", 0)) as port, socket.create_connection(port.getsockname()):
+            port.setblocking(False)
+            acceptors.append(accepting.Acceptor(port, "the port", print))
+            await until(lambda: bool(attempts))
+            await asyncio.sleep(2 * accepting.EXHAUSTED_PAUSE_S)
+            assert len(attempts) == 1
+
+    monkeypatch.setattr(socket.socket, "accept", exhausted)
+    run(main())
 
 
 def test_a_port_in_use_names_the_remedy(run: Run) -> None:
