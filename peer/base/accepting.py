@@ -23,7 +23,7 @@ class Acceptor:
     """Calls `accepted(socket, address)` for each connection, until it is closed. A failed accept is tried again. An
     exception of `accepted` is reported, and closes that connection.
 
-    This is no loop around `sock_accept`, which drops a socket if it is cancelled just after it has accepted that."""
+    It avoids `loop.sock_accept`, which leaks the new socket if it is cancelled just after the accept."""
 
     def __init__(
         self, listening: socket.socket, name: object, accepted: Callable[[socket.socket, Any], None]
@@ -46,7 +46,7 @@ class Acceptor:
     def _accept(self) -> None:
         try:
             sock, address = self._listening.accept()
-        except BlockingIOError, ConnectionAbortedError:  # the other side has closed it meanwhile
+        except BlockingIOError, ConnectionAbortedError:  # the waiting connection is gone
             return
         except OSError as error:
             log.error("cannot accept on %s: %s", self._name, error.strerror)
