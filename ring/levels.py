@@ -39,7 +39,7 @@ NEEDS: Final = {
 }
 """docs/internals/formats.md says what each level has brought."""
 
-# Below the floor, only code that runs before the ring is raised needs a level: epochs, reads and healing.
+# Below the floor, only code that runs before the ring is raised needs a level: epochs, key files, reads and healing.
 MACHINES_LEVEL: Final = 4
 """Epochs with `wanted_replicas`, and voters that outlast a machine (VOTE-1, VOTE-2)."""
 CODES_LEVEL: Final = 5
@@ -57,17 +57,15 @@ PAST_STATES_LEVEL: Final = 17
 SHARE_IDS_LEVEL: Final = 17
 """Ids that tie links and shares to their files (`fields.SHARE_ID`). Earlier software passes them on to copies, and drops
 them at an overwrite."""
-HIDDEN_NAMES_LEVEL: Final = 17
-"""Backups of format 2, which hide the names of objects. Earlier software cannot write them."""
 SEALED_LEVEL: Final = 17
 """A sealed root secret in the epoch, and sealed files in the data directory (`peer.services.clusterkey.sealed`)."""
-DIGESTS_LEVEL: Final = 17
-"""Digests in place of tombstones in answers to listings (SEEK-6). Earlier software refuses the request."""
 
-FLOOR: Final = 16
+FLOOR: Final = 17
 """The level of the release before this one, which is the oldest that may run beside it."""
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""
+WIRE_LEVEL: Final = 20
+"""What this software announces in its hello. Each release has its own, by which setup tells the releases apart."""
 
 
 def needs(level: int) -> Needs:

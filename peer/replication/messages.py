@@ -298,7 +298,7 @@ class SeekOk(Record, code=OK):
 class Seek(Request[SeekOk], code=SEEK):
     """From format level 7 on. `prefixes` are of one table and bucket; rows are sent for the first `with_rows`. The answer
     ends after `limit` objects and folders, or after `objects` objects. The three fields after `gate` are a `seek.View`.
-    `packed`, from format level 15 on: tombstones are sent apart from the other entries. `digests`, from level 17 on: many
+    `packed`, from format level 15 on: tombstones are sent apart from the other entries. `digests`: many
     tombstones may be replaced by digests."""
 
     prefixes: Annotated[Sequence[bytes], f.many(f.data(f.PREFIX_BYTES, f.PREFIX_BYTES), least=1)]

@@ -8,7 +8,7 @@ from atoll.errors import Unavailable
 from peer.health.status.local.sources import Running
 from peer.health.status.local.vitals import FULL, READ_ONLY, SLOW
 from peer.network.membership.addressbook import AddressBook
-from peer.network.rpc.hello import WIRE_LEVEL, Hello
+from peer.network.rpc.hello import Hello
 from peer.network.rpc.peers import Peers
 from peer.replication.env import Done
 from peer.replication.replica import Replica
@@ -93,9 +93,11 @@ class Network:
         epoch = epochs.current
         least_level = levels.needs(max(epochs.level, levels.FLOOR)).wire
         if epoch is None:
-            return Hello("", "", 0, WIRE_LEVEL, 0, least_level=least_level)
+            return Hello("", "", 0, levels.WIRE_LEVEL, 0, least_level=least_level)
         boot, power = self._replica.identity.boot, epoch.partition_power
-        return Hello(epoch.cluster_id, self._replica.me, boot, WIRE_LEVEL, power, epochs.mark, least_level)
+        return Hello(
+            epoch.cluster_id, self._replica.me, boot, levels.WIRE_LEVEL, power, epochs.mark, least_level
+        )
 
     def address_of(self, member_id: str) -> tuple[str, int] | None:
         """The address of a member's peer port: the one that it last stated in gossip, or else the one with which it

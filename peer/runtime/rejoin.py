@@ -37,7 +37,7 @@ from typing import Any, NoReturn
 from atoll.errors import AtollError, StartupError, Unavailable
 from peer.base.system import exists
 from peer.network.membership.addressbook import Address, AddressBook
-from peer.network.rpc.hello import WIRE_LEVEL, Hello
+from peer.network.rpc.hello import Hello
 from peer.network.rpc.peers import Peers
 from peer.replication import meta
 from peer.replication.healing.departure import Removed
@@ -49,6 +49,7 @@ from peer.runtime.settings import PEER_FILE, PeerConfig, damaged_message
 from peer.storage.datadir import PID_FILE, RETURN_FILE, DataDir, read_json
 from peer.storage.durable import sync_directory
 from ring.epoch import Epoch
+from ring.levels import WIRE_LEVEL
 
 log = logging.getLogger("atoll.peer")
 

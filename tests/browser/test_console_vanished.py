@@ -12,7 +12,7 @@ from playwright.sync_api import Browser, Page, Route, expect
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import load_rest, page_of, until
 from tests.support.console.steps import Owner, choose
-from tests.support.released.earlier import earlier_code, replace_code
+from tests.support.released.earlier import LEVEL, code_that_brings_a_level, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -343,9 +343,10 @@ class TestBeforeTheRingIsUpgraded:
     @staticmethod
     def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterWorld]:
         folder = tmp_path_factory.mktemp("earlier")
-        with ClusterWorld(folder / "peers", code=earlier_code(folder / "code")) as world:
+        with ClusterWorld(folder / "peers", code=earlier_code(folder / "code", LEVEL - 1)) as world:
+            newer = code_that_brings_a_level(folder / "newer")
             for peer in range(world.layout.peers):
-                replace_code(world, peer, None)
+                replace_code(world, peer, newer)
             world.wait_all_alive()
             yield world
 

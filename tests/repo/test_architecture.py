@@ -157,7 +157,7 @@ def test_formats_md_has_the_version_numbers_of_the_code() -> None:
     """Goal: formats.md has the version numbers that this code writes."""
     for row, version in {
         "hello": hello.VERSION,
-        "wire level of calls and bulk requests": hello.WIRE_LEVEL,
+        "wire level of calls and bulk requests": levels.WIRE_LEVEL,
         "format level of the cluster": levels.READS,
         "record in a segment": records.FRAGMENT_FORMAT,
         "database": sqlite_connections.FORMATS[-1],
@@ -175,3 +175,4 @@ def test_formats_md_has_the_format_levels_of_the_code() -> None:
     ]
     assert told == wanted
     assert max(levels.NEEDS) == levels.READS, "declare the level above READS"
+    assert levels.NEEDS[levels.READS].wire <= levels.WIRE_LEVEL, "a release has at most one new level"

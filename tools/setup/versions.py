@@ -15,14 +15,14 @@ from atoll.base.addresses import address_text
 from atoll.errors import AtollError, Conflict
 from peer.base.remedies import FROM_OLDER_VERSION
 from peer.base.words import names
-from peer.network.rpc.hello import OUTDATED, WIRE_LEVEL, Hello
+from peer.network.rpc.hello import OUTDATED, Hello
 from peer.network.rpc.sockets import connect
 from peer.replication import meta
 from peer.runtime.machine.bootstrap import CALL_TIMEOUT_S, HostPort
 from peer.storage.relocation import DATABASE
 from peer.storage.sqlite_connections import GET
 from ring.epoch import Epoch
-from ring.levels import FLOOR, NEEDS
+from ring.levels import FLOOR, NEEDS, WIRE_LEVEL
 from tools.setup.host import Host, fetch_ring
 
 MIN_WIRE_LEVEL = NEEDS[FLOOR].wire

@@ -25,7 +25,6 @@ import msgpack
 from atoll.errors import AtollError, ProtocolError, Refused
 from peer.network.rpc import frames
 from peer.network.rpc.noise import FIRST_MESSAGE_BYTES, TAG_BYTES, Cipher, Handshake, SealError
-from ring.levels import NEEDS, READS
 
 PROLOGUE: Final = b"atoll peer port 1"  # must be the same on both sides, else it fails like a wrong key
 VERSION: Final = 2
@@ -34,8 +33,6 @@ KINDS: Final = ("calls", "bulk", "gossip")
 MEMBER_ID_DIGITS: Final = 16
 RING_NUMBER_BYTES: Final = 8
 RING_BYTES: Final = 12
-WIRE_LEVEL: Final = NEEDS[READS].wire
-"""The level of the peer port's protocol that this version reads. Peers below `Hello.least_level` are refused."""
 OUTDATED: Final = "OldVersion"
 
 Steps = Generator[bytes | int, bytes, "Session"]

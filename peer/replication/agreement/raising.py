@@ -3,7 +3,8 @@
 RAISE-1  A ring below the floor (`levels.FLOOR`) is raised to it at once, whichever members are dead. Until then no
     coordinator assigns a value. Reads and healing go on.
 RAISE-2  The newest level shuts out the earlier release, so it waits until every living member has finished its
-    `Probation`. A member that has never announced the level blocks it, dead or alive.
+    `Probation`. A member that has never announced the level blocks it, dead or alive. A release that brings no level has
+    no probation.
 
 A joint epoch is never raised: new owners record their progress under its tag.
 """
@@ -94,8 +95,8 @@ class Raising:
         return sorted(announced.keys() - self._probation.after(0.0, announced).readers)
 
     def report(self) -> Report:
-        """This peer's report on its probation, while the level is pending."""
-        if not self.is_pending:
+        """This peer's report on its probation, while a level above the floor is pending."""
+        if not self.is_pending or self.floor == READS:
             return {}
         return {"probation": {"left_s": self._left_s, "blockers": self.blockers()}}
 

@@ -16,7 +16,7 @@ SEEK-3  A folder is listed if a majority holds one of its witnesses under the ne
 SEEK-4  An object is listed from a row that is intact and has the ballot of its entry. Otherwise it is read as a register.
 SEEK-5  From format level 15 on, an owner packs each shard's tombstones into one string. If all answers for a shard have the
     same string, its keys are deleted. Otherwise they are unpacked, and compared like the other entries.
-SEEK-6  From format level 17 on, an owner that finds many tombstones and no full page sends a digest of each string, if
+SEEK-6  An owner that finds many tombstones and no full page sends a digest of each string, if
     the request allows it. Equal digests count as equal strings. Otherwise the coordinator asks again (`DigestsDiffer`).
 """
 
@@ -60,7 +60,6 @@ from peer.replication.registers.index import (
 )
 from peer.replication.registers.refusals import Ring
 from peer.replication.value import BALLOT_SLICE, payload_in
-from ring.levels import DIGESTS_LEVEL
 
 FOLDER = b""
 """The payload of a witness in a page. Its folder exists, and the page may omit the folder's other keys."""
@@ -352,7 +351,7 @@ class Seek:
         self, env: Env, send: Send, ring: Ring, space: Space, view: View, query: Query, *, digests: bool
     ) -> None:
         """Send the first requests. `digests` allows SEEK-6."""
-        self._digests = digests and ring.epoch.format_level >= DIGESTS_LEVEL
+        self._digests = digests
         self._env, self._send, self._space, self._view, self._query = env, send, space, view, query
         self.rounds: list[Round[Answer]] = []
         self._pending: list[_Pending] = []

@@ -20,7 +20,7 @@ from typing import Any
 from atoll.errors import ProtocolError, StartupError
 from peer.base.remedies import TWO_MACHINES
 from peer.base.system import exists
-from peer.network.rpc.hello import WIRE_LEVEL, Hello
+from peer.network.rpc.hello import Hello
 from peer.network.rpc.listener import Listener
 from peer.network.rpc.listener import log as listener_log
 from peer.network.rpc.peers import Peers
@@ -44,6 +44,7 @@ from peer.services.clusterkey.sealed import Keyring, recipients_in, recipients_o
 from peer.storage.datadir import KEY_BYTES, KEY_FILE, ROOT_FILE, USE_FILE, read_cluster_keys
 from ring.changes import Arrival
 from ring.epoch import Epoch
+from ring.levels import WIRE_LEVEL
 from ring.wishes import OFF
 
 log = logging.getLogger("atoll.machine")

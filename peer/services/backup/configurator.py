@@ -73,7 +73,6 @@ from peer.services.backup.target.marks import SALT_BYTES, Marks
 from peer.services.backup.target.snapshots import Snapshot, read_serial, take_snapshot
 from peer.services.backup.target.store import Address, Credentials, Store, TargetError
 from ring.epoch import Epoch
-from ring.levels import HIDDEN_NAMES_LEVEL
 
 NAME: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 MAX_BACKUPS: Final = 8
@@ -453,18 +452,9 @@ class BackupConfigurator:
         return await _write_retention(store, marks, draft)
 
     async def _choose_folder_bytes(self, store: Store, marks: Marks | None, draft: Backup) -> int:
-        """Return `Marker.folder_bytes`. While an earlier version may lead, a new backup gets visible names.
-
-        A refusal would leave the cluster without that backup for up to a week."""
-        can_hide = self._replica.epoch.format_level >= HIDDEN_NAMES_LEVEL
+        """Return `Marker.folder_bytes`: a new encrypted backup hides names, and an existing one keeps its format."""
         if marks is None:
-            return await longest_folder(store) if draft.recipient and can_hide else 0
-        if marks.marker.folder_bytes and not can_hide:
-            raise _conflict(
-                "this backup hides the names of objects, which needs the newest storage format; upgrade all peers, and run"
-                " `atoll ring upgrade`",
-                "OldVersion",
-            )
+            return await longest_folder(store) if draft.recipient else 0
         return draft.folder_bytes or marks.marker.folder_bytes
 
     async def _choose_salt(self, store: Store, marks: Marks | None, draft: Backup) -> bytes:

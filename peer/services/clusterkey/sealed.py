@@ -7,7 +7,7 @@ peer can store a new cluster key while it lacks the master key.
 SEAL-1  A disk starts with the cluster's master key, or with a plain copy of its cluster key. So a key file gains a
     recipient at once, and loses one only while the peer has the master key that the cluster uses.
 SEAL-2  DIR/cluster.key gets a key before the other files are sealed with it, and keeps it until they are sealed anew.
-SEAL-3  Nothing stays sealed below SEALED_LEVEL, where the earlier release must be able to run on the same disk.
+SEAL-3  Nothing stays sealed below SEALED_LEVEL, where a release without seals may still run on the same disk.
 """
 
 from __future__ import annotations

@@ -144,7 +144,7 @@ def test_a_reader_of_the_page_goes_from_empty_disks_to_a_fire_and_back(site):
 
 
 INSTALL_BY_HAND = """
-python3 -m venv /opt/atoll
+python3.15 -m venv /opt/atoll
 /opt/atoll/bin/pip install -r requirements.txt && /opt/atoll/bin/pip install .
 useradd --system atoll
 install --directory --owner=atoll --group=atoll --mode=0700 /srv/atoll

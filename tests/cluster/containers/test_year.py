@@ -136,15 +136,15 @@ def commands(advice: str, start: str) -> list[str]:
 
 
 def upgrade_from_the_last_release(year: Year) -> None:
-    """The last release runs on Debian's Python, which is too old for this one."""
+    """Debian's Python is too old, so the machine gets 3.14."""
     year.root("rm /usr/local/bin/python3.15")
+    assert "Python 3.14 or newer" in year.server.attempt("sudo make -C /clone install", user="ann").stdout
+    year.root("ln -s /opt/python3.14/bin/python3.14 /usr/local/bin/")
     year.ann("cd /old; sudo make install")
     few_partitions = "[serve]\npartition-power = 8\n"  # so that a new disk joins sooner
     year.server.sh("mkdir /etc/atoll; cat > /etc/atoll/atoll.toml", few_partitions)
     year.ann(f"sudo atoll setup /mnt/disk* --backup /mnt/usb/atoll --alert {HOOK} --yes")
     assert RELEASE in year.ann(f"sudo atoll mb photos; sudo atoll put {FILE} photos/kept; atoll version")
-    assert "Python 3.14 or newer" in year.server.attempt("sudo make -C /clone install", user="ann").stdout
-    year.root("ln -s /opt/python3.14/bin/python3.14 /usr/local/bin/")
     upgrade, finish, _ = fences(ROOT / "docs/upgrade.md", "sh")
     year.ann(f"sudo atoll backup status --wait; cd /clone; {upgrade.strip()} --yes")
     year.ann(finish)

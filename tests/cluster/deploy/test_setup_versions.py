@@ -15,7 +15,7 @@ from unittest.mock import Mock
 import pytest
 
 from atoll.errors import Conflict
-from peer.network.rpc.hello import WIRE_LEVEL, Hello
+from peer.network.rpc.hello import Hello
 from peer.network.rpc.listener import Listener
 from peer.network.rpc.peers import Peers
 from peer.replication.messages import Failed
@@ -25,7 +25,7 @@ from peer.runtime.recovery.override import ring_note, write_ring
 from peer.storage.datadir import CLUSTER_FILE
 from ring.changes import joined, joint_of
 from ring.epoch import Epoch
-from ring.levels import FLOOR
+from ring.levels import FLOOR, WIRE_LEVEL
 from ring.members import Member
 from tests.support.deploy.stand_in import LocalHost, LocalHosts
 from tools.clikit import local_peer
@@ -111,7 +111,7 @@ def stopped(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stopped]:
 @pytest.mark.parametrize(
     ("other", "is_changing", "said"),
     [
-        (OLD, False, r"too old on 127.0.0.3: versions before 0.35"),
+        (OLD, False, r"too old on 127.0.0.3: versions before 0.36"),
         (OLD, True, "a change of the ring is under way"),
         (EARLIER, True, "a change of the ring is under way"),
         (None, True, "a change of the ring is under way"),

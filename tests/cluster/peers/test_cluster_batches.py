@@ -78,7 +78,7 @@ def test_a_peer_begins_no_more_objects_once_the_client_has_left(tmp_path):
 
 
 @pytest.mark.parametrize("tls", ["", "auto"])
-def test_a_peer_of_the_last_release_gets_single_requests(tmp_path, tls):
+def test_a_peer_of_the_last_release_serves_a_sync_without_retries(tmp_path, tls):
     files, code = make_files(tmp_path / "src", 400), earlier_code(tmp_path / "code")
     with ClusterWorld(tmp_path / "peers", 1, replicas=1, options=FEW, code=code, tls=tls) as world:
         for command in (

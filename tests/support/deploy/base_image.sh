@@ -13,11 +13,10 @@ for version; do
   download "$folder/opt/python$version/bin/python" requirements.txt
 done
 
-# The last release runs on Debian's Python, and its image on the first VERSION. Without the history, its tests are skipped.
+# Without the history, the tests of the last release are skipped.
 commit=$("$python" -c 'from tests.support.released.earlier import COMMIT; print(COMMIT)')
 if git show "$commit:requirements.txt" >"$folder/released.txt"; then
-  download /usr/bin/python3 "$folder/released.txt"
-  download "$folder/opt/python$1/bin/python" "$folder/released.txt"
+  for version; do download "$folder/opt/python$version/bin/python" "$folder/released.txt"; done
 fi
 
 . /etc/os-release

@@ -14,11 +14,12 @@ from peer.base.requestid import CURRENT
 from peer.network.rpc.bulkclient import BulkClient
 from peer.network.rpc.bulkserver import Answer, BulkServer
 from peer.network.rpc.exchange import Exchange
-from peer.network.rpc.hello import WIRE_LEVEL, Hello
+from peer.network.rpc.hello import Hello
 from peer.network.rpc.listener import Listener, Service
 from peer.network.rpc.peers import Peers
 from peer.network.rpc.siblings import Siblings
 from peer.network.rpc.stats import Stats
+from ring.levels import WIRE_LEVEL
 from tests.support.ports import free_port
 from tests.support.waiting import until
 

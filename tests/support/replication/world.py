@@ -30,7 +30,7 @@ from peer.replication.value import Accepted, decode_row, payload_of, wrap
 from peer.runtime.dispatch import answer
 from ring.changes import joined
 from ring.epoch import Epoch
-from ring.levels import READS
+from ring.levels import FLOOR, READS
 from ring.members import Member
 from ring.placement import place
 from ring.table import Table
@@ -135,9 +135,9 @@ class Peer:
         link = world.network.link(self.id, self.env)
         self.replica = Replica(self.env, link, self.rows, self.id, listeners)
         if self.is_earlier:
-            run_earlier_release(self.replica, world.network)
+            run_earlier_release(self.replica, world.network, world.floor)
         elif world.probation_s is not None:
-            run_this_release(self.replica, world.network, world.probation_s)
+            run_this_release(self.replica, world.network, world.floor, world.probation_s)
         if attach:
             world.network.attach(self.id, self.env, partial(answer, self.replica))
 
@@ -247,6 +247,7 @@ class SimPeers:
         self.network = SimNetwork(self.loop, random.Random(1), self.story)
         self.network.rule = self._rule
         self.failures: list[str] = []
+        self.floor = FLOOR  # the newest level that the earlier release reads
         self.probation_s: float | None = None  # if set, peers that start announce their level
         self._meddlings: list[Meddling] = []
         self.peers = [Peer(self, index + 1) for index in range(peers)]
@@ -257,7 +258,7 @@ class SimPeers:
         founders = peers or tuple(self.peers)
         for peer in self.peers if level < READS else ():
             peer.is_earlier = True
-            run_earlier_release(peer.replica, self.network)
+            run_earlier_release(peer.replica, self.network, self.floor)
         epoch = replace(ring_of(*(peer.member for peer in founders)), format_level=level)
         await asyncio.gather(*(peer.start(epoch) for peer in founders))
 

@@ -16,6 +16,7 @@ from tests.support.waiting import until
 
 WEEK_S = 70.0
 DAY_S = WEEK_S / 7
+EARLIER = READS - 1
 
 
 async def restart(peer: Peer, *, earlier: bool = False) -> None:
@@ -27,13 +28,19 @@ def levels_of(*peers: Peer) -> set[int]:
     return {peer.replica.epoch.format_level for peer in peers}
 
 
+async def found_before_a_new_level(world: SimPeers) -> None:
+    """Let this release be one that brings the newest level, whether or not it does."""
+    world.floor = EARLIER
+    await world.found(level=EARLIER)
+
+
 async def upgraded_ring(world: SimPeers) -> None:
-    await world.found(level=FLOOR)
+    await found_before_a_new_level(world)
     for peer in world.peers:
         await restart(peer)
 
 
-@pytest.mark.parametrize("level", [1, 3, 6, 15])
+@pytest.mark.parametrize("level", [1, 3, 6, 15, 16])
 def test_the_first_upgraded_peer_raises_the_ring_to_the_floor_beside_a_dead_one(level: int) -> None:
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         await world.found(level=level)
@@ -111,9 +118,20 @@ def test_the_raise_survives_a_crash_at_any_step(step: int, victims: str) -> None
     simulate(scenario, founded=False)
 
 
+def test_a_release_that_brings_no_level_reports_no_week_while_the_ring_is_below_its_floor() -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        world.floor = READS
+        await world.found(level=EARLIER)
+        await a.replica.change_ring(lambda base: joined(base, member(9)))
+        await restart(a)
+        assert levels_of(a) == {EARLIER} and a.replica.raising.report() == {}
+
+    simulate(scenario, founded=False)
+
+
 def test_the_newest_level_comes_a_week_after_the_last_upgrade() -> None:
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
-        await world.found(level=FLOOR)
+        await found_before_a_new_level(world)
         await restart(a)
         await restart(b)
         await asyncio.sleep(2 * WEEK_S)
@@ -122,7 +140,7 @@ def test_the_newest_level_comes_a_week_after_the_last_upgrade() -> None:
         await asyncio.sleep(3 * DAY_S)
         await restart(a)  # keeps its count
         await asyncio.sleep(3.5 * DAY_S)
-        assert levels_of(a, b, c) == {FLOOR}
+        assert levels_of(a, b, c) == {EARLIER}
         await until(lambda: levels_of(a, b, c) == {READS}, 2 * DAY_S)
 
     simulate(scenario, founded=False)
@@ -136,7 +154,7 @@ def test_a_run_of_the_earlier_release_begins_the_week_anew_even_if_nobody_saw_it
         world.network.levels[c.id] = READS  # gossip has missed it
         await restart(c)
         await asyncio.sleep(6.5 * DAY_S)
-        assert levels_of(a, b, c) == {FLOOR}
+        assert levels_of(a, b, c) == {EARLIER}
         await until(lambda: levels_of(a, b, c) == {READS}, 2 * DAY_S)
 
     simulate(scenario, founded=False)
@@ -145,7 +163,7 @@ def test_a_run_of_the_earlier_release_begins_the_week_anew_even_if_nobody_saw_it
 @pytest.mark.parametrize("has_announced", [True, False])
 def test_a_dead_member_blocks_the_newest_level_only_if_it_has_never_announced_it(has_announced: bool) -> None:
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
-        await world.found(level=FLOOR)
+        await found_before_a_new_level(world)
         for peer in (a, b, c) if has_announced else (a, b):
             await restart(peer)
         await asyncio.sleep(DAY_S)
@@ -155,14 +173,14 @@ def test_a_dead_member_blocks_the_newest_level_only_if_it_has_never_announced_it
         await restart(a)
         await restart(b)
         await asyncio.sleep(WEEK_S + DAY_S)
-        assert levels_of(a, b) == {READS if has_announced else FLOOR}
+        assert levels_of(a, b) == {READS if has_announced else EARLIER}
 
     simulate(scenario, founded=False)
 
 
 def test_a_member_that_died_before_the_last_upgrade_does_not_block_the_newest_level() -> None:
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
-        await world.found(level=FLOOR)
+        await found_before_a_new_level(world)
         await restart(c)
         await restart(a)
         await asyncio.sleep(DAY_S)
@@ -177,7 +195,9 @@ def test_a_member_that_died_before_the_last_upgrade_does_not_block_the_newest_le
 
 
 @given(
-    st.lists(st.fixed_dictionaries({name: st.sampled_from([0, FLOOR, READS]) for name in "ab"}), max_size=12)
+    st.lists(
+        st.fixed_dictionaries({name: st.sampled_from([0, EARLIER, READS]) for name in "ab"}), max_size=12
+    )
 )
 def test_a_probation_never_exceeds_the_time_since_any_member_was_upgraded(
     looks: list[dict[str, int]],
@@ -192,4 +212,4 @@ def test_a_probation_never_exceeds_the_time_since_any_member_was_upgraded(
                 upgraded_at.pop(name, None)
         assert probation.readers == upgraded_at.keys()
         assert all(probation.ran_s <= now - then for then in upgraded_at.values())
-        assert FLOOR not in announced.values() or not probation.ran_s
+        assert EARLIER not in announced.values() or not probation.ran_s

@@ -36,7 +36,7 @@ def _visible_names(backup: Backup) -> Lines:
         ("names", "visible at the target, as this backup has an older format"),
         (
             "",
-            "to hide them, run `atoll ring upgrade`, add a backup at an empty place, and later remove this one",
+            "to hide them, add a backup at an empty place, and later remove this one",
         ),
     ]
 

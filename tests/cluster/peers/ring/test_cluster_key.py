@@ -28,10 +28,11 @@ from peer.identity.accounts.machine import MACHINE, machine_secret
 from peer.identity.accounts.records import AccessKey
 from peer.identity.accounts.sealing import Sealer, fingerprint_of
 from peer.network.rpc.bulkserver import IDLE_S
-from peer.network.rpc.hello import WIRE_LEVEL, Hello
+from peer.network.rpc.hello import Hello
 from peer.network.rpc.sockets import connect
 from peer.network.tls.authority import Authority
 from peer.storage.datadir import KEY_FILE, read_cluster_keys
+from ring.levels import WIRE_LEVEL
 from tests.support.backup import drills
 from tests.support.cluster import forked
 from tests.support.cluster.machine_world import MachineWorld

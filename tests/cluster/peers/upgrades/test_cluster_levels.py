@@ -14,6 +14,8 @@ from tests.support.cluster.steps import is_refused
 from tests.support.cluster.world import ClusterWorld
 from tests.support.released.earlier import (
     LEVEL,
+    code_that_brings_a_level,
+    code_without_newest_level,
     earlier_code,
     replace_code,
     runs,
@@ -28,20 +30,45 @@ def database_format(world: ClusterWorld, peer: int) -> int:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("level", [LEVEL - 1, LEVEL])
+def test_the_last_release_and_this_one_join_each_other_and_refuse_older_ones(
+    tmp_path: Path, level: int
+) -> None:
+    earlier = earlier_code(tmp_path / "earlier", level)
+    with closing(ClusterWorld(tmp_path / "peers", 4, options=["--partition-power", "8"])) as world:
+        for peer, code in ((0, earlier), (1, None)):
+            world.code = code
+            world.start(peer)
+            world.wait_ready(peer)
+        assert world.call("PUT", "/v1/buckets/box", peer=1).status == 201
+        shown = world.json_of("/v1/cluster", peer=1)
+        assert shown["format_level"] == LEVEL and "pending_level" not in shown
+        replace_code(world, 0, None)
+        world.code = earlier
+        world.start(2)
+        world.wait_ready(2)
+        assert world.call("PUT", "/v1/buckets/box/objects/a", b"a", peer=2).status == 200
+        is_refused(world, 3, code_without_newest_level(tmp_path / "older"), "runs an old version of Atoll")
+
+
+@pytest.mark.slow
 def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(tmp_path: Path) -> None:
     """Goal: in a ring of a lower level, peers of the earlier and the current version can join each other. The upgrade is
     refused while a member runs the earlier version. After it no peer of the earlier version can start, neither as a new
     member nor on its former directory."""
-    earlier, level = earlier_code(tmp_path / "earlier"), LEVEL
+    earlier, level = code_without_newest_level(tmp_path / "earlier"), LEVEL - 1
+    current = code_that_brings_a_level(tmp_path / "current")
     newest = needs(READS).database
     world = ClusterWorld(tmp_path / "peers", 4, options=["--partition-power", "8"])
     with closing(world):
-        for peer, code in ((0, earlier), (1, None)):  # the current version joins the earlier one
+        for peer, code in ((0, earlier), (1, current)):  # the current version joins the earlier one
             world.code = code
             world.start(peer)
             world.wait_ready(peer)
             assert runs(world, peer, code)
-        replace_code(world, 0, None)
+            asked = world.atoll("ring", "upgrade", "--yes")  # the earlier version knows of no newer level
+            assert asked.returncode == 6 if peer else "warning: no peer runs" in asked.stderr
+        replace_code(world, 0, current)
         world.code = earlier
         world.start(2)  # the earlier version joins the current one
         world.wait_ready(2)
@@ -53,7 +80,7 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(tmp_path: P
         assert refused.returncode == 6 and "peer-3 (version " in refused.stderr
         assert "peer-1" not in refused.stderr and world.json_of("/v1/cluster")["format_level"] == level
 
-        replace_code(world, 2, None)
+        replace_code(world, 2, current)
         wait_until(lambda: world.json_of("/v1/cluster")["upgrade_to"] == READS, "an upgrade is possible")
         wait_until(
             lambda: not world.json_of("/v1/cluster")["pending_level"]["waits_for"], "it waits for nobody"
@@ -74,7 +101,7 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(tmp_path: P
         is_refused(world, 3, earlier, "runs an old version of Atoll")
         world.stop(2)
         is_refused(world, 2, earlier, f"format {newest}, this one reads 3")
-        world.code = None
+        world.code = current
         for peer in (2, 3):
             world.start(peer)
             world.wait_ready(peer)

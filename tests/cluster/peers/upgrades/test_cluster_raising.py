@@ -20,7 +20,12 @@ from ring.levels import FLOOR, READS
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import ClusterWorld
 from tests.support.faults.loop_disks import loop_disk
-from tests.support.released.earlier import earlier_code, replace_code
+from tests.support.released.earlier import (
+    code_that_brings_a_level,
+    code_without_newest_level,
+    earlier_code,
+    replace_code,
+)
 from tests.support.waiting import wait_until
 from tools.dev.rot import fill_disk
 
@@ -46,8 +51,7 @@ def wait_for_level(world: ClusterWorld, level: int, *peers: int) -> None:
     wait_until(lambda: levels() == {level}, f"the ring has level {level}")
 
 
-@pytest.mark.parametrize("level", [6, 15])
-def test_no_request_fails_while_the_first_upgraded_peer_raises_the_ring(tmp_path: Path, level: int) -> None:
+def test_no_request_fails_while_the_first_upgraded_peer_raises_the_ring(tmp_path: Path) -> None:
     """Goal: without retries, through a peer of the earlier release and through the new one as soon as it is ready."""
     done = Event()
 
@@ -57,7 +61,7 @@ def test_no_request_fails_while_the_first_upgraded_peer_raises_the_ring(tmp_path
             assert (answer := world.call("PUT", path, body, peer=1)).status == 200, answer.body
             assert world.call("GET", path, peer=2).body == body
 
-    with ClusterWorld(tmp_path / "peers", code=earlier_code(tmp_path / "earlier", level)) as world:
+    with ClusterWorld(tmp_path / "peers", code=earlier_code(tmp_path / "earlier", FLOOR - 1)) as world:
         store(world)
         with ThreadPoolExecutor(1) as pool:
             writing = pool.submit(write_through_the_earlier_release)
@@ -72,7 +76,7 @@ def test_no_request_fails_while_the_first_upgraded_peer_raises_the_ring(tmp_path
 
 
 def test_the_floor_is_reached_through_crashes_and_without_a_dead_peer(tmp_path: Path) -> None:
-    earlier = earlier_code(tmp_path / "earlier", 6)
+    earlier = earlier_code(tmp_path / "earlier", FLOOR - 1)
     with ClusterWorld(tmp_path / "peers", code=earlier) as world:
         store(world)
         world.kill_all()
@@ -96,7 +100,7 @@ def test_the_floor_is_reached_through_crashes_and_without_a_dead_peer(tmp_path: 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting a small disk needs root")
 def test_a_full_disk_is_raised_so_that_objects_can_be_deleted(tmp_path: Path) -> None:
-    earlier = earlier_code(tmp_path / "earlier", 6)
+    earlier = earlier_code(tmp_path / "earlier", FLOOR - 1)
     with (
         loop_disk(tmp_path, 512 * MIB, "ext4") as disk,
         ClusterWorld(disk, 1, replicas=1, code=earlier) as world,
@@ -126,10 +130,11 @@ def finish_probation(world: ClusterWorld, peer: int, members: list[str]) -> None
 
 
 def test_after_a_week_the_newest_level_comes_without_a_peer_that_has_died(tmp_path: Path) -> None:
-    with ClusterWorld(tmp_path / "peers", code=earlier_code(tmp_path / "earlier")) as world:
+    newer = code_that_brings_a_level(tmp_path / "newer")
+    with ClusterWorld(tmp_path / "peers", code=code_without_newest_level(tmp_path / "earlier")) as world:
         store(world)
         for peer in range(3):
-            replace_code(world, peer, None)
+            replace_code(world, peer, newer)
         members = [member["id"] for member in world.json_of("/v1/cluster/ring")["members"]]
         world.kill_all()
         for peer in (0, 1):
@@ -144,10 +149,8 @@ def test_after_a_week_the_newest_level_comes_without_a_peer_that_has_died(tmp_pa
 
 
 def test_peers_below_the_floor_and_new_ones_see_each_other_alive(tmp_path: Path) -> None:
-    """Goal: status names the old peers. The earlier release stands in for them, with its newest level taken away."""
-    older = earlier_code(tmp_path / "older", FLOOR - 1)
-    table = older / "ring" / "levels.py"
-    table.write_text(table.read_text().replace("READS: Final = max(NEEDS)", f"READS: Final = {FLOOR - 1}"))
+    """Goal: status names the old peers."""
+    older = code_without_newest_level(tmp_path / "older")
     with ClusterWorld(tmp_path / "peers", code=older) as world:
         assert world.stop(0) == 0
         world.code = None

@@ -12,11 +12,10 @@ from typing import Any
 
 import pytest
 
-from ring.levels import FLOOR, READS, needs
+from ring.levels import FLOOR
 from tests.support.cli.watching import watching
 from tests.support.cluster.kill_loads import Reader
 from tests.support.cluster.ledgers import NUMBER, Ledger, check_ledgers
-from tests.support.cluster.steps import is_refused
 from tests.support.cluster.tools import MIB, Writer, content
 from tests.support.cluster.world import ClusterWorld
 from tests.support.released.earlier import earlier_code, replace_code, runs
@@ -77,7 +76,7 @@ def check_watch(watch: subprocess.Popen[bytes], out: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("founded_at", [6, 15, 16])
+@pytest.mark.parametrize("founded_at", [FLOOR - 1, FLOOR])
 def test_a_rolling_upgrade_under_load_loses_no_acknowledged_write(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -85,8 +84,7 @@ def test_a_rolling_upgrade_under_load_loses_no_acknowledged_write(
     founded_at: int,
 ) -> None:
     """Goal: during the upgrade no request fails for good, no acknowledged write is lost, conditional writes are right, and
-    peers of both versions serve each other's objects. A downgrade works until `atoll ring upgrade`. After that the earlier
-    version no longer starts on a peer's directory."""
+    peers of both versions serve each other's objects. A peer can go back, also from a ring that was raised to the floor."""
     earlier = earlier_code(tmp_path / "earlier", founded_at)
     monkeypatch.setenv("ATOLL_CONFIG_HOME", str(tmp_path / "peers"))
     with ClusterWorld(tmp_path / "peers", options=["--chunk-size", "1MiB"], code=earlier) as world:
@@ -111,20 +109,13 @@ def test_a_rolling_upgrade_under_load_loses_no_acknowledged_write(
                 assert {level(world, other) for other in range(3)} == {FLOOR}
             replace_code(world, 0, earlier)
             works_both_ways(world, "upgraded", "back")
-            assert world.atoll("ring", "upgrade", "--yes", peer=1).returncode == 6
             upgrade(world, 0)
             reader.wait_for(5, writer, *ledgers)
             assert world.atoll("ring", "upgrade", "--yes", peer=1).returncode == 0
-            for peer in range(3):
-                wait_until(lambda peer=peer: level(world, peer) == READS, "it has the newest format level")  # type: ignore[misc]
-            works_both_ways(world, "upgraded", "raised")
+            works_both_ways(world, "upgraded", "again")
             reader.wait_for(5, writer, *ledgers)
             check_watch(watch, tmp_path / "watch")
         assert reader.failure is None, f"a read failed: {reader.failure!r}"
-        assert world.stop(0) == 0
-        is_refused(world, 0, earlier, f"format {needs(READS).database}, this one reads 3")
-        world.code = None
-        world.restart(0)
         for peer in (0, 1):
             with world.client(peer, pin=True) as client:
                 check_ledgers(client, "upgraded", ledgers)

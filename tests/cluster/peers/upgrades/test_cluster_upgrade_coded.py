@@ -18,7 +18,7 @@ from tests.support.cluster.kill_loads import Reader
 from tests.support.cluster.steps import metric
 from tests.support.cluster.tools import MIB, Paced, Writer, content
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import earlier_code, runs
+from tests.support.released.earlier import LEVEL, earlier_code, runs
 from tests.support.s3.bucket_model import BucketModel
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
@@ -161,7 +161,7 @@ def assert_no_traceback(world: ClusterWorld) -> None:
 
 
 def upgrade(machines: Machines, earlier: Path, work: Callable[[], None]) -> None:
-    """Up to `ring upgrade` and beyond it. `work` waits until the clients in the background have made progress."""
+    """`work` waits until the clients in the background have made progress."""
     world = machines.world
     for bucket in machines.buckets:
         for key in ("parts", "two levels"):
@@ -175,11 +175,7 @@ def upgrade(machines: Machines, earlier: Path, work: Callable[[], None]) -> None
         if machine == 2:
             machines.step("missed")
         machines.start(machine, code)
-        if code is not None:
-            assert world.atoll("ring", "upgrade", "--yes", peer=2).returncode == 6
         machines.step(f"m{machine}-{'back' if code else 'new'}")
-    wait_until(lambda: world.json_of("/v1/cluster")["upgrade_to"] == READS, "an upgrade is possible")
-    succeed(world, "ring", "upgrade", "--yes")
     machines.check()
     wait_until(
         lambda: all(world.json_of("/v1/cluster/ring", peer=peer)["format_level"] == READS for peer in PEERS),
@@ -202,9 +198,9 @@ def test_listings_and_reads_stay_alike_at_every_step_of_an_upgrade(
     large_path: Path, record_property: Callable[[str, object], None]
 ) -> None:
     """Goal: every peer lists keys, folders, versions and uploads exactly as they were written, and reads objects of all
-    steps whole and in ranges: with both versions mixed, with a machine away, after a downgrade and a second upgrade, and
-    after `ring upgrade`. No request of the clients in the background fails, and the backup restores the same."""
-    earlier, target = earlier_code(large_path / "earlier"), Target.folder(large_path / "target")
+    steps whole and in ranges: with both versions mixed, with a machine away, and after a downgrade and a second upgrade.
+    No request of the clients in the background fails, and the backup restores the same."""
+    earlier, target = earlier_code(large_path / "earlier", LEVEL - 1), Target.folder(large_path / "target")
     with founded(large_path / "old", earlier, target) as machines, machines.world.client() as client:
         for number, size in enumerate(STEADY):
             client.put("busy", f"steady/{number}", content(number, size))

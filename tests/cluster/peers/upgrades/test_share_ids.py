@@ -1,4 +1,4 @@
-"""Links of 0.35.0 work through a rolling upgrade, and then belong to their files (GUEST-8)."""
+"""Links without an id work through a rolling upgrade, and then belong to their files (GUEST-8)."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.released.earlier import earlier_code, replace_code
+from tests.support.released.earlier import LEVEL, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow
-def test_the_sweep_ties_the_links_of_the_last_release_to_their_files(tmp_path: Path) -> None:
+def test_the_sweep_ties_the_links_of_an_older_ring_to_their_files(tmp_path: Path) -> None:
     world = ClusterWorld(tmp_path / "peers", 3, options=["--partition-power", "8", "--upkeep-every", "2s"])
-    world.code = earlier_code(tmp_path / "earlier")
+    world.code = earlier_code(tmp_path / "earlier", LEVEL - 1)
     with closing(world):
         world.start_all()
         with world.client() as client:
@@ -40,8 +40,7 @@ def test_the_sweep_ties_the_links_of_the_last_release_to_their_files(tmp_path: P
                 for key in ("a", "d/a"):
                     client.put("box", key, b"%d" % peer)
                 assert answers() == {b"%d" % peer}
-                assert [entry.key for entry in client.list("box")] == ["a", "d/a"]
-        wait_until(lambda: world.atoll("ring", "upgrade", "--yes").returncode == 0, "the ring is upgraded")
+                assert [entry.key for entry in client.list("box") if entry.size] == ["a", "d/a"]
         with world.client() as client:
             wait_until(lambda: len(list(client.list("box"))) == 3, "the sweep has stored the marker", 120.0)
             assert answers() == {b"2"}

@@ -27,9 +27,9 @@ from tests.support.cluster.tools import MIB, Writer, content
 from tests.support.cluster.world import FEW, PATIENCE_S, ClusterWorld
 from tests.support.documents import fences, prose
 from tests.support.released import frozen
-from tests.support.released.earlier import RELEASE, earlier_code
+from tests.support.released.earlier import LEVEL, RELEASE, earlier_code
 from tests.support.waiting import wait_until
-from tools.clikit.exits import DEGRADED, NOT_FOUND, REFUSED
+from tools.clikit.exits import DEGRADED, NOT_FOUND
 from tools.dev.layout import peer_environment
 
 pytestmark = pytest.mark.slow
@@ -60,7 +60,7 @@ class Host:
         self.ca = machine.disks[0] / "ca.pem"
         self._unit = machine.place / "atoll.service"
         self._unit.write_text(self._localise((ROOT / "deploy/systemd/atoll.service").read_text()))
-        earlier_code(machine.place / "opt/atoll" / PACKAGES)
+        earlier_code(machine.place / "opt/atoll" / PACKAGES, LEVEL - 1)
         self._systemctl("daemon-reload")
         machine.start()
 
@@ -197,14 +197,11 @@ def test_the_steps_upgrade_a_cluster_under_load(tmp_path: Path) -> None:
             for host in hosts:
                 host.follow(install)
             step(first, catch_up, RELEASE)
-            assert first.shell("atoll ring upgrade --yes 2>&1 | grep 'warning: no peer runs'") == 0
             step(first, restart, __version__)
-            for host in hosts:
-                assert first.shell(f"atoll ring upgrade --yes --endpoint {host.url}") == REFUSED
             step(first, re.sub(r"/opt/atoll-[\d.]+", "/opt/atoll", restart), RELEASE)
             for host in hosts:
                 step(host, restart, __version__)
-            step(first, "until atoll health; do sleep 5; done; atoll ring upgrade --yes", __version__)
+            step(first, "until atoll health; do sleep 5; done", __version__)
         assert reader.failure is None, f"a read failed: {reader.failure!r}"
         assert writer.check(ann)
         check_ledgers(ann, "box", [ledger])

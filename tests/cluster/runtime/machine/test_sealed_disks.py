@@ -22,7 +22,7 @@ from tests.support.cluster import forked
 from tests.support.cluster.machine_world import ACCESS, SECRET, Machine, MachineWorld
 from tests.support.cluster.world import PATIENCE_S
 from tests.support.released import sealed_fixture
-from tests.support.released.earlier import earlier_code
+from tests.support.released.earlier import LEVEL, earlier_code
 from tests.support.waiting import wait_until
 from tools.clikit.exits import PARTLY, USAGE
 from tools.dev.layout import peer_environment
@@ -166,12 +166,16 @@ def test_an_upgraded_cluster_can_go_back_and_is_clean_after_the_advised_replacem
     master, key, new_key = (os.urandom(32) for _ in range(3))
     with MachineWorld(tmp_path, disks=2, start=False) as world:
         machine, now = world.machines[0], dict(world.machines[0].environment)
-        earlier = now | {"PYTHONPATH": str(earlier_code(tmp_path / "earlier")), "PYTHONDONTWRITEBYTECODE": ""}
+        earlier = now | {
+            "PYTHONPATH": str(earlier_code(tmp_path / "earlier", LEVEL - 1)),
+            "PYTHONDONTWRITEBYTECODE": "",
+        }
         machine.options += ["--cluster-key-file", str(write_keys(world.key_file, key))]
         machine.environment = earlier
         machine.start("--encryption-key-file", str(write_keys(tmp_path / "master", master)), *hooks(machine))
         world.wait_healthy()
         store(world)
+        assert exposed(machine.disks, key, SECRET, TOKEN) >= {KEY_FILE, ROOT_FILE, PEER_FILE}
         for machine.environment in (now, earlier, now):
             assert machine.stop() == 0
             if len(machine.disks) == 2:
@@ -179,11 +183,8 @@ def test_an_upgraded_cluster_can_go_back_and_is_clean_after_the_advised_replacem
             machine.start()
             world.wait_healthy()
             assert machine.call("GET", "/v1/buckets/kept/objects/a").body == b"content"
-        assert exposed(machine.disks, key, SECRET, TOKEN) >= {KEY_FILE, ROOT_FILE, PEER_FILE}
-
-        wait_until(lambda: world.atoll("ring", "upgrade", "--yes").returncode == 0, "the level is raised")
-        wait_until_sealed_for(machine, master)
-        assert not exposed(machine.disks, key, TOKEN)
+            wait_until_sealed_for(machine, master)
+            assert not exposed(machine.disks, key, TOKEN)
         replace_both_keys(world, key, new_key)
         assert not exposed(machine.disks, master, key, new_key, NEW_SECRET, TOKEN)
 

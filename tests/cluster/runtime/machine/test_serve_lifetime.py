@@ -168,10 +168,6 @@ def test_a_released_cluster_is_upgraded_coded_grown_recoded_and_exported_without
                 machine.start()
                 world.wait_healthy(3)
         with step("2+1"):
-            wait_until(
-                lambda: world.machines[0].json_of("/v1/cluster")["upgrade_to"], "an upgrade is offered"
-            )
-            atoll("ring", "upgrade", "--yes")
             atoll("ring", "set-code", "2+1", "--yes")
             settle(world, "2+1")
         assert fragments_by_k(disks_of(world.machines)) == [{2}] * 3

@@ -22,7 +22,7 @@ from peer.network.membership.links import Links
 from peer.replication.messages import FAILED, INFO, OK, STALE
 from peer.replication.quorum import Owners
 from peer.replication.selection import Preference
-from ring.levels import FLOOR, READS
+from ring.levels import READS
 from tests.support.status.machines import Machines
 
 PORTS = {"peer_port": 3, "s3_port": 1, "api_port": 2}
@@ -320,11 +320,11 @@ def test_an_upgrade_needs_a_final_ring_whose_members_all_read_the_new_level() ->
     peers = Peers()
     epoch = peers.replica.epoch
     assert peers.view.snapshot().upgrade_to is None, "it has the highest level"
-    epoch.format_level, peers.states["two"] = FLOOR, "dead"
+    epoch.format_level, peers.states["two"] = READS - 1, "dead"
     assert peers.view.snapshot().upgrade_to == READS and peers.view.members_below(READS) == []
     epoch.kind = "joint"
     assert peers.view.snapshot().upgrade_to is None
-    epoch.kind, peers.reads["two"] = "final", FLOOR
+    epoch.kind, peers.reads["two"] = "final", READS - 1
     assert peers.view.snapshot().upgrade_to is None and peers.view.members_below(READS) == ["two (version 1)"]
     peers.members = list  # type: ignore[method-assign]
     unheard = "not heard of since this peer started"
@@ -585,7 +585,7 @@ def test_only_operators_are_told_the_buckets_whose_deny_binds_more() -> None:
 
 def test_the_pending_level_waits_for_a_member_only_if_no_peer_knows_that_it_reads_it() -> None:
     cluster = Machines(1, 1, 1)
-    cluster.epoch = cluster.epochs.current = replace(cluster.epoch, format_level=FLOOR)
+    cluster.epoch = cluster.epochs.current = replace(cluster.epoch, format_level=READS - 1)
     cluster.kill("m3")
     cluster.more["m1-1"] = {"probation": {"left_s": 0.0, "blockers": []}}
     cluster.more["m2-1"] = {"probation": {"left_s": 9.0, "blockers": [cluster.member("m3-1").id]}}

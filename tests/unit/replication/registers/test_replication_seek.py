@@ -27,7 +27,7 @@ from peer.replication.registers.index import INDEX_TABLE, MAX_ANSWERS, index_key
 from peer.replication.registers.seek import FOLDER, View
 from peer.replication.value import encode_row, is_marker, wrap
 from ring.changes import upgraded
-from ring.levels import DIGESTS_LEVEL, SEEKS_LEVEL
+from ring.levels import SEEKS_LEVEL
 from tests.support.effort import examples
 from tests.support.objects.world import objects_of, put
 from tests.support.replication.chunks import Store, simulate_stores
@@ -258,17 +258,6 @@ def test_an_answer_that_a_thread_has_read_is_cached_unless_a_key_was_written_mea
 
     with patch.object(seek, "MIN_CACHED_BYTES", 0):
         simulate_stores(scenario, 1)
-
-
-def test_peers_of_the_earlier_release_are_not_asked_for_digests() -> None:
-    async def scenario(world: SimPeers, *stores: Store) -> None:
-        await world.found(level=DIGESTS_LEVEL - 1)
-        objects = await bucket(stores, [b"a"])
-        with patch.object(seek, "Round", wraps=seek.Round) as rounds:
-            assert await listed(objects) == [b"a"]
-        assert {len(call.args[2]) for call in rounds.call_args_list} == {13}  # they refuse a further field
-
-    simulate_stores(scenario, founded=False)
 
 
 @pytest.mark.parametrize("many_bytes", [0, seek.MIN_CACHED_BYTES], ids=["digests", "packed"])

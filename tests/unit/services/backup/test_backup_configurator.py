@@ -86,11 +86,11 @@ def test_a_removed_backup_is_not_found(monkeypatch: pytest.MonkeyPatch) -> None:
     [
         (ENCRYPTED, READS, 1024, LONG_FOLDER_BYTES),
         (ENCRYPTED, READS, 479, SHORT_FOLDER_BYTES),
-        (ENCRYPTED, FLOOR, 1024, 0),
+        (ENCRYPTED, FLOOR - 1, 1024, LONG_FOLDER_BYTES),
         (ADD, READS, 1024, 0),
     ],
 )
-def test_a_new_encrypted_backup_hides_names_once_every_peer_can(
+def test_a_new_encrypted_backup_hides_names_at_any_level(
     monkeypatch: pytest.MonkeyPatch, wish: BackupToSet, level: int, max_name_bytes: int, folder_bytes: int
 ) -> None:
     async def scenario(it: CatalogPeer) -> None:
@@ -131,7 +131,11 @@ def test_the_salt_of_hidden_names_outlasts_its_file_and_a_removal(monkeypatch: p
 
 @pytest.mark.parametrize(
     ("level", "folder_bytes", "refusal"),
-    [(READS, 0, ""), (READS, LONG_FOLDER_BYTES, "lacks the key"), (FLOOR, LONG_FOLDER_BYTES, "ring upgrade")],
+    [
+        (READS, 0, ""),
+        (READS, LONG_FOLDER_BYTES, "lacks the key"),
+        (FLOOR - 1, LONG_FOLDER_BYTES, "lacks the key"),
+    ],
 )
 def test_a_backup_keeps_its_format_or_is_left_alone(
     monkeypatch: pytest.MonkeyPatch, level: int, folder_bytes: int, refusal: str

@@ -22,7 +22,7 @@ from peer.services.clusterkey.sealed import Keyring, Locked
 from peer.storage import datadir
 from peer.storage.datadir import KEY_FILE, PEER_FILE, ROOT_FILE, DataDir, SealedKey, key_file_text
 from ring.epoch import Epoch
-from ring.levels import FLOOR, SEALED_LEVEL
+from ring.levels import SEALED_LEVEL
 from ring.members import Member
 from tools.lab.sim.cluster.first_ring import founding_epoch
 
@@ -128,7 +128,7 @@ def test_a_crash_at_any_write_leaves_a_disk_that_starts(tmp_path: Path) -> None:
 @pytest.mark.parametrize("allowed", range(4))
 def test_no_file_is_sealed_with_a_key_that_the_disk_lacks(disk: Disk, allowed: int) -> None:
     """SEAL-2, for a disk that has missed the level and a rotation."""
-    keys = disk.start(NEW, OLD, epoch=replace(RING, format_level=FLOOR))
+    keys = disk.start(NEW, OLD, epoch=replace(RING, format_level=SEALED_LEVEL - 1))
     with crash_after(allowed):
         keys.follow(rotated(keys))
     disk.assert_whole(MASTER)
@@ -137,7 +137,7 @@ def test_no_file_is_sealed_with_a_key_that_the_disk_lacks(disk: Disk, allowed: i
 
 def test_a_plain_disk_waits_for_the_level_and_for_the_clusters_master_key(disk: Disk) -> None:
     disk.start().follow_masters()
-    keys = disk.start(epoch=replace(RING, format_level=FLOOR))
+    keys = disk.start(epoch=replace(RING, format_level=SEALED_LEVEL - 1))
     keys.follow_masters(checked=True)
     assert disk.directory.cluster_keys() == [OLD]
     keys.follow(RING)
@@ -147,7 +147,7 @@ def test_a_plain_disk_waits_for_the_level_and_for_the_clusters_master_key(disk: 
 @pytest.mark.parametrize("given", [(), (NEW, OLD)], ids=["one key", "during a rotation"])
 def test_a_disk_that_has_joined_an_older_ring_is_unsealed(disk: Disk, given: tuple[bytes, ...]) -> None:
     """SEAL-3."""
-    disk.seal().start(*given, epoch=replace(RING, format_level=FLOOR))
+    disk.seal().start(*given, epoch=replace(RING, format_level=SEALED_LEVEL - 1))
     assert all(map(disk.shows, (OLD.hex(), SECRET, ALERT)))
 
 
@@ -163,7 +163,7 @@ def test_a_key_that_comes_without_the_master_key_is_sealed_for_it(disk: Disk, ma
 
 
 def test_a_disk_that_has_missed_the_level_and_a_rotation_never_shows_the_new_key(disk: Disk) -> None:
-    keys = disk.start(NEW, OLD, epoch=replace(RING, format_level=FLOOR))
+    keys = disk.start(NEW, OLD, epoch=replace(RING, format_level=SEALED_LEVEL - 1))
     assert not disk.shows(NEW.hex())
     keys.follow(rotated(keys))
     assert disk.opens_with(MASTER) == [NEW] and not disk.shows(NEW.hex())
@@ -208,12 +208,12 @@ def test_a_damaged_seal_is_mended_from_the_plain_key(disk: Disk) -> None:
 
 
 def test_the_root_secret_is_sealed_by_level_and_follows_the_cluster_key(disk: Disk) -> None:
-    keys, older = disk.start(NEW, OLD), replace(RING, format_level=FLOOR)
+    keys, older = disk.start(NEW, OLD), replace(RING, format_level=SEALED_LEVEL - 1)
     assert keys.seal_root(older) is older
     first = Epoch.decode(keys.seal_root(RING).encode())
     assert SECRET.encode() not in first.encode() and keys.seal_root(first) is first
     with pytest.raises(ValueError, match="root key"):
-        replace(first, format_level=FLOOR)
+        replace(first, format_level=SEALED_LEVEL - 1)
     second = keys.seal_root(replace(first, key_record=keys.record_for(NEW)))
     assert sealed.with_plain_root(second, [NEW]).root_secret_key == SECRET
     assert sealed.with_plain_root(second, [OLD]) is second

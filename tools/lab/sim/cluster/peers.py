@@ -21,7 +21,6 @@ from peer.replication.replica import Replica
 from peer.runtime import dispatch, join
 from peer.runtime.core import Core
 from ring.epoch import Epoch
-from ring.levels import READS
 from ring.members import LEAVING
 from tools.lab.sim.cluster import releases, spell
 from tools.lab.sim.cluster.first_ring import REPLICAS, founding_epoch, member
@@ -90,8 +89,8 @@ class SimPeer(PeerMachine):
 
     def _built(self, core: Core) -> None:
         self.refused = ""
-        if self.cluster.level < READS:
-            releases.draw_release(core.replica, self.network, self.rng)
+        if self.cluster.founding != releases.CURRENT:
+            releases.draw_release(core.replica, self.network, self.rng, self.cluster.founding.floor)
         self.cluster.on_start(self)
         self.run.story.event(self.name, f"starts, boot {core.replica.identity.boot}")
 
@@ -280,7 +279,7 @@ class Cluster:
         self.loop, self.story, self.failures = run.loop, run.story, run.problems
         self.chunk_bytes = chunk_bytes
         self.network = SimNetwork(run.loop, run.stream("network"), run.story)
-        self.level = READS  # with which it is founded
+        self.founding = releases.CURRENT
         self.evict_after_s = 0.0  # seconds after which a dead member is removed automatically; 0: never
         # Whether anti-entropy runs; directed schedules need differences that it would repair.
         self.sweeping = True
@@ -390,7 +389,7 @@ class Cluster:
         if self.network.rng.random() < 0.7:
             self.network.weather = Weather(loss=0.15, duplicate=0.1, straggle=0.2, straggle_s=0.5)
         epoch = founding_epoch(self.peers[0].member, replicas=self.replicas)
-        self.peers[0].start(replace(epoch, chunk_bytes=self.chunk_bytes, format_level=self.level))
+        self.peers[0].start(replace(epoch, chunk_bytes=self.chunk_bytes, format_level=self.founding.level))
         for peer in self.peers[1:]:
             peer.start()
         until = self.loop.time() + BAD_START_S

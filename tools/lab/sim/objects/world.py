@@ -40,7 +40,7 @@ from tools.lab.sim import limits
 from tools.lab.sim.cluster.belief import Belief
 from tools.lab.sim.cluster.first_ring import PARTITION_POWER, REPLICAS
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
-from tools.lab.sim.cluster.releases import founding_level
+from tools.lab.sim.cluster.releases import founding_of
 from tools.lab.sim.faults import codes
 from tools.lab.sim.faults.lagging import lag_in_turns
 from tools.lab.sim.faults.minority import MinorityNemesis
@@ -211,7 +211,7 @@ class ObjectWorld(ObjectRun):
         cluster = Cluster(self, peers, CHUNK_BYTES, disks, shape)
         cluster.replicas, cluster.coding = replicas, coding and len(cluster.peers) >= REPLICAS
         if is_drawn:
-            cluster.level = founding_level(seed, minority=options.minority)
+            cluster.founding = founding_of(seed, minority=options.minority)
         if is_slow:
             self.loop.limit_s += SLOW_READS_S
             lines = cluster.network.lines = Lines(self.loop, self.stream("lines"), cluster.zones)

@@ -16,7 +16,7 @@ from tools.lab.sim.cluster.damage import damaged_partitions
 from tools.lab.sim.cluster.first_ring import REPLICAS
 from tools.lab.sim.cluster.holdings import rows_apart
 from tools.lab.sim.cluster.peers import Cluster, SimPeer
-from tools.lab.sim.cluster.releases import founding_level
+from tools.lab.sim.cluster.releases import founding_of
 from tools.lab.sim.faults.lagging import lag_in_turns
 from tools.lab.sim.faults.minority import MinorityNemesis
 from tools.lab.sim.faults.nemesis import Climate, Nemesis
@@ -73,7 +73,7 @@ class World(Run):
         self.cluster.sweeping = options.schedule is None
         self.cluster.evict_after_s = evict_after_s
         if options.schedule is None:
-            self.cluster.level = founding_level(seed, minority=options.minority)
+            self.cluster.founding = founding_of(seed, minority=options.minority)
         small = options.small if options.schedule is None else 0.0
         self.limits = limits.draw(self.stream("limits"), small, limits.REGISTER_LIMITS, options.minority)
         self.is_crowded = bool(self.limits) and self.stream("crowd").random() < CROWDED

@@ -149,7 +149,7 @@ function comparing({ comparison }) {
 }
 
 const VISIBLE_NAMES =
-  "Visible at the target, as this backup has an older format. To hide them, run “atoll ring upgrade”, and add a new backup.";
+  "Visible at the target, as this backup has an older format. To hide them, add a new backup.";
 
 /** The lines of a backup's card. Empty ones are hidden. @type {[string, (one: Told) => string][]} */
 const FACTS = [
