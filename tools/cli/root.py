@@ -23,10 +23,11 @@ from click.core import ParameterSource
 from atoll.errors import AtollError
 from peer.base.imports import collector_paused
 from tools.clikit import common_options as shared
-from tools.clikit.config_file import defaults_for, read_config, refuse_mistakes
+from tools.clikit.config_file import SERVERS, defaults_for, read_config, refuse_mistakes
 from tools.clikit.exits import INTERRUPTED, OTHER, USAGE, code_of, need_linux, remedy, sentence
 from tools.clikit.output import JSON_FORMS, clean_lines, emit_done
 from tools.clikit.user_files import with_home
+from tools.clikit.variables import refuse_near_misses
 
 # name -> module:attribute. The docstring of `cli` describes them.
 COMMANDS: dict[str, str] = {
@@ -182,11 +183,13 @@ def _refuse_unknown(group: click.Group, context: click.Context, path: list[str],
 
 def _with_spare_flags(command: click.Command) -> click.Command:
     """A copy of the command that takes -o, --yes and --no-input, as do its subcommands. Scripts give them to every
-    command. The help leaves out those that the command does not declare."""
+    command. The help leaves out those that the command does not declare. The copy also checks the variables."""
     command = copy.copy(command)
     taken = {flag for param in command.params for flag in param.opts}
     if "--output" not in taken and command.callback:
         command.callback = _with_json(command.callback)
+    if command.callback:
+        command.callback = _with_checked_variables(command.callback)
     spare = shared.lists(shared.confirms(click.Command(None))).params
     for option in spare:
         assert isinstance(option, click.Option)
@@ -195,6 +198,23 @@ def _with_spare_flags(command: click.Command) -> click.Command:
     if isinstance(command, click.Group):
         command.commands = {name: _with_spare_flags(child) for name, child in command.commands.items()}
     return command
+
+
+def _with_checked_variables(callback: Callable[..., Any]) -> Callable[..., Any]:
+    """Make a command refuse a misspelt variable before it begins. Servers have their own check."""
+
+    @wraps(callback)
+    def call(**arguments: Any) -> Any:
+        context = click.get_current_context()
+        if context.invoked_subcommand is None and shared.command_name() not in SERVERS:
+            names = (str(param.name) for param in context.command.params)
+            flagged = {
+                name for name in names if context.get_parameter_source(name) is ParameterSource.COMMANDLINE
+            }
+            refuse_near_misses(context.command, os.environ, flagged | shared.current().flagged)
+        return callback(**arguments)
+
+    return call
 
 
 def _with_json(callback: Callable[..., Any]) -> Callable[..., Any]:

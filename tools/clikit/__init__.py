@@ -6,5 +6,5 @@ options need or exclude others. `parallel` and `progress` run and show many tran
 commands and options of other programs. `audience` says who will see the files that a command stores. `localtree`
 reads and writes local folders, with `folders` for what differs between systems and disks. `fallback` remembers the
 machines that a profile lacks. `user_files` reads the JSON files that a command is given, and expands `~` in paths.
-`toml_edits` checks an edited TOML file before it is written.
+`toml_edits` checks an edited TOML file before it is written. `variables` finds misspelt environment variables.
 """

@@ -11,7 +11,8 @@ import click
 
 from peer.runtime import settings
 from tools.clikit.common_options import current, warn
-from tools.clikit.config_file import ConfigFile, Unread, closest, option_keys, unread_by_server
+from tools.clikit.config_file import ConfigFile, Unread, closest, unread_by_server
+from tools.clikit.variables import MIN_SIMILARITY, suggestion, unread_variables, variables_of
 
 _NOT_A_NAME = {
     # A comma; a separator at the end, before the next path's /, ~/ or ./; or a quote or bracket at the start.
@@ -30,8 +31,6 @@ _PROTECTIONS = (
 `encrypt-to` is for backups, and `no-encrypt` for setup."""
 _MASTER_KEY = "ATOLL_ENCRYPTION_KEY"
 _OFF = ("0", "false", "no", "off")
-_SERVICE_LINK = r"\w+_(SERVICE_(HOST|PORT\w*)|PORT_\d+_\w+)=.*|\w+_PORT=\w+://.*"
-"""The variables that Kubernetes and Docker set for a service whose name begins with `atoll`."""
 
 
 def directory_mistake(path: Path) -> str:
@@ -91,33 +90,20 @@ def refuse_unread(
     warn(setting.message for setting in unread)
 
 
-def _variables_of(server: click.Command) -> dict[str, str]:
-    """The variable for each name of an option, in capitals. Both names of a switch have the same one."""
-    variables = {
-        key.upper(): str(option.envvar) for key, option in option_keys(server).items() if option.envvar
-    }
-    return variables | {
-        name.removeprefix("ATOLL_"): name for name in (*settings.SECRETS.values(), _MASTER_KEY)
-    }
-
-
 def _unread_variables(
     server: click.Command, root: click.Command, environment: Mapping[str, str]
 ) -> Iterator[tuple[str, str]]:
-    """Each variable that resembles a setting, with the closest name in `_variables_of`, or ""."""
-    meant = _variables_of(server)
-    read = {*meant.values(), "ATOLL_SECRET_KEY", *(option.envvar for option in root.params)}
-    for variable, value in sorted(environment.items()):
-        if variable in read or not value or re.fullmatch(_SERVICE_LINK, f"{variable}={value}"):
-            continue
-        prefix, _, name = variable.upper().replace("-", "_").partition("_")
-        near = closest([name], meant, 0.8) if prefix == "ATOLL" else ""
-        if near or (prefix == "ATOLL" and any(re.search(topic, name) for topic in _PROTECTIONS)):
+    """Each variable that resembles a setting, with the name of the closest option or secret, or ""."""
+    secrets = {name.removeprefix("ATOLL_"): name for name in (*settings.SECRETS.values(), _MASTER_KEY)}
+    meant = variables_of(server) | secrets
+    read = {*meant.values(), "ATOLL_SECRET_KEY", *variables_of(root).values()}
+    for variable, name in unread_variables(environment, read):
+        near = closest([name], meant, MIN_SIMILARITY)
+        if near or any(re.search(topic, name) for topic in _PROTECTIONS):
             yield variable, near
 
 
 def _advice(near: str, server: click.Command) -> str:
     if not near:
         return f"remove it, and look up the option in `atoll {server.name} --help`"
-    variable = _variables_of(server)[near]
-    return f"did you mean {variable}{'' if variable == f'ATOLL_{near}' else ', with the opposite value'}?"
+    return suggestion(near, server)
