@@ -27,6 +27,7 @@ state          setup.json, in which setup keeps its progress between runs
 kit            reads and writes recovery kits and invitations
 unwrap         repairs a kit that a mail program has wrapped or quoted
 options        reads, converts and edits the options of `atoll serve` in atoll.toml
+environment_file  reads the service's variables as systemd does
 
 Decide, without I/O:
 rules          decides the task, address and zone

@@ -27,6 +27,7 @@ from tools.clikit.rules import Case, excludes, needs
 from tools.clikit.session import can_ask, confirm, store_credentials
 from tools.setup import checks, firewall, system
 from tools.setup import kit as kits
+from tools.setup.environment_file import read_variables
 from tools.setup.facts import observe
 from tools.setup.host import Host, machine_addresses, observe_host
 from tools.setup.kit import INVITATION, MASTER, ROOT, Kit, read_input
@@ -142,7 +143,7 @@ def _set_up(directories: tuple[Path, ...], source: str | None, answers: Answers,
 
 def _checked_host(directories: tuple[Path, ...], kit: Kit | None) -> Host:
     """Read the machine, and refuse the settings that the service would refuse at its start."""
-    check_files(system.ETC / "atoll.toml", system.read_if_exists(system.ETC / "environment") or "")
+    check_files(system.ETC / "atoll.toml", read_variables(system.ETC / "environment"))
     host = observe_host(directories, kit)
     refuse_wrong_directories(host.disks)
     return host

@@ -36,6 +36,7 @@ from tools.cli.machine import braces
 from tools.clikit.local_peer import local_client
 from tools.clikit.user_files import with_home
 from tools.setup import options, system
+from tools.setup.environment_file import read_variables
 from tools.setup.kit import CLUSTER, MASTER, ROOT, Kit
 from tools.setup.options import KEY_COMMAND, SECRET_FILES, SMTP_PASSWORD, Options
 from tools.setup.state import SetupState
@@ -123,7 +124,7 @@ class Host:
 def observe_host(directories: Sequence[Path] = (), kit: Kit | None = None) -> Host:
     """Read the machine. `directories`, from the command line, are added to the configured ones. If the service is not
     installed yet, they replace them. The keys of `kit` only serve to open the disks' sealed files."""
-    variables = options.from_environment(system.read_if_exists(system.ETC / "environment") or "")
+    variables = options.from_environment(read_variables(system.ETC / "environment"))
     configured = options.from_file(system.ETC / "atoll.toml") | variables
     configured_dirs = _expand_paths(map(Path, configured.get("data", ())))
     has_served = (system.STATE / "disks.json").exists()

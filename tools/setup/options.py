@@ -8,7 +8,6 @@ atoll.toml uses, such as `public-url`. `PeerConfig` holds the same options as ty
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Mapping
 from dataclasses import fields
 from pathlib import Path
@@ -71,35 +70,24 @@ def from_file(path: Path) -> Options:
     return {name.replace("_", "-"): value for name, value in values.items()}
 
 
-def check_files(path: Path, environment: str) -> None:
-    """Raise UsageError if the service would refuse atoll.toml, or the text of its environment file."""
+def check_files(path: Path, environment: Mapping[str, str]) -> None:
+    """Raise UsageError if the service would refuse atoll.toml, or the variables of its environment file."""
     config, server = read_config(path) if path.exists() else None, adopt(serve)
     if config is not None:
         refuse_mistakes(config, ["serve"], server, cli)
     names = [name.replace("-", "_") for name in from_file(path) | from_environment(environment)]
     given = option_keys(server).keys() & names
-    refuse_unread(server, cli, config, _variables_in(environment), given)
+    refuse_unread(server, cli, config, environment, given)
 
 
-def from_environment(text: str) -> Options:
-    """Parse the ATOLL_* variables in the text of a systemd environment file."""
+def from_environment(variables: Mapping[str, str]) -> Options:
+    """Convert the ATOLL_* variables of the service's environment file."""
     options: Options = {}
-    for variable, value in _variables_in(text).items():
+    for variable, value in variables.items():
         if variable.startswith("ATOLL_") and value:
             name = variable.removeprefix("ATOLL_").lower().replace("_", "-")
             options[name] = value.split(":") if name == "data" else value
     return options
-
-
-def _variables_in(text: str) -> dict[str, str]:
-    variables = {}
-    assignment = (
-        r"""(?mi)^\s*(ATOLL_\w+)\s*=[ \t]*("(?:\\.|[^"])*"|'[^']*'|.*)"""  # the value is "x", 'x' or x
-    )
-    for variable, raw_value in re.findall(assignment, text):
-        is_quoted = re.fullmatch(r"""(?s)(["']).*\1""", raw_value)
-        variables[variable] = "".join(shlex.split(raw_value)) if is_quoted else raw_value.strip()
-    return variables
 
 
 def from_disk(remembered: Mapping[str, Any]) -> Options:

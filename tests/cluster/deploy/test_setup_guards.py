@@ -343,6 +343,7 @@ def test_a_running_service_is_not_stopped_for_settings_that_it_would_refuse(tmp_
         for more, variables, said in (
             ('[encryption]\nkey-file = "/k"\n', "", "encryption-key-file in [serve]"),
             ("", "ATOLL_ENCRYPTION_KEYFILE=/k", "did you mean ATOLL_ENCRYPTION_KEY_FILE?"),
+            ("", "\nexport ATOLL_ENCRYPTION_KEY=hush", "environment, line 2: systemd ignores"),
             ("replicas = 5\n", "", "`atoll ring set-replicas 5`"),
             (
                 "",

@@ -186,7 +186,7 @@ def test_a_server_refuses_a_mistake_with_or_without_data(serve: Server, text: st
     refused = serve(SERVE + text)
     assert refused.code == 2 and said in refused.err and not serve.started
     with pytest.raises(click.UsageError, match=re.escape(said)):
-        check_files(serve.atoll.home / "atoll.toml", "")
+        check_files(serve.atoll.home / "atoll.toml", {})
 
 
 def test_a_server_whose_disks_are_not_mounted_yet_warns(
@@ -292,7 +292,7 @@ def test_a_variable_that_is_meant_for_the_server_is_refused_by_it_and_by_setup(
     refused = serve(SERVE)
     assert refused.code == 2 and said in refused.err and "hush" not in refused.err
     with pytest.raises(click.UsageError, match=re.escape(said)):
-        check_files(serve.atoll.home / "atoll.toml", f"{variable}='hush'\n")
+        check_files(serve.atoll.home / "atoll.toml", {variable: "hush"})
 
 
 def test_the_recipient_of_backups_stops_no_server(serve: Server, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -331,7 +331,7 @@ def test_variables_of_other_programs_stop_no_server(serve: Server, monkeypatch: 
         monkeypatch.setenv(variable, value)
     warned = serve(SERVE)
     assert warned.code == 0 and "did you mean ATOLL_ZONE?" in warned.err
-    check_files(serve.atoll.home / "atoll.toml", "\n".join(map("=".join, others.items())))
+    check_files(serve.atoll.home / "atoll.toml", others)
 
 
 def test_no_variable_is_suggested_for_an_option_that_has_none(
