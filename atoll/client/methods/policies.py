@@ -29,8 +29,7 @@ class PolicyInfo(Record):
     new: bool | None = field(default=None, compare=False)
     """Whether `set_policy` created the policy. None from other methods, and if the answer was lost."""
     warning: str = ""
-    """From `set_policy`: a warning that parts of the policy have no effect, or that another tenant has a policy of the same
-    name, which you may have meant to change."""
+    """From `set_policy`: a warning that parts of the policy have no effect."""
 
     _READ_ONLY = ("new", "warning")
     _CALLED: ClassVar = {"text": "policy"}
@@ -76,18 +75,25 @@ class AccessCheck(Record):
 
 
 class PolicyOperations:
-    """What a client can do with policies and groups. They are those of your tenant, unless an operator names another."""
+    """What a client can do with policies and groups. They are those of your tenant, unless an operator names another.
+
+    If another tenant has a policy or group of the name in question, an operator must give `tenant`, or gets Invalid.
+    """
 
     @Operation
-    def policies(self, *, tenant: str | None = None) -> Steps[Sequence[PolicyInfo]]:
+    def policies(
+        self, *, tenant: str | None = None, looking_for: str | None = None
+    ) -> Steps[Sequence[PolicyInfo]]:
         """List the policies of your tenant: the built-in ones, then the others by name. Operators can name another
-        `tenant`."""
-        return (yield from every("/v1/policies", "policies", "policies", PolicyInfo.from_json, tenant=tenant))
+        `tenant`. They must do so if another tenant has the policy that they are `looking_for`."""
+        asked = {"tenant": tenant, "name": looking_for}
+        return (yield from every("/v1/policies", "policies", "policies", PolicyInfo.from_json, **asked))
 
     @Operation
     def set_policy(self, name: str, text: str, *, tenant: str | None = None) -> Call[PolicyInfo]:
         """Create a policy, or replace its text. For operators. If the text has a mistake, raises Invalid, whose message
-        says where. Raises Conflict if a built-in policy has this name."""
+        says where. Raises Conflict if a built-in policy has this name. Without `tenant`, raises Invalid if another tenant
+        has a policy of this name."""
         body = {"policy": wire.text("a policy", text)}
         return _set("policies", name, tenant, f"set policy {name}", body, PolicyInfo.from_json)
 
@@ -116,15 +122,20 @@ class PolicyOperations:
         )
 
     @Operation
-    def groups(self, *, tenant: str | None = None) -> Steps[Sequence[GroupInfo]]:
-        """List the groups of your tenant, or of another `tenant`, sorted by name. For operators."""
-        return (yield from every("/v1/groups", "groups", "groups", GroupInfo.from_json, tenant=tenant))
+    def groups(
+        self, *, tenant: str | None = None, looking_for: str | None = None
+    ) -> Steps[Sequence[GroupInfo]]:
+        """List the groups of your tenant, or of another `tenant`, sorted by name. For operators. `looking_for` is as in
+        `policies`."""
+        asked = {"tenant": tenant, "name": looking_for}
+        return (yield from every("/v1/groups", "groups", "groups", GroupInfo.from_json, **asked))
 
     @Operation
     def set_group(
         self, name: str, policies: Iterable[str] = (), *, tenant: str | None = None
     ) -> Call[GroupInfo]:
-        """Create a group, or replace its policies. Add users to it with `change_user`. For operators."""
+        """Create a group, or replace its policies. Add users to it with `change_user`. For operators. Without `tenant`,
+        raises Invalid if another tenant has a group of this name."""
         body = {"policies": names(policies)}
         return _set("groups", name, tenant, f"set group {name}", body, GroupInfo.from_json)
 

@@ -16,7 +16,7 @@ from typing import ClassVar, Final, TypeVar
 
 from atoll.errors import Conflict, NotFound, invalid_argument
 from peer.identity.accounts.fresh import RecordCache
-from peer.identity.accounts.records import Group, Policy
+from peer.identity.accounts.records import Group, Policy, Tenant
 from peer.identity.accounts.tables import Table, in_batches
 from peer.identity.accounts.tenants import Tenants
 from peer.objects.callers import ID_BYTES
@@ -27,7 +27,7 @@ MAX_ATTACHED: Final = 20
 """Policies of one user, group or key, and groups of one user."""
 MAX_NAME_BYTES: Final = 128
 MAX_USES_SHOWN: Final = 5
-MAX_SEARCHED: Final = 2000
+MAX_TENANTS_SHOWN: Final = 5
 _NAME: Final = re.compile(r"\w([\w +=.@:-]*[\w+=.@:-])?")
 
 R = TypeVar("R", Policy, Group)
@@ -75,16 +75,27 @@ class NamedRecords[R: (Policy, Group)](ABC):
     async def has(self, tenant: bytes, name: str) -> bool:
         return await self._table.get(name_key(tenant, self.check_name(name))) is not None
 
-    async def other_tenant_with(self, record: R) -> str:
-        """The name of another tenant that has a record of this name, among the first MAX_SEARCHED; else ""."""
-        seen = 0
-        async for other in self._table.each():
-            is_twin = other.name == record.name and other.tenant != record.tenant
-            if is_twin and (tenant := await self._tenants.get(other.tenant)):
-                return tenant.name
-            if (seen := seen + 1) == MAX_SEARCHED:
-                break
-        return ""
+    async def refuse_ambiguous(self, own: Tenant, name: str) -> None:
+        """For an operator who has named no tenant: raise Invalid if another tenant has a record of this name.
+
+        It does not matter whether `own` has one, too. A change of that would look like a success, and leave the users of
+        the other tenant with their rights.
+        """
+        name = unicodedata.normalize("NFC", name)
+        others: list[str] = []
+        async for record in self._table.each():
+            is_twin = record.name == name and record.tenant != own.id
+            if is_twin and (tenant := await self._tenants.get(record.tenant)):
+                others.append(tenant.name)
+                if len(others) > MAX_TENANTS_SHOWN:
+                    break
+        if others:
+            shown = ", ".join(sorted(others[:MAX_TENANTS_SHOWN]))
+            more = " and more" if len(others) > MAX_TENANTS_SHOWN else ""
+            raise invalid_argument(
+                f"there is a {self.noun} {name!r} in tenant {shown}{more}; name the tenant that you mean, as in"
+                f" --tenant {shlex.quote(others[0])}, or --tenant {shlex.quote(own.name)} for your own"
+            )
 
     async def of(self, tenant: bytes) -> list[R]:
         """A tenant's records, ordered by name."""

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from atoll.client import Client, NotFound
+from atoll.client import Client, Invalid, NotFound
 from tests import ROOT
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
@@ -162,15 +162,75 @@ def test_actions_without_a_resource_of_their_kind_are_warned_of(desk: Desk) -> N
     desk.script("policy delete homes vault --yes")
 
 
-def test_without_a_tenant_a_twin_is_called_new_and_another_tenants_bucket_is_named(desk: Desk) -> None:
+@pytest.mark.parametrize(
+    ("kind", "before", "after"),
+    [("policy", "home.json", "reading.json"), ("group", "--policy readwrite", "--policy readonly")],
+)
+def test_an_operator_names_the_tenant_if_another_has_the_name(
+    desk: Desk, kind: str, before: str, after: str
+) -> None:
+    def stored() -> list[Any]:
+        return [desk(f"{kind} list --tenant {tenant} -o json").json for tenant in ("team", "operators")]
+
+    def all_are_refused() -> None:
+        was = stored()
+        lines = [f"{kind} set vault {after}", f"{kind} delete homes vault --yes"]
+        for line in [*lines, "policy show vault"] if kind == "policy" else lines:
+            ran = desk(line)
+            assert ran.code == exits.USAGE and "--tenant team, or --tenant operators" in ran.err, ran
+        with pytest.raises(Invalid, match="in tenant team"):
+            getattr(desk.root, f"delete_{kind}")(desk.marked("vault"))
+        assert stored() == was
+
+    desk.script(f"tenant create team\n{kind} set vault {before} --tenant team")
+    desk.script(f"{kind} set homes {before}\n{kind} set homes {after}")  # no other tenant has this name
+    all_are_refused()
+    assert "created in tenant operators" in desk(f"{kind} set vault {before} --tenant operators").err
+    all_are_refused()
+    entry = (
+        '[policies.vault]\nfile = "reading.json"'
+        if kind == "policy"
+        else '[groups.vault]\npolicies = ["readonly"]'
+    )
+    theirs = stored()[0]
+    assert desk.apply(entry + '\ntenant = "operators"').lines and stored()[0] == theirs
+    desk.script(f"{kind} set vault {after} --tenant team\n{kind} delete homes vault --tenant operators --yes")
+    assert stored()[0] != theirs
+
+
+def test_a_user_learns_nothing_about_the_policies_of_other_tenants(desk: Desk) -> None:
+    desk.script("""
+        tenant create team
+        user create ann --no-password
+        key create loki --user ann --secret-file secret
+    """)
+    lines = ("policy show vault", "policy set vault reading.json", "policy delete vault --yes", "key create --policy vault",
+             "group set vault --policy readonly", "group delete vault --yes")  # fmt: skip
+
+    def answers() -> list[tuple[int, str]]:
+        results = [desk(f"{line} --access-key loki --secret-key-file secret") for line in lines]
+        return [(ran.code, ran.err) for ran in results]
+
+    before = answers()
+    desk.script("policy set vault reading.json --tenant team\ngroup set vault --policy vault --tenant team")
+    assert answers() == before and "there is no policy" in before[0][1]
+
+
+def test_without_a_tenant_nothing_of_another_tenant_is_attached(desk: Desk) -> None:
+    desk.script("""
+        tenant create team
+        policy set vault reading.json --tenant team
+        group set vault --policy vault --tenant team
+    """)
+    for line in ("group set homes --policy vault", "user create ann --no-password --group vault",
+                 "user create ann --no-password --policy vault"):  # fmt: skip
+        ran = desk(line)
+        assert ran.code and "tenant" in ran.err, ran
+    assert "homes" not in desk("group list").out and "ann" not in desk("user list -o name").lines
+
+
+def test_another_tenants_bucket_is_named(desk: Desk) -> None:
     desk.script("tenant create twins")
-    for kind, rest in (("policy", "reading.json"), ("group", "--policy readonly")):
-        line = f"{kind} set twin {rest}"
-        assert desk(f"{line} --tenant twins").err.strip() == f"{kind} twin created in tenant twins"
-        said = desk(line).err
-        assert "created in tenant operators" in said and "add --tenant twins to change that one" in said
-        assert not desk(line).err
-        desk.script(f"{kind} delete twin --yes")
     desk.script("mb theirs\nbucket set theirs --tenant twins")
     for line in ("stat theirs/a", "cat theirs/a", "ls theirs", "share theirs", "rm theirs/a"):
         ran = desk(line)

@@ -47,7 +47,7 @@ def policy() -> None:
     """Policies limit what users, groups and access keys may do in their tenant. Operators manage them.
 
     They are written as for AWS or MinIO. readonly, readwrite, writeonly and backup are built in. For the policy of a
-    bucket see `atoll bucket policy`.
+    bucket see `atoll bucket policy`. --tenant is required for a name that another tenant has.
 
     \b
       atoll policy set home home.json --tenant team
@@ -82,7 +82,7 @@ def set_policy(name: str, file: str, tenant: str | None) -> None:
 def show(name: str, tenant: str | None) -> None:
     """Print a policy, in the form that `atoll policy set` reads."""
     with connect() as client:
-        info = _find_by_name("policy", name, client.policies(tenant=tenant), tenant)
+        info = _find_by_name("policy", name, client.policies(tenant=tenant, looking_for=name), tenant)
     if current().output == "table":
         write(clean_lines(info.text.replace("\r\n", "\n").expandtabs(4).rstrip()))
     else:
@@ -118,6 +118,8 @@ def delete_policies(names: tuple[str, ...], tenant: str | None) -> None:
 @click.group()
 def group() -> None:
     """Groups give the same policies to several users of a tenant. These commands are for operators.
+
+    --tenant is required for a name that another tenant has.
 
     \b
       atoll group set staff --policy home --tenant team
@@ -189,9 +191,12 @@ def _delete(
     delete: Callable[..., Any],
 ) -> None:
     with connect() as client:
-        for name in names:
-            info = _find_by_name(kind, name, list_all(client, tenant=tenant), tenant)
-            confirm(clean(f"Delete {kind} {info.name}?"))
+        infos = [
+            _find_by_name(kind, name, list_all(client, tenant=tenant, looking_for=name), tenant)
+            for name in dict.fromkeys(names)
+        ]
+        for info in infos:
+            confirm(clean(f"Delete {kind} {info.name} of tenant {info.tenant}?"))
             delete(client, info.name, tenant=tenant)
             note(clean(f"{kind} {info.name} deleted"))
 

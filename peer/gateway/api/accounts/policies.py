@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import shlex
-from contextlib import suppress
 from typing import Annotated, Final
 
 from msgspec import UNSET, Struct, UnsetType
 
-from atoll.errors import AtollError, NotFound
+from atoll.errors import NotFound
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.gateway.api.context import Call
@@ -22,7 +20,19 @@ from peer.identity.accounts.schema import Group, GroupToSet, Text, shown
 
 MAX_LISTED_MEMBERS: Final = 1000
 Name = Annotated[str, about("The name, which is case-sensitive.", maxLength=MAX_NAME_BYTES)]
-InTenant = Annotated[str | None, about("For operators: use this tenant instead of your own.")]
+InTenant = Annotated[
+    str | None,
+    about(
+        "For operators: use this tenant instead of your own. It is required if another tenant has a policy or group of the"
+        " name that the request is about."
+    ),
+]
+Sought = Annotated[
+    str | None,
+    about(
+        "The name that you are looking for. It does not shorten the list, but `tenant` can become required."
+    ),
+]
 
 
 class Policy(Struct):
@@ -37,8 +47,7 @@ class Policy(Struct):
     new: bool | UnsetType = UNSET
     """Whether the policy was created. Only in the answer to PUT."""
     warning: str | UnsetType = UNSET
-    """A warning that parts of the policy have no effect, or that a policy of another tenant may have been meant. Only in
-    the answer to PUT."""
+    """A warning that parts of the policy have no effect. Only in the answer to PUT."""
 
 
 class Policies(Struct):
@@ -58,18 +67,17 @@ class Groups(Struct):
 
 
 @route("GET /v1/policies", "view_account", Action.Authenticated, errors=[404])
-async def list_policies(call: Call, *, tenant: InTenant = None) -> Policies:
+async def list_policies(call: Call, *, tenant: InTenant = None, name: Sought = None) -> Policies:
     """List the policies of your tenant.
 
     An access key that has grants, or that a policy limits, is refused.
     """
     if not call.principal.operator:
         call.principal.need_account()
-    owner = await _tenant(call, tenant)
-    built_in = [Policy(name, owner.name, text, True, None) for name, text in BUILT_IN.items()]
-    return Policies(
-        built_in + [_policy(policy, owner) for policy in await call.context.accounts.policies.of(owner.id)]
-    )
+    policies = call.context.accounts.policies
+    owner = await (_tenant_of(call, policies, name, tenant) if name else _tenant(call, tenant))
+    built_in = [Policy(called, owner.name, text, True, None) for called, text in BUILT_IN.items()]
+    return Policies(built_in + [_policy(policy, owner) for policy in await policies.of(owner.id)])
 
 
 @route(
@@ -78,17 +86,12 @@ async def list_policies(call: Call, *, tenant: InTenant = None) -> Policies:
 )  # fmt: skip
 async def set_tenant_policy(call: Call, name: Name, body: PolicyToSet, *, tenant: InTenant = None) -> Policy:
     """Create a policy, or replace its text. Every peer applies the change within 5 s."""
-    owner = await _audited_tenant(call, tenant)
-    check_policy(body.policy)
     policies = call.context.accounts.policies
+    owner = await _audited_tenant(call, policies, name, tenant)
+    check_policy(body.policy)
     is_new = not await policies.has(owner.id, name)
-    policy = await policies.set(owner.id, name, body.policy)
-    warning = await _same_name_warning(policies, policy) if is_new and tenant is None else ""
-    answer = _policy(policy, owner)
-    answer.new, answer.warning = (
-        is_new,
-        "; ".join(filter(None, [warning_about(body.policy), warning])) or UNSET,
-    )
+    answer = _policy(await policies.set(owner.id, name, body.policy), owner)
+    answer.new, answer.warning = is_new, warning_about(body.policy) or UNSET
     return answer
 
 
@@ -98,20 +101,22 @@ async def set_tenant_policy(call: Call, name: Name, body: PolicyToSet, *, tenant
 )  # fmt: skip
 async def delete_tenant_policy(call: Call, name: Name, *, tenant: InTenant = None) -> None:
     """Delete a policy that no user, group, access key or provider's rule uses."""
-    await call.context.accounts.policies.delete((await _audited_tenant(call, tenant)).id, name)
+    policies = call.context.accounts.policies
+    await policies.delete((await _audited_tenant(call, policies, name, tenant)).id, name)
 
 
 @route("GET /v1/groups", "view_account", Action.Operate, errors=[404])
-async def list_groups(call: Call, *, tenant: InTenant = None) -> Groups:
+async def list_groups(call: Call, *, tenant: InTenant = None, name: Sought = None) -> Groups:
     """List the groups of a tenant, with their members."""
-    groups, owner = call.context.accounts.groups, await _tenant(call, tenant)
+    groups = call.context.accounts.groups
+    owner = await (_tenant_of(call, groups, name, tenant) if name else _tenant(call, tenant))
     listed = await groups.of(owner.id)
     members: dict[str, list[str]] = {group.name: [] for group in listed}
     if listed:
         async for user in groups.users(owner.id):
-            for name in user.groups:
-                if name in members and len(members[name]) < MAX_LISTED_MEMBERS:
-                    members[name].append(user.name)
+            for group in user.groups:
+                if group in members and len(members[group]) < MAX_LISTED_MEMBERS:
+                    members[group].append(user.name)
     return Groups([shown(Group, g, tenant=owner.name, members=sorted(members[g.name])) for g in listed])
 
 
@@ -124,12 +129,12 @@ async def set_group(call: Call, name: Name, body: GroupToSet, *, tenant: InTenan
 
     To add a user to the group, change that user's `groups`.
     """
-    accounts, owner = call.context.accounts, await _audited_tenant(call, tenant)
+    accounts = call.context.accounts
+    owner = await _audited_tenant(call, accounts.groups, name, tenant)
     policies = await accounts.policies.checked(owner.id, body.policies)
     is_new = not await accounts.groups.has(owner.id, name)
     group = await accounts.groups.set(owner.id, name, policies)
-    warning = await _same_name_warning(accounts.groups, group) if is_new and tenant is None else ""
-    return shown(Group, group, tenant=owner.name, new=is_new, warning=warning or UNSET)
+    return shown(Group, group, tenant=owner.name, new=is_new)
 
 
 @route(
@@ -138,15 +143,8 @@ async def set_group(call: Call, name: Name, body: GroupToSet, *, tenant: InTenan
 )  # fmt: skip
 async def delete_group(call: Call, name: Name, *, tenant: InTenant = None) -> None:
     """Delete a group that has no members."""
-    await call.context.accounts.groups.delete((await _audited_tenant(call, tenant)).id, name)
-
-
-async def _same_name_warning(table: NamedRecords[R], record: R) -> str:
-    """A request that names no tenant may have meant another tenant's record of this name."""
-    with suppress(AtollError):  # the change has succeeded, so the request must not fail
-        if other := await table.other_tenant_with(record):
-            return f"tenant {other} has a {table.noun} of this name; add --tenant {shlex.quote(other)} to change that one"
-    return ""
+    groups = call.context.accounts.groups
+    await groups.delete((await _audited_tenant(call, groups, name, tenant)).id, name)
 
 
 async def _tenant(call: Call, name: str | None) -> records.Tenant:
@@ -160,12 +158,22 @@ async def _tenant(call: Call, name: str | None) -> records.Tenant:
     return await tenants.find(name)
 
 
-async def _audited_tenant(call: Call, tenant: str | None) -> records.Tenant:
-    """Return the tenant to change, and add its name to the request's audit entry."""
+async def _tenant_of(call: Call, table: NamedRecords[R], name: str, tenant: str | None) -> records.Tenant:
+    """The tenant whose policy or group `name` is meant. Only operators learn of other tenants."""
     owner = await _tenant(call, tenant)
+    if tenant is None and call.principal.operator:
+        await table.refuse_ambiguous(owner, name)
+    return owner
+
+
+async def _audited_tenant(
+    call: Call, table: NamedRecords[R], name: str, tenant: str | None
+) -> records.Tenant:
+    """Return the tenant to change, and add its name to the request's audit entry."""
+    owner = await _tenant_of(call, table, name, tenant)
     assert call.audited is not None
-    kind, name = call.audited
-    call.audit(kind, f"{name} of {owner.name}")
+    kind, subject = call.audited
+    call.audit(kind, f"{subject} of {owner.name}")
     return owner
 
 

@@ -63,7 +63,7 @@ function editPolicy(tenant, begun, old) {
     return warning ? { warning: `${said}, but ${warning}` } : said;
   };
   return dialog(
-    old ? `Policy ${old.name}` : "New policy",
+    `${old ? `Policy ${old.name}` : "New policy"} in tenant ${tenant}`,
     [form(old ? "" : field("Name", name, { ...PLAIN, required: true, autofocus: true }), json)],
     save,
     { does: old ? "Save" : "Create", wide: true, ready: () => Boolean(name.value.trim()) },
@@ -92,7 +92,7 @@ async function editGroup(tenant, old) {
     return `The group ${name.value.trim()} is saved`;
   };
   return dialog(
-    old ? `Group ${old.name}` : "New group",
+    `${old ? `Group ${old.name}` : "New group"} in tenant ${tenant}`,
     [
       form(
         old ? "" : field("Name", name, { ...PLAIN, required: true, autofocus: true }),
@@ -113,7 +113,7 @@ async function editGroup(tenant, old) {
 /** @param {"policies" | "groups"} kind @param {string} tenant @param {string} name */
 const remove = (kind, tenant, name) =>
   dialog(
-    `Delete ${name}?`,
+    `Delete ${name} in tenant ${tenant}?`,
     [h("p", {}, `Only a ${kind === "groups" ? "group without members" : "policy that is not in use"} can be deleted.`)],
     () => ask(pathOf(kind, tenant, name), { method: "DELETE" }).then(() => `${name} is deleted`),
     { does: "Delete", danger: true },
