@@ -511,9 +511,11 @@ class BucketInfo(Record):
     granted: Mapping[str, Any] | None = field(default=None, compare=False)
     """What the bucket's policy allows to the principals that it names, apart from the public. There is an entry for each
     principal, with the same fields as `public`."""
+    ownership: str = field(default="", compare=False)
+    """The object ownership that an S3 client has set, if any. With "BucketOwnerEnforced", ACLs have no effect."""
 
     _IF_SET = ("tenant", "title", "website")
-    _READ_ONLY = ("public", "granted")
+    _READ_ONLY = ("public", "granted", "ownership")
 
 
 @dataclass(frozen=True, slots=True)

@@ -198,7 +198,7 @@ def test_every_setting_has_a_row_and_its_command_does_the_same(
     """Goal: the screen has all of SETTINGS. Each dialog changes the bucket, and its command changes a twin alike."""
     page, owner = signed_in
     bucket, twin, atoll = new_bucket(owner), new_bucket(owner), atoll_of(owner, tmp_path, monkeypatch)
-    visit(page, f"~buckets/{bucket}", "Not public")
+    visit(page, f"~buckets/{bucket}", "No folder is open")
     rows = page.locator("[data-settings]").evaluate_all(
         "all => all.flatMap(one => one.dataset.settings.split(' '))"
     )
@@ -211,6 +211,44 @@ def test_every_setting_has_a_row_and_its_command_does_the_same(
         assert now != before and now == state_of(owner, twin), step
         before = now
     assert not (found := violations(page)), found
+
+
+@pytest.mark.parametrize("folder", ["", "site/"])
+def test_not_public_is_shown_only_when_a_file_with_a_public_acl_is_closed(
+    signed_in: tuple[Page, Owner], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, folder: str
+) -> None:
+    """Goal: with and without a policy to remove. The dialog's command closes a twin alike."""
+    page, owner = signed_in
+    bucket, twin, atoll = new_bucket(owner), new_bucket(owner), atoll_of(owner, tmp_path, monkeypatch)
+    key = owner.call("POST", "/v1/keys", b"{}").json
+    s3 = boto(owner.world, key=(key["access_key"], key["secret_key"]))
+    for name in (bucket, twin):
+        s3.put_object(Bucket=name, Key="open.txt", Body=b"x", ACL="public-read")
+        put(owner, f"{name}/public-access-block", {"block_public_acls": True})
+        if folder:
+            assert atoll("bucket", "policy", name, "--public", folder).code == 0
+
+    def anybody_gets() -> int:
+        return page.request.get(f"{s3.meta.endpoint_url}/{bucket}/open.txt").status
+
+    visit(page, f"~buckets/{bucket}", bucket)
+    assert "Not public" not in until(page, "Single files are public", ".one-bucket") and anybody_gets() == 200
+    box = press(page, "Change: Public access")
+    box.get_by_label("Nobody").check()
+    assert "ACLs apply in this bucket" in box.inner_text()
+    tick = box.get_by_role("checkbox", name="Ignore public ACLs")
+    assert tick.is_checked()
+    tick.uncheck()
+    until(page, "Files with a public ACL stay public", "dialog .outcome")
+    tick.check()
+    assert not (found := violations(page)), found
+    run(atoll, save(page, "no longer open anything").replace(bucket, twin))
+    until(page, "Not public")
+    now = state_of(owner, bucket)
+    assert anybody_gets() == 403 and now == state_of(owner, twin) and now["policy"] is None
+    assert now["public-access-block"]["block_public_acls"]
+    assert "ACL" not in press(page, "Change: Public access").inner_text()
+    page.keyboard.press("Escape")
 
 
 def test_a_cors_origin_that_never_matches_is_shown_with_the_form_that_the_command_names(
@@ -280,7 +318,8 @@ def test_what_other_clients_set_is_shown_and_survives_an_edit(
     visit(page, f"~buckets/{bucket}", "aws:SourceIp IpAddress 10.0.0.0/8")
     shown = page.inner_text(".one-bucket")
     assert all(
-        words in shown for words in ("Not public", "class=temporary", "2099-01-31", "s3:ObjectTagging:Put")
+        words in shown
+        for words in ("Public in the networks", "class=temporary", "2099-01-31", "s3:ObjectTagging:Put")
     )
 
     take(

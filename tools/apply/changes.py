@@ -53,6 +53,8 @@ from tools.cli.data.aws_forms import Json
 from tools.cli.data.bucket_settings import encryption_ends_backup
 from tools.cli.data.lifecycle_words import deletions
 from tools.cli.data.public_access import (
+    ACLS_STAY,
+    block_to_close,
     public_place,
     statements_of,
     unpublished,
@@ -323,7 +325,11 @@ class Comparison:
         name = actual.name
         if values.get("public") is False and _is_public_by_short_form(name, former := present(POLICY.name)):
             closed = with_statements(former, statements_of(former, "Deny"))
-            yield Change("no longer public", partial(put, POLICY.name, closed))
+            yield Change("no longer public by its policy", partial(put, POLICY.name, closed))
+            block = values[BLOCK.name] if BLOCK.name in values else present(BLOCK.name)
+            if switches := block_to_close(actual, block):
+                table = ", ".join(f"{switch} = true" for switch in switches)
+                yield Change(f"{ACLS_STAY}, write `{BLOCK.name} = {{ {table} }}`")
         if unpublishes(values) and (closed := unpublished(former := present(POLICY.name), name)) != former:
             yield Change("no longer lets everybody read all objects", partial(put, POLICY.name, closed))
         if isinstance(public := values.get(POLICY.name), Public):

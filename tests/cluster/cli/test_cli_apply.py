@@ -212,7 +212,7 @@ def test_everything_is_set_changed_in_another_tenant_and_nothing_deleted(
         "user ann-@: role viewer -> user",
         "bucket one-@: title One -> none",
         "bucket one-@: quota-objects 5 -> none",
-        "bucket one-@: no longer public",
+        "bucket one-@: no longer public by its policy",
         "bucket one-@: lifecycle removed",
         "bucket one-@: notifications removed",
         "key key-@: secret, rights, unlock changed",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import secrets
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -15,6 +16,7 @@ import pytest
 from atoll.client import Client
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
+from tests.support.s3.world import boto
 from tools.apply.command import apply_at_start, startup_spec
 
 KEYS = {"index", "index.bak", "site/a", "site/secret/b", "site-backup/db.sql"}
@@ -100,6 +102,37 @@ def test_removing_a_website_closes_only_what_publishing_opened(web: Web, way: st
     assert web.atoll("bucket", "policy", web.name, "--remove").code == 0
     assert web.atoll(*website, "--publish").code == 0 and web.readable() == KEYS
     assert remove().code == 0 and not web.readable()
+
+
+@pytest.mark.parametrize("way", ["policy", "website", "file"])
+def test_closing_a_bucket_tells_how_to_close_objects_with_a_public_acl(
+    web: Web, cluster: ClusterWorld, way: str
+) -> None:
+    def publish_and_close(lines: str = "") -> Ran:
+        assert web.atoll("bucket", "website", web.name, "--publish").code == 0
+        if way == "file":
+            return web.apply(f"public = false\n{lines}")
+        return web.atoll("bucket", way, web.name, "--remove")
+
+    boto(cluster).put_object_acl(Bucket=web.name, Key="index", ACL="public-read")
+    web.client.set_bucket_setting(web.name, "public-access-block", {"block_public_acls": True})
+    closed = publish_and_close()
+    assert closed.code == 0 and "public ACL stay public" in closed.err and web.readable() == {"index"}
+    if way == "file":
+        again = publish_and_close(re.findall("write `(.*)`", closed.err)[0])
+    else:
+        block, command = re.findall(r"echo '(.*)' \| atoll (.*)", closed.err)[0]
+        assert web.atoll(*command.split(), stdin=block.encode()).code == 0
+        again = publish_and_close()
+    assert again.code == 0 and "stay public" not in again.err and not web.readable()
+    assert web.client.bucket_setting(web.name, "public-access-block")["block_public_acls"]
+
+
+def test_a_bucket_without_acls_is_closed_without_a_warning(web: Web, cluster: ClusterWorld) -> None:
+    rules = {"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}
+    boto(cluster).put_bucket_ownership_controls(Bucket=web.name, OwnershipControls=rules)
+    assert web.open("command", "site/").code == 0
+    assert "ACL" not in web.atoll("bucket", "policy", web.name, "--remove").err
 
 
 def test_a_file_that_removes_a_website_may_keep_the_bucket_public(web: Web) -> None:

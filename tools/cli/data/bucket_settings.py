@@ -23,6 +23,8 @@ from tools.cli.data.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle
 from tools.cli.data.cors_origins import origin_warnings
 from tools.cli.data.lifecycle_words import conditions, deletions
 from tools.cli.data.public_access import (
+    ACLS_STAY,
+    block_to_close,
     public_statement,
     statements_of,
     unpublished,
@@ -214,6 +216,18 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
         note(f"everybody may read {what}{_except_denied(wanted)}: {address}/{name}/{start}")
         return
     note(f"the policy of {name} was {'removed' if remove else 'set'}")
+    if remove:
+        with client_of(profile, current()) as client:
+            _warn_of_acls(client, name)
+
+
+def _warn_of_acls(client: Client, name: str) -> None:
+    with suppress(AtollError):  # the change has succeeded, so the command must not fail
+        if switches := block_to_close(
+            client.bucket(name), _setting_or_empty(client, name, "public-access-block")
+        ):
+            block = json.dumps(dict.fromkeys(switches, True))
+            warn([f"{ACLS_STAY}: echo '{block}' | atoll bucket setting {name} public-access-block --set -"])
 
 
 @bucket.command()
@@ -325,6 +339,7 @@ def _unpublish(client: Client, name: str) -> None:
     if (closed := unpublished(policy, name)) != policy:
         client.set_bucket_setting(name, "policy", closed)
         note(f"the statement that let everybody read all objects of {name} was removed")
+        _warn_of_acls(client, name)
     client.set_bucket_setting(name, "website", None)
     emit_done()
     note(f"the website of {name} was removed")

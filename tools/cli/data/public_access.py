@@ -9,9 +9,11 @@ from __future__ import annotations
 import json
 
 from atoll.base.documents import as_list
+from atoll.client.model import BucketInfo
 from tools.cli.data.aws_forms import Json
 
 VERSION = "2012-10-17"
+ACLS_STAY = "objects with a public ACL stay public; to close those too"
 
 
 def public_statement(bucket: str, place: str) -> Json:
@@ -52,6 +54,15 @@ def public_place(policy: Json | None, bucket: str) -> str | None:
     pattern = str(allows[0].get("Resource")).partition("/")[2] if allows else ""
     places = (pattern.removesuffix("*"), pattern)
     return next((place for place in places if allows == [public_statement(bucket, place)]), None)
+
+
+def block_to_close(bucket: BucketInfo, block: Json | None) -> list[str]:
+    """The switches that the public access block needs so that ACLs open nothing, with those that are on already. [] if
+    ACLs have no effect."""
+    switches = [name for name, is_on in (block or {}).items() if is_on]
+    if "ignore_public_acls" in switches or bucket.ownership == "BucketOwnerEnforced":
+        return []
+    return [*switches, "ignore_public_acls"]
 
 
 def _document(policy: Json | None) -> Json:

@@ -1,6 +1,5 @@
 /** The rows and forms for who may use a bucket: public reading, policy, public access block, ACL and ownership. */
 
-import { listed } from "../core/format.js";
 import { signal } from "../core/signal.js";
 import { members } from "../link/members.js";
 import { area, group, oneOf, only, tick } from "../ui/fields.js";
@@ -8,11 +7,14 @@ import { change } from "./change.js";
 import { NOT_KNOWN } from "./known.js";
 import { linesOf } from "./plan.js";
 import {
+  aclsApply,
+  canIgnoreAcls,
   documentOf,
   planBlock,
   planPolicy,
   planPublic,
   publicPrefixes,
+  publicWords,
   statementsOf,
   statementWords,
   storedRepeat,
@@ -23,20 +25,7 @@ import {
 /** @typedef {import("./known.js").Known} Known */
 
 const BLOCK = "public-access-block";
-
-/** What the peer says is open to everybody. @param {Known} known */
-function publicWords({ bucket: { public: open }, own }) {
-  if (open === undefined) return NOT_KNOWN;
-  if (!open) return "Not public. Others get in only by share links, or by a statement or ACL that lets them.";
-  const named = (/** @type {string[]} */ patterns) => listed(patterns.map((one) => `“${one.replace(/\/\*$/, "/")}”`));
-  const files = !own ? "files" : open.read.includes("*") ? "all files" : named(open.read);
-  const may = [
-    open.read.length ? `read ${files}${open.closed.length ? ` (except ${named(open.closed)})` : ""}` : "",
-    open.lists ? "list names" : "",
-    open.writes ? "store, delete or change things" : "",
-  ].filter(Boolean);
-  return `Public: anybody may ${listed(may) || "do what the policy allows"}.`;
-}
+const ACL_HINT = "ACLs apply in this bucket now: anybody can read a file that an S3 program has made public.";
 
 /** @param {Shown} shown */
 function editPublic(shown) {
@@ -45,6 +34,10 @@ function editPublic(shown) {
   const first = before.includes("") ? "all" : before.length ? "some" : "none";
   const [how, text] = [signal(first), signal(folders.join("\n"))];
   const s3 = members.value.find((one) => one.alive)?.s3_url ?? "";
+  // "Nobody" should be true when it is saved. Opening a folder should not close files that were published one by one.
+  const [ignoreForNone, ignoreForSome] = [signal(true), signal(false)];
+  const ignoring = (/** @type {string} */ choice, /** @type {typeof ignoreForNone} */ on) =>
+    only(() => how.value === choice && canIgnoreAcls(shown.known.value), tick("Ignore public ACLs", on, ACL_HINT));
   const form = [
     oneOf("Who may read files without signing in?", how, [
       ["none", "Nobody"],
@@ -52,11 +45,14 @@ function editPublic(shown) {
       ["all", "Everybody, in the whole bucket"],
     ]),
     only(() => how.value === "some", area("Folders", text, { placeholder: "site/" }, "One on each line.")),
+    ignoring("none", ignoreForNone),
+    ignoring("some", ignoreForSome),
   ];
   return change(shown, "policy", { title: "Public access", form }, (known) => {
-    if (how.value !== "some") return planPublic(known, how.value === "all" ? [...new Set(["", ...before])] : [], s3);
+    if (how.value === "none") return planPublic(known, [], s3, ignoreForNone.value);
+    if (how.value === "all") return planPublic(known, [...new Set(["", ...before])], s3);
     const typed = linesOf(text.value, folders);
-    return typed.length ? planPublic(known, typed, s3) : { wrong: "Name a folder." };
+    return typed.length ? planPublic(known, typed, s3, ignoreForSome.value) : { wrong: "Name a folder." };
   });
 }
 
@@ -91,20 +87,26 @@ const ACLS = /** @type {Record<string, string>} */ ({
 });
 
 /** @param {Known} known */
-function aclWords({ bucket: { acl, ownership, public: open }, set }) {
+function aclWords(known) {
+  const { acl, ownership, public: open } = known.bucket;
   if (open === undefined) return NOT_KNOWN;
-  const ignored = set[BLOCK]?.ignore_public_acls || ownership === "BucketOwnerEnforced";
   return [
     acl ? `ACL ${acl}: ${ACLS[acl] ?? "see S3's manual"}.` : "The bucket's ACL is private.",
     ownership ? `Object ownership: ${ownership}.` : "",
-    ignored ? "ACLs have no effect here." : "",
+    aclsApply(known) ? "" : "ACLs have no effect here.",
     "Only S3 clients change these.",
   ].filter(Boolean).join(" ");
 }
 
 /** @type {import("./one.js").Row[]} */
 export const ACCESS = [
-  { title: "Public access", settings: ["policy"], listed: true, state: publicWords, edit: editPublic },
+  {
+    title: "Public access",
+    settings: ["policy"],
+    listed: true,
+    state: (known) => publicWords(known) || NOT_KNOWN,
+    edit: editPublic,
+  },
   {
     title: "Policy",
     settings: ["policy"],

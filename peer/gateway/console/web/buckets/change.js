@@ -64,12 +64,15 @@ export async function change({ known, reload }, name, look, plan) {
     if (!same(read, plan(known.value))) {
       throw new Error("The bucket was changed meanwhile, so nothing was saved. Read again what this will do.");
     }
-    await ask(at(bucket.name, name), read.json ? { method: "PUT", json: read.json } : { method: "DELETE" }).catch(
-      (error) => {
-        throw error.code === "EncryptionKeyMissing" ? new Error(NO_MASTER) : error;
-      },
-    );
-    await reload().catch(() => {});
+    try {
+      for (const [called, json] of Object.entries(read.settings ?? { [name]: read.json })) {
+        await ask(at(bucket.name, called), json ? { method: "PUT", json } : { method: "DELETE" }).catch((error) => {
+          throw error.code === "EncryptionKeyMissing" ? new Error(NO_MASTER) : error;
+        });
+      }
+    } finally {
+      await reload().catch(() => {});
+    }
     return true;
   });
   if (done) toast("The setting is saved");

@@ -3,7 +3,8 @@
 import { quoted } from "../core/shell.js";
 
 /** `json`: the new setting; null removes it. `grave`: it cannot be undone, so the user has to agree.
- * @typedef {{says: string[], json: object | null, command: string, grave?: boolean}} Change */
+ * `settings`: for a change of several, their new values by name, in the order of saving. They replace `json`.
+ * @typedef {{says: string[], json: object | null, command: string, grave?: boolean, settings?: Record<string, object | null>}} Change */
 /** A change, or why there is none. @typedef {Change | {wrong: string}} Plan */
 
 export const NOTHING = { wrong: "Nothing changes yet." };

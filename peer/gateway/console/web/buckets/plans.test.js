@@ -1,6 +1,6 @@
 import { same } from "../core/same.test.js";
 import { dueWords, planRule } from "./expiry.js";
-import { planBlock, planPolicy, planPublic, publicPrefixes, statementWords } from "./policy.js";
+import { planBlock, planPolicy, planPublic, publicPrefixes, publicWords, statementWords } from "./policy.js";
 import { publicPart } from "./public.js";
 
 /** @param {Record<string, unknown>} set @returns {any} */
@@ -32,6 +32,30 @@ Deno.test("public access changes only the statements that its form can express",
   same(JSON.parse(after([]).json.policy).Statement, others);
   same(after([]).says.join().includes("also opened by another statement"), true);
   same([after(["a*"]).json, after(["docs/", "site"]).json], [undefined, undefined]);
+});
+
+Deno.test("a bucket is called not public only if nothing can open it", () => {
+  const ignoring = { policy: null, "public-access-block": { ignore_public_acls: true } };
+  const obeying = { policy: null, "public-access-block": { block_public_acls: true } };
+  const cases = [
+    known(ignoring, { public: null }),
+    known(obeying, { public: null, ownership: "BucketOwnerEnforced" }),
+    known(obeying, { public: null }),
+    known({}, { public: null }),
+    known({ ...ignoring, policy: undefined }, { public: null }),
+    known(ignoring, { public: null, granted: { "the public of some networks": {} } }),
+  ];
+  same(cases.map((one) => publicWords(one).includes("Not public")), [true, true, false, false, false, false]);
+});
+
+Deno.test("ACLs are ignored before the policy changes, and the block's other switches stay", () => {
+  const block = { "public-access-block": { block_public_policy: true } };
+  const saved = (/** @type {any} */ set, /** @type {string[]} */ typed = []) =>
+    Object.entries(/** @type {any} */ (planPublic(known(set, { public: {} }), typed, "", true)).settings ?? {});
+  const ignoring = ["public-access-block", { block_public_policy: true, ignore_public_acls: true }];
+  same(saved({ ...block, ...policy(read("*")) }), [ignoring, ["policy", null]]);
+  same([saved(block), saved({ ...block, ...policy(read("*.jpg")) })], [[ignoring], [ignoring]]);
+  same([saved(policy(read("*"))), saved(block, ["a*"])], [[], []]);
 });
 
 Deno.test("any text in the policy's field gives words, not an exception", () => {

@@ -11,6 +11,9 @@ import { atoll, NOTHING, othersStay, same, setting } from "./plan.js";
 
 const ARN = "arn:aws:s3:::";
 const BLOCK = "public-access-block";
+/** The name under which the peer lists what a policy allows to everybody in narrow networks. */
+const SOME_NETWORKS = "the public of some networks";
+const BY_ACL = "Single files are public if an S3 program gives them a public ACL.";
 /** @param {any} value @returns {any[]} */
 const many = (value) => [value ?? []].flat();
 
@@ -62,6 +65,37 @@ export const publicPrefixes = (known) => [
   ...new Set(statementsOf(known).flatMap((one) => plainPrefixes(one, known.bucket.name) ?? [])),
 ];
 
+/** Whether public ACLs, of the bucket and of its files, take effect. It is assumed if the block is not known.
+ * @param {Known} known */
+export const aclsApply = ({ bucket, set }) =>
+  !set[BLOCK]?.ignore_public_acls && bucket.ownership !== "BucketOwnerEnforced";
+
+/** Whether the form for public reading can make the bucket ignore ACLs. That needs the block's other switches.
+ * @param {Known} known */
+export const canIgnoreAcls = (known) => aclsApply(known) && known.set[BLOCK] !== undefined;
+
+/** What the peer says is open to everybody. It does not look at the ACLs of files. "" if it cannot tell now.
+ * @param {Known} known */
+export function publicWords(known) {
+  const { bucket: { public: open, granted }, own, set } = known;
+  if (open === undefined) return "";
+  const more = aclsApply(known) && !open?.read.includes("*") ? ` ${BY_ACL}` : "";
+  if (!open) {
+    if (granted?.[SOME_NETWORKS]) return `Public in the networks that the policy names.${more}`;
+    // Whoever may not read the policy is not told of such networks.
+    if (more || set.policy === undefined) return `No folder is open to everybody.${more}`;
+    return "Not public. Others get in only by shares and links, or by a statement that names them.";
+  }
+  const named = (/** @type {string[]} */ patterns) => listed(patterns.map((one) => `“${one.replace(/\/\*$/, "/")}”`));
+  const files = !own ? "files" : open.read.includes("*") ? "all files" : named(open.read);
+  const may = [
+    open.read.length ? `read ${files}${open.closed.length ? ` (except ${named(open.closed)})` : ""}` : "",
+    open.lists ? "list names" : "",
+    open.writes ? "store, delete or change things" : "",
+  ].filter(Boolean);
+  return `Public: anybody may ${listed(may) || "do what the policy allows"}.${more}`;
+}
+
 /** @param {string} prefix */
 const place = (prefix) =>
   !prefix ? "this bucket" : prefix.endsWith("/") ? `“${prefix}”` : `every name that begins with “${prefix}”`;
@@ -73,9 +107,36 @@ const policyChange = (document, bucket, says) => ({
   command: setting(document, "policy", bucket),
 });
 
+/** The plan of the form for public reading. With `ignore`, public ACLs also lose their effect. That is saved first, so
+ * a failure in between opens nothing. Other parameters are those of `planPrefixes`.
+ * @param {Known} known @param {string[]} typed @param {string} s3 @returns {Plan} */
+export function planPublic(known, typed, s3, ignore = false) {
+  const block = ignore && canIgnoreAcls(known) ? planBlock(known, { ignore_public_acls: true }) : NOTHING;
+  if ("wrong" in block) {
+    const plan = planPrefixes(known, typed, s3);
+    if (!aclsApply(known) || typed.includes("")) return plan;
+    const stay = "Files with a public ACL stay public.";
+    if (!("wrong" in plan)) return { ...plan, says: [...plan.says, stay] };
+    return plan === NOTHING ? { wrong: `${NOTHING.wrong} ${stay}` } : plan;
+  }
+  const plan = planPrefixes({ ...known, set: { ...known.set, [BLOCK]: block.json } }, typed, s3);
+  if ("wrong" in plan) {
+    const alone = { ...block, settings: { [BLOCK]: block.json } };
+    if (plan === NOTHING) return alone;
+    return plan.stays ? { ...alone, says: [...block.says, plan.wrong] } : plan;
+  }
+  return {
+    says: [...plan.says, block.says[0] ?? ""],
+    json: plan.json,
+    settings: { [BLOCK]: block.json, policy: plan.json },
+    command: `${block.command} && ${plan.command}`,
+  };
+}
+
 /** Lets everybody read below exactly these prefixes, as far as plain statements decide that. All others stay.
- * @param {Known} known @param {string[]} typed Those that are new are taken as folders. @param {string} s3 The address of the S3 port, if known. @returns {Plan} */
-export function planPublic(known, typed, s3) {
+ * @param {Known} known @param {string[]} typed Those that are new are taken as folders. @param {string} s3 The address of the S3 port, if known.
+ * @returns {import("./plan.js").Change | {wrong: string, stays?: boolean}} `stays`: the input is right, but the policy stays as it is. */
+function planPrefixes(known, typed, s3) {
   const { name, acl } = known.bucket;
   const before = publicPrefixes(known);
   const folder = (/** @type {string} */ one) => one.replace(/^(\.?\/)+(?=[^/])/, "").replace(/([^/])$/, "$1/");
@@ -86,12 +147,15 @@ export function planPublic(known, typed, s3) {
   const others = statementsOf(known).filter((one) => !plainPrefixes(one, name));
   const still = [
     ...(others.some(opens) ? ["another statement of the policy"] : []),
-    ...(acl ? [`the ACL ${acl}`] : []),
+    ...(acl && aclsApply(known) ? [`the ACL ${acl}`] : []),
   ];
   const rest = !wanted.length && known.bucket.public && still.length
     ? [`The bucket is also opened by ${listed(still)}, which this form leaves alone. “Block public access” closes it.`]
     : [];
-  if (!added.length && !gone.length) return rest[0] ? { wrong: rest[0] } : NOTHING;
+  if (!wanted.length && known.bucket.granted?.[SOME_NETWORKS]) {
+    rest.push("Another statement opens the bucket to everybody in some networks. Remove it under “Policy”.");
+  }
+  if (!added.length && !gone.length) return rest.length ? { wrong: rest.join(" "), stays: true } : NOTHING;
   if (added.length && storedRepeat(known)) return { wrong: `${storedRepeat(known)} Do that first, under “Policy”.` };
   if (added.some((one) => /[*?]|\$\{/.test(one))) {
     return { wrong: "In a policy *, ? and ${ stand for other characters. Write such a pattern under “Policy”." };

@@ -326,7 +326,7 @@ export function sharedNote(bucket, entry) {
       note("people", `Shared with ${listed([...names])}. `, button("Who can do what", () => share(bucket, entry)));
   };
   return show(h("div", { class: "shared-notes" }), () => {
-    const open = publicPart(driveNamed(bucket)?.public, entry.key);
+    const open = entry.public ? "all" : publicPart(driveNamed(bucket)?.public, entry.key);
     const settings = h("a", { href: to("~buckets", bucket) }, "Settings");
     return [
       withPeople(),
