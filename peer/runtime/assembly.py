@@ -359,7 +359,15 @@ class Assembly:
         self.events = Events(self.cluster, self.workers, self.cluster_journal, self.history)
         self.health_journal = HealthJournal(self.replica, self.cluster, self.journal)
         notes, receivers = meta.Notes(self.env, self.rows), receivers_of(self.machine_config, self.journal)
-        self.alerts = Alerts(self.env, notes, self.cluster, self.journal, receivers, self.sources.board)
+        self.alerts = Alerts(
+            self.env,
+            notes,
+            self.cluster_keys.sealer,
+            self.cluster,
+            self.journal,
+            receivers,
+            self.sources.board,
+        )
         self.running.alerts, self.alerts.set_flags = self.alerts.report, self.vitals.flag
         self.changes.on_any.append(self.alerts.request_poll)
         self.sampler = Sampler(self.env, notes, lambda: self.rows.sequence, self.cluster.poll_snapshot)

@@ -11,14 +11,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from atoll.errors import StartupError
+from peer.base.rootkey import FOUNDING, ROOT_KEY
 from ring.changes import ChangeRefused
 from ring.epoch import Epoch
 from ring.wishes import AUTO, OFF, with_code_choice
 
 Given = tuple[tuple[str, str], ...]
 """Names of `_COMMANDS`, with their values. The root key's is a hash."""
-ENTRY = "founding"
-ROOT_KEY = "the root key"
 _FLAGS = {"replicas": "--replicas", "partition_power": "--partition-power", "chunk_bytes": "--chunk-size"}
 _COMMANDS = {
     ROOT_KEY: "atoll key root --replace",
@@ -40,13 +39,13 @@ def given_in(options: Mapping[str, Any], code: str = "") -> Given:
 
 
 def entry(given: Given, stored: Any) -> dict[str, dict[str, str]]:
-    """The entry for DIR/peer.json, whose content is `stored`. A start without an option keeps its earlier value."""
-    return {ENTRY: (_recorded(stored) or {}) | dict(given)}
+    """The entry for DIR/peer.json, whose opened content is `stored`. A start without an option keeps its earlier value."""
+    return {FOUNDING: (_recorded(stored) or {}) | dict(given)}
 
 
 def check(given: Given, stored: Any, epoch: Epoch) -> list[str]:
     """Raise StartupError for a changed value that is not the ring's, and return a warning for each unchanged one.
-    `stored` is the content of DIR/peer.json. A root secret that is still sealed is not compared."""
+    `stored` is the opened content of DIR/peer.json. A root secret that is still sealed is not compared."""
     recorded, outdated = _recorded(stored), []
     secret = epoch.root_secret_key
     actual = {
@@ -84,7 +83,7 @@ def _has_room_for_code(epoch: Epoch) -> bool:
 
 
 def _recorded(stored: Any) -> dict[str, str] | None:
-    recorded = stored.get(ENTRY) if isinstance(stored, dict) else None
+    recorded = stored.get(FOUNDING) if isinstance(stored, dict) else None
     return recorded if isinstance(recorded, dict) else None
 
 

@@ -117,7 +117,7 @@ def _root_file(epoch: Epoch) -> dict[str, str] | None:
 
 def write_options(directory: DataDir, config: PeerConfig, me: str, key: bytes | None) -> None:
     """Write DIR/peer.json. It comes last, because it shows that the peer has entered a ring."""
-    before = directory.read_json(PEER_FILE)
+    before = sealed.opened_if_possible(directory.read_json(PEER_FILE), [key] if key else [])
     own = advertise.own_address_entry(config, before)
     options = config.to_json() | {"id": me} | own | founding.entry(config.founding, before)
     if config.cluster_key_file is not None:

@@ -82,7 +82,9 @@ def secret_options(data: Path, keys: list[bytes]) -> dict[str, str]:
     try:
         opened = plain_document(document, keys)
     except Corrupt as error:  # no reason to keep a disk from starting
-        log.warning("%s: %s; give --alert, --smtp and --code-hook again", data / PEER_FILE, error)
+        log.warning(
+            "%s: %s; give --alert, --smtp and --code-hook again, if you had them", data / PEER_FILE, error
+        )
         return {}
     return {name: opened[name] for name in SECRET_URLS if opened.get(name)}
 

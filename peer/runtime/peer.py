@@ -42,6 +42,7 @@ from peer.runtime.settings import PEER_FILE, PeerConfig, is_initialised
 from peer.runtime.twin import Twin
 from peer.runtime.watermark_keeper import WatermarkKeeper
 from peer.services.clusterkey.held import NOTE
+from peer.services.clusterkey.sealed import opened_if_possible
 from peer.storage import leftovers
 from peer.storage.datadir import CLUSTER_FILE, ROOT_FILE, DataDir
 from peer.storage.durable import end_if_unreadable
@@ -151,7 +152,7 @@ class Peer:
         await join.enter(config, member, self._replica, parts.peers)
 
     def check_ring(self, newest: Epoch) -> None:
-        stored = self._directory.read_json(PEER_FILE)
+        stored = opened_if_possible(self._directory.read_json(PEER_FILE), self._parts.cluster_keys.accepted())
         for warning in founding.check(self._config.founding, stored, self._replica.open_root(newest)):
             log.warning("%s", warning)
 

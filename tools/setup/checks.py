@@ -36,7 +36,7 @@ from peer.services.backup.guarded_stores import guarded_store, require_allowed_a
 from peer.services.backup.target import marks
 from peer.services.backup.target.creation import require_empty, require_not_nested
 from peer.services.backup.target.store import Address, Credentials
-from peer.services.clusterkey.sealed import with_plain_root
+from peer.services.clusterkey.sealed import opened_if_possible, with_plain_root
 from peer.storage.datadir import HARMLESS, MIRRORED_FILE, PEER_FILE, floor_bytes, read_json
 from peer.storage.relocation import is_own_folder
 from ring.changes import Arrival, admitted, completed, rebalanced
@@ -259,7 +259,8 @@ class Preflight:
         )
         keys = list(map(bytes.fromhex, self._plan.host.secrets.get(CLUSTER, "").split()))
         ring = with_plain_root(self.ring, keys)
-        founding.check((*self._peer.founding, *root_key), read_json(member_dir / PEER_FILE), ring)
+        stored = opened_if_possible(read_json(member_dir / PEER_FILE), keys)
+        founding.check((*self._peer.founding, *root_key), stored, ring)
 
     def _check_certificate(self, certificate: str, key: str) -> None:
         try:

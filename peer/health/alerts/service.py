@@ -40,6 +40,7 @@ from peer.health.alerts.receivers import Receiver
 from peer.health.status.cluster import ClusterView
 from peer.health.status.members import ALERTING, Snapshot
 from peer.health.status.timeline.journal import ADMIN, INFO, WARNING, Journal
+from peer.identity.accounts.sealing import Sealer
 from peer.replication.meta import Notes
 
 log = logging.getLogger("atoll.alerts")
@@ -49,7 +50,7 @@ TEST_TARGET: Final = "@alert"
 RECORDS_KEY: Final = b"alerts"
 """The row of this peer's database that stores what was last sent."""
 EXTENDED_SUFFIX: Final = "/later"
-"""In that row, the record of an extended notifier is stored under the receiver's id with this suffix."""
+"""In that row, the record of an extended notifier is stored under the receiver's stored id with this suffix."""
 WATCHER_TIMEOUT_POLLS: Final = 2.5
 """A peer polls again when it has not heard from a watcher for this many poll intervals."""
 
@@ -59,6 +60,7 @@ class Alerts:
         self,
         env: Env,
         notes: Notes,
+        sealer: Sealer,
         cluster: ClusterView,
         journal: Journal,
         receivers: Sequence[Receiver],
@@ -66,6 +68,7 @@ class Alerts:
         times: AlertTimes = TIMES,
     ) -> None:
         self._env, self._notes, self._cluster, self._journal = env, notes, cluster, journal
+        self._sealer = sealer
         self.receivers, self._board, self._times = receivers, board, times
         self._channels: dict[str, Channel] = {}
         self._stored_records: dict[str, SentRecord] = {}
@@ -100,9 +103,19 @@ class Alerts:
             key: _decode_record(*fields) for key, fields in self._notes.load(RECORDS_KEY, {}).items()
         }
         for receiver in self.receivers:
-            records = [self._stored_records.get(key, SentRecord()) for key in _record_keys(receiver.id)]
+            # Up to 0.36, the records were stored under the plain id.
+            id = receiver.id if self._has_records(receiver.id) else self._stored_id(receiver.id)
+            records = [self._stored_records.get(key, SentRecord()) for key in _record_keys(id)]
             self._channels[receiver.id] = Channel(me, records, self._env.now(), self._times)
+        self._store_records()
         await every(self._env, self._pause_s, self._poll_or_skip, "a look for alerts")
+
+    def _has_records(self, id: str) -> bool:
+        return not self._stored_records.keys().isdisjoint(_record_keys(id))
+
+    def _stored_id(self, receiver_id: str) -> str:
+        """Keyed, because the plain id on a sealed disk would confirm a guess of a secret address."""
+        return self._sealer.mark(receiver_id, RECORDS_KEY, self._sealer.first_marking)[:8].hex()
 
     @property
     def _notifiers(self) -> dict[str, Notifier]:
@@ -110,7 +123,7 @@ class Alerts:
         return {
             key: notifier
             for id, channel in self._channels.items()
-            for key, notifier in zip(_record_keys(id), channel.notifiers, strict=True)
+            for key, notifier in zip(_record_keys(self._stored_id(id)), channel.notifiers, strict=True)
         }
 
     @property

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from atoll.errors import Denied
 from peer.base.caches import remember
 from peer.base.rootkey import ROOT_OFF, new_root_key
-from peer.identity.accounts.keys import AccessKeys, is_temporary, mark_of
+from peer.identity.accounts.keys import MARK_BYTES, AccessKeys, is_temporary, mark_of
 from peer.identity.accounts.machine import MACHINE
 from peer.identity.accounts.passes import PREFIX, VIEWS, Passes
 from peer.identity.accounts.policies import Policies, Sources, are_current
@@ -38,6 +38,7 @@ from peer.identity.accounts.records import (
     has_policies,
     key_in,
 )
+from peer.identity.accounts.sealing import Sealer
 from peer.identity.accounts.signin.sessions import Sessions
 from peer.identity.accounts.tenants import Tenants
 from peer.identity.accounts.tokens import token_row_key
@@ -89,7 +90,9 @@ class Credentials:
         passes: Passes,
         policies: Policies,
         providers: Providers,
+        sealer: Sealer,
     ) -> None:
+        self._sealer = sealer
         self._replica = replica
         self._tenants = tenants
         self._users = users
@@ -178,7 +181,7 @@ class Credentials:
         for maker in reversed(record.narrowing.makers):
             row = record.user + maker.number
             key = await self._keys.fresh.get(row)
-            if key is None or self._is_past(key.until_us) or self._keys.as_maker(key) != maker:
+            if key is None or self._is_past(key.until_us) or not self._keys.has_mark(key, maker.mark):
                 return None
             sources.append((self._keys.fresh, row, key))
             makers.append(key)
@@ -255,7 +258,11 @@ class Credentials:
     async def reference_to(self, principal: Principal) -> Credential:
         """The sender's credential. `holder_of` refuses that of a temporary key or a link."""
         holder = None if principal.session else await self._of_key_or_root(principal.access_key)
-        mark = mark_of(holder.secret) if holder and (principal.access_key or principal is ROOT) else b""
+        mark = (
+            self._stored_mark(holder.secret)
+            if holder and (principal.access_key or principal is ROOT)
+            else b""
+        )
         return Credential(principal.caller.user, principal.session, principal.access_key, mark)
 
     async def holder_of(self, credential: Credential) -> Principal:
@@ -265,12 +272,17 @@ class Credentials:
                 return await self._of_session(*records)
         elif holder := await self._of_key_or_root(credential.access_key):
             user = holder.principal.caller.user
-            if user == credential.user and mark_of(holder.secret) == credential.mark:
+            marks = self._stored_mark(holder.secret), mark_of(holder.secret)  # the second in orders from 0.36
+            if user == credential.user and credential.mark in marks:
                 return holder.principal
         what = "session" if credential.session else "key"
         raise Denied(
             f"the {what} that started this has ended, or its user is disabled", code="CredentialEnded"
         )
+
+    def _stored_mark(self, secret: str) -> bytes:
+        """Keyed, so that a sealed disk confirms no guess of the secret."""
+        return self._sealer.mark(secret, b"credential", self._sealer.first_marking)[:MARK_BYTES]
 
     async def _of_key_or_root(self, access_key: str) -> Holder | None:
         return await self.of_key(access_key) if access_key else Holder(ROOT, self.root_secret)

@@ -30,6 +30,7 @@ from peer.identity.accounts.records import (
     KEY_BYTES,
     MADE_WITH,
     REVOKED,
+    SECRET_MARK,
     UNLOCK,
     UNNARROWED,
     AccessKey,
@@ -57,6 +58,7 @@ MAX_GRANTS: Final = 50
 MAX_PREFIX_BYTES: Final = 1024
 MAX_LABEL_LENGTH: Final = 100
 SECRET_CHARACTERS: Final = 40
+MARK_BYTES: Final = 16
 _LETTERS: Final = string.ascii_letters + string.digits
 ID: Final = re.compile("[A-Za-z0-9][A-Za-z0-9._+@~-]{2,127}")
 """The ids that can be given. Other characters separate the parts of Authorization headers and of paths."""
@@ -71,8 +73,9 @@ def is_temporary(access_key: str) -> bool:
 
 
 def mark_of(secret: str) -> bytes:
-    """A fingerprint that shows whether a key's secret has changed."""
-    return hashlib.sha256(secret.encode()).digest()[:16]
+    """A fingerprint that shows whether a key's secret has changed. It confirms a guess, so do not store that of a secret
+    which somebody chose."""
+    return hashlib.sha256(secret.encode()).digest()[:MARK_BYTES]
 
 
 def check_key(label: str, grants: Sequence[Grant] | None, unlock: bool | None) -> None:
@@ -198,13 +201,14 @@ class AccessKeys:
         row, sealed = given.user + number, self._sealer.seal(given.secret.encode(), given.user + number)
         new = AccessKey(given.user, number, sealed, "", self._env.wall_us(), latest_us)
         new = updated(new, {MADE_WITH: given.sender})
+        new_mark = secrets.token_bytes(MARK_BYTES)
 
         def update(current: AccessKey | None) -> AccessKey | AtollError:
             if current is not None and current.is_revoked:
                 return _revoked(given.id)
             wanted = _changed(current or new, given)
             if current is not None and self.secret_of(current) != given.secret:
-                wanted = wanted._replace(sealed=sealed)
+                wanted = updated(wanted._replace(sealed=sealed), {SECRET_MARK: new_mark})
             if wanted != current and current is not None and not replace:
                 return _taken(given.id, "exists, and differs; `atoll apply` can change it")
             if has_policies(current) and not has_policies(wanted):
@@ -304,7 +308,9 @@ class AccessKeys:
         if issuer is None:
             return False
         key = await self.fresh.get(issuer.user + issuer.key.number)
-        return key is None or 0 < key.until_us <= self._env.wall_us() or self.as_maker(key) != issuer.key
+        return (
+            key is None or 0 < key.until_us <= self._env.wall_us() or not self.has_mark(key, issuer.key.mark)
+        )
 
     async def _remove_made(self, key: AccessKey, sender: bytes, *, keeps_given: bool = False) -> None:
         made = await self.made_with(key, keeps_given=keeps_given)
@@ -336,7 +342,14 @@ class AccessKeys:
         self.fresh.forget(row)
 
     def as_maker(self, key: AccessKey) -> Maker:
+        """A given secret may be guessable, so its mark is not derived from it."""
+        if key.is_given:
+            return Maker(key.number, (key.more or {}).get(SECRET_MARK, bytes(MARK_BYTES)))
         return Maker(key.number, mark_of(self.secret_of(key)))
+
+    def has_mark(self, key: AccessKey, mark: bytes) -> bool:
+        """Whether the key still has the secret of this mark. Rows from 0.36 have `mark_of` for given keys, too."""
+        return mark in (self.as_maker(key).mark, mark_of(self.secret_of(key)))
 
     def secret_of(self, key: AccessKey) -> str:
         return self._sealer.open(key.sealed, key.user + key.number).decode()

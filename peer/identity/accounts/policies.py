@@ -49,7 +49,7 @@ def narrowing(maker: Principal, tenant: bytes, policies: tuple[str, ...] = (), t
 
 def is_within(record: AccessKey | Link, sender: Principal) -> bool:
     """Whether the sender may manage its user's key or link. A key with policies manages only itself and its descendants."""
-    if not sender.makers or sender.makers[0] in record.narrowing.makers:
+    if not sender.makers or any(maker.number == sender.makers[0].number for maker in record.narrowing.makers):
         return True
     return isinstance(record, AccessKey) and record.id == sender.access_key
 

@@ -102,7 +102,8 @@ class Accounts:
         self.quotas = Quotas(replica, self.usage, self.tenants, self.users, buckets)
         self.passes = Passes(env, sealer)
         self.credentials = Credentials(
-            replica, self.tenants, self.users, self.keys, self.sessions, self.passes, self.policies, self.providers
+            replica, self.tenants, self.users, self.keys, self.sessions, self.passes, self.policies, self.providers,
+            sealer,
         )  # fmt: skip
         self.temporary = TemporaryKeys(
             replica, sealer, self.credentials, self.tenants, self.policies, self.providers, self.users

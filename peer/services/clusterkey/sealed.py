@@ -8,6 +8,8 @@ SEAL-1  A disk starts with the cluster's master key, or with a plain copy of its
     recipient at once, and loses one only while the peer has the master key that the cluster uses.
 SEAL-2  DIR/cluster.key gets a key before the other files are sealed with it, and keeps it until they are sealed anew.
 SEAL-3  Nothing stays sealed below SEALED_LEVEL, where a release without seals may still run on the same disk.
+
+A plain hash of a secret that somebody chose would confirm a guess. So such a hash is stored only sealed, or keyed.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X
 from cryptography.hazmat.primitives.hpke import AEAD, KDF, KEM, Suite
 
 from atoll.errors import AtollError, Corrupt, StartupError
-from peer.base.rootkey import ROOT_OFF, SEALED, SECRET_URLS
+from peer.base.rootkey import FOUNDING, ROOT_KEY, ROOT_OFF, SEALED, SECRET_URLS
 from peer.identity.accounts.sealing import Sealer, fingerprint_of
 from peer.storage.datadir import KEY_BYTES, KeyLine, SealedKey, read_cluster_keys
 from ring.epoch import KEY_FINGERPRINT_BYTES, Epoch
@@ -173,6 +175,8 @@ def sealed_document(document: Mapping[str, Any], key: bytes | None) -> dict[str,
     secrets = {
         name: document[name] for name in _SECRET_ENTRIES if document.get(name, "") not in ("", ROOT_OFF)
     }
+    if ROOT_KEY in document.get(FOUNDING, ()):
+        secrets[FOUNDING] = document[FOUNDING]
     if key is None or not secrets:
         return dict(document)
     rest = {name: value for name, value in document.items() if name not in secrets}
@@ -189,6 +193,14 @@ def plain_document(document: Mapping[str, Any], keys: Iterable[bytes]) -> dict[s
     except TypeError, ValueError:
         raise Corrupt("its sealed secrets are damaged") from None
     return {**rest, **json.loads(_open(sealed, _FILE_SECRETS, keys))}
+
+
+def opened_if_possible(stored: Any, keys: Iterable[bytes]) -> Any:
+    """The content of a file, which may be missing or damaged, with its sealed entries if one of the keys opens them."""
+    with suppress(Corrupt):
+        if isinstance(stored, dict):
+            return plain_document(stored, keys)
+    return stored
 
 
 def is_form_of(stored: Any, document: Mapping[str, Any], key: bytes | None) -> bool:

@@ -15,6 +15,7 @@ from atoll.errors import Unavailable
 from peer.health.alerts.notifier import AlertTimes
 from peer.health.alerts.service import Alerts
 from peer.health.status.cluster import ClusterView
+from peer.identity.accounts.sealing import Sealer
 from peer.replication.messages import decode
 from tests.support.status.machines import Machines
 from tools.lab.sim.machine.loop import VirtualLoop
@@ -49,7 +50,14 @@ class AlertPeer(Machines):
             id=hook, name=hook, send=lambda message, _: site.receive(self, hook, message)
         )
         self.alerts = Alerts(
-            self, notes, self.view, SimpleNamespace(note=lambda *_: None), [receiver], None, TIMES
+            self,
+            notes,
+            Sealer(bytes(32)),
+            self.view,
+            SimpleNamespace(note=lambda *_: None),
+            [receiver],
+            None,
+            TIMES,
         )
         self.flags: dict[str, bool] = {}
         self.alerts.set_flags = self.flags.update

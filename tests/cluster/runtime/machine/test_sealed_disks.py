@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 import json
 import os
 import shlex
@@ -34,7 +35,10 @@ TOKEN = "token-in-the-address-of-a-hook"
 
 
 def forms(secret: bytes) -> Iterable[bytes]:
-    """Raw, in hex, and in both alphabets of base64 at each alignment."""
+    """Raw, in hex, and in both alphabets of base64 at each alignment; and hashed, which would confirm a guess."""
+    for text in (secret, b"%b:%b" % (ACCESS.encode(), secret)):
+        digest = hashlib.sha256(text).digest()[:8]
+        yield from (digest, digest.hex().encode())
     yield from (secret, secret.hex().encode(), secret.hex().upper().encode())
     for shift in range(3):
         for encode in (base64.b64encode, base64.urlsafe_b64encode):
@@ -104,6 +108,9 @@ def test_no_secret_is_on_the_disks_after_a_start_or_a_rotation(tmp_path: Path) -
         machine.start(*key_option, "--encryption-key-file", str(master_file), *hooks(machine))
         world.wait_healthy()
         store(world)
+        with world.client() as client:  # the record of a move names its key
+            client.put("kept", "folder/a", b"content")
+        assert world.atoll("mv", "-r", "--rename", "kept/folder", "kept/renamed").returncode == 0
         assert not exposed(machine.disks, *secrets)
 
         write_keys(master_file, new_master, master)
@@ -187,6 +194,24 @@ def test_an_upgraded_cluster_can_go_back_and_is_clean_after_the_advised_replacem
             assert not exposed(machine.disks, key, TOKEN)
         replace_both_keys(world, key, new_key)
         assert not exposed(machine.disks, master, key, new_key, NEW_SECRET, TOKEN)
+
+
+def test_a_disk_of_the_last_release_loses_the_hash_of_the_root_key_and_can_go_back(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, start=False) as world:
+        machine, now = world.machines[0], dict(world.machines[0].environment)
+        earlier = now | {"PYTHONPATH": str(earlier_code(tmp_path / "earlier")), "PYTHONDONTWRITEBYTECODE": ""}
+        machine.options += ["--encryption-key-file", str(write_keys(tmp_path / "master", os.urandom(32)))]
+        machine.environment = earlier
+        machine.start().wait_ready()
+        with world.client() as client:
+            client.set_root_key(ACCESS, NEW_SECRET)  # the setting is outdated now, and must still start
+        for machine.environment, files in ((now, set()), (now, set()), (earlier, {PEER_FILE}), (now, set())):
+            assert machine.stop() == 0
+            machine.start().wait_ready()
+            assert exposed(machine.disks, SECRET) == files
+        assert machine.stop() == 0
+        machine.environment = now | {"ATOLL_ROOT_SECRET_KEY": "a-third-root-secret-0123456789"}
+        assert machine.start().exit_code() and "undo the change of the setting" in machine.log
 
 
 def test_commands_open_the_files_with_either_key(tmp_path: Path) -> None:

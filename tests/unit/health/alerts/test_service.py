@@ -12,7 +12,11 @@ from peer.health.alerts import service
 from peer.health.alerts.channel import Channel
 from peer.health.alerts.message import Message
 from peer.health.alerts.notifier import AlertTimes, SentRecord
+from peer.health.alerts.receivers import Receiver
+from peer.identity.accounts.sealing import Sealer
 from tests.support.status.machines import Machines
+
+SEALER = Sealer(bytes(32))
 
 
 def test_a_message_that_cannot_be_worded_passes_the_turn_on(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -21,7 +25,7 @@ def test_a_message_that_cannot_be_worded_passes_the_turn_on(monkeypatch: pytest.
     cluster.kill("m3")
     env: Any = SimpleNamespace(now=lambda: 0.0, wall_us=lambda: 1, spawn=lambda work, _: spawned.append(work))
     receiver: Any = SimpleNamespace(id="hook", send=None)
-    alerts = service.Alerts(env, None, cluster.view, None, [receiver], None, times)  # type: ignore[arg-type]
+    alerts = service.Alerts(env, None, SEALER, cluster.view, None, [receiver], None, times)  # type: ignore[arg-type]
     alerts._channels = {"hook": Channel(cluster.me, [SentRecord(), SentRecord()], 0.0, times)}
     monkeypatch.setattr(service, "compose_message", lambda *_: 1 / 0)
 
@@ -36,6 +40,26 @@ def test_a_message_that_cannot_be_worded_passes_the_turn_on(monkeypatch: pytest.
     assert (stance["sending"], stance["failures"]) == (False, 1)
 
 
+@pytest.mark.parametrize("suffix", ["", service.EXTENDED_SUFFIX])
+def test_a_start_keeps_what_was_sent_under_a_key_that_confirms_no_address(
+    monkeypatch: pytest.MonkeyPatch, suffix: str
+) -> None:
+    receiver, sent = Receiver("http://127.0.0.1:1/topic", None, "nas"), SentRecord(5, ("disk",), 0)
+    stored = [{receiver.id + suffix: sent}]  # as by the last release
+    monkeypatch.setattr(service, "every", lambda *_: asyncio.sleep(0))
+
+    async def keep(_key: bytes, records: Any) -> None:
+        stored.append(records)
+
+    env: Any = SimpleNamespace(now=lambda: 0.0, spawn=lambda work, _: asyncio.create_task(work))
+    notes: Any = SimpleNamespace(load=lambda *_: stored[-1], keep=keep)
+    view: Any = SimpleNamespace(peer=lambda: {"id": "me"}, polls=SimpleNamespace())
+    for _start in range(2):
+        asyncio.run(service.Alerts(env, notes, SEALER, view, None, [receiver], None).watch())
+        ((key, record),) = stored[-1].items()
+        assert record == sent and receiver.id not in key and len(stored) == 2
+
+
 def test_a_trial_message_says_nothing_about_health() -> None:
     """Goal: gossip takes seconds to notice a lost majority, and a trial must not say that all is well meanwhile."""
     sent: list[Message] = []
@@ -48,6 +72,6 @@ def test_a_trial_message_says_nothing_about_health() -> None:
     for dead in (set(), {"m2-1", "m3-1"}):
         cluster: Any = Machines(1, 1, 1)
         cluster.dead = dead
-        alerts = service.Alerts(cluster, None, cluster.view, None, [receiver], None)  # type: ignore[arg-type]
+        alerts = service.Alerts(cluster, None, SEALER, cluster.view, None, [receiver], None)  # type: ignore[arg-type]
         assert asyncio.run(alerts.send_test()) == ""
     assert sent[0] == sent[1] and "m1-1" in sent[0].title

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -12,7 +13,9 @@ from hypothesis import strategies as st
 from peer.identity.accounts import applied, keys
 from peer.identity.accounts.fresh import TTL_S
 from peer.identity.accounts.keys import Given
-from peer.identity.accounts.records import AccessKey, Applied, Grant, decode, encode
+from peer.identity.accounts.policies import is_within
+from peer.identity.accounts.principal import ROOT
+from peer.identity.accounts.records import AccessKey, Applied, Grant, Issuer, Maker, Narrowing, decode, encode
 from peer.identity.accounts.sweep import KEY_SHOWN_S, rules
 from peer.identity.accounts.users import NewUser
 from peer.objects.buckets import Buckets
@@ -51,6 +54,46 @@ def test_a_given_key_works_changes_and_never_comes_back_once_it_is_revoked(name:
         assert await here.keys.of(ann.id) == (await here.keys.page()).records == []
         for again in (first, first._replace(user=bob.id)):
             assert (await error_of(there.keys.give(again, replace=True))).code == "KeyRevoked"
+
+    simulate(scenario)
+
+
+def test_stored_marks_confirm_no_guess_of_a_chosen_secret_and_end_with_it() -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        here, there = accounts_of(a), accounts_of(b)
+        ann = await here.users.create(NewUser("ann"))
+        root = await here.credentials.reference_to(ROOT)
+        assert root.mark != keys.mark_of(here.credentials.root_secret)
+        assert await there.credentials.holder_of(root) is ROOT
+        await here.keys.give(Given("loki", ann.id, SECRET))
+        for secret, next_secret in pairwise([SECRET, "the second secret", "the third secret"]):
+            who = await there.credentials.check(f"Bearer loki:{secret}")
+            credential = await there.credentials.reference_to(who)
+            assert keys.mark_of(secret) not in (credential.mark, who.issuer.key.mark)
+            assert not await here.keys.has_ended(who.issuer)
+            assert await here.credentials.holder_of(credential) == who
+            await here.keys.give(Given("loki", ann.id, next_secret), replace=True)
+            await a.env.sleep(TTL_S)
+            assert await there.keys.has_ended(who.issuer)
+            assert (await error_of(there.credentials.holder_of(credential))).code == "CredentialEnded"
+
+    simulate(scenario)
+
+
+def test_marks_that_the_last_release_has_stored_stay_valid() -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        here = accounts_of(a)
+        ann = await here.users.create(NewUser("ann"))
+        key = (await here.keys.give(Given("loki", ann.id, SECRET, policies=("readwrite",)))).key
+        who, maker = (
+            await here.credentials.check(f"Bearer loki:{SECRET}"),
+            Maker(key.number, keys.mark_of(SECRET)),
+        )
+        made = (await here.keys.create(ann.id, narrowing=Narrowing(makers=(maker,)))).key
+        assert await here.credentials.of_key(made.id) and is_within(made, who)
+        assert not await here.keys.has_ended(Issuer(ann.id, maker))
+        credential = (await here.credentials.reference_to(who))._replace(mark=maker.mark)
+        assert await here.credentials.holder_of(credential) == who
 
     simulate(scenario)
 

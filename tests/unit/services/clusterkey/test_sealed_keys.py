@@ -12,7 +12,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.runtime import identity_files, local_keys, masterkeys
+from peer.runtime import founding, identity_files, local_keys, masterkeys
 from peer.runtime.machine.disk_scan import DiskScan, _unsealed
 from peer.runtime.machine.settings import MachineConfig
 from peer.runtime.settings import PeerConfig
@@ -217,3 +217,11 @@ def test_the_root_secret_is_sealed_by_level_and_follows_the_cluster_key(disk: Di
     second = keys.seal_root(replace(first, key_record=keys.record_for(NEW)))
     assert sealed.with_plain_root(second, [NEW]).root_secret_key == SECRET
     assert sealed.with_plain_root(second, [OLD]) is second
+
+
+def test_the_hash_of_a_given_root_key_is_sealed_with_the_disk(disk: Disk) -> None:
+    given = founding.given_in({"root_access_key": "root", "root_secret_key": SECRET})
+    ((_, hashed),) = given
+    disk.directory.write_json(PEER_FILE, entry := founding.entry(given, None))
+    assert disk.shows(hashed) and not disk.seal().shows(hashed)
+    assert sealed.opened_if_possible(disk.directory.read_json(PEER_FILE), [OLD]) == entry
