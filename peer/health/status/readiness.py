@@ -27,7 +27,9 @@ def unready_reasons(
     # Most peers were lost, and an operator has forced a new ring. This peer may lack data that other survivors have.
     if own_report.get("healing", {}).get("recovering"):
         reasons.append("merging the data of the other surviving peers")
-    if missing_master_key := lacks_master(own_report):  # it could not read encrypted buckets
+    keys = own_report.get("encryption") or {}
+    is_key_unused = keys.get("lacking") and keys.get("affects") == "none"  # as after `atoll encryption off`
+    if not is_key_unused and (missing_master_key := lacks_master(own_report)):  # encrypted buckets would fail
         reasons.append(missing_master_key)
     return reasons
 

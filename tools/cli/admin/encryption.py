@@ -11,6 +11,12 @@ from tools.clikit.output import emit_one
 from tools.clikit.session import connect, note
 from tools.setup.kit import RENEW_ADVICE
 
+STAYS_SEALED = (
+    "keep the master key: encrypted buckets need it, and the data disks stay sealed. They start only with it, or with a"
+    " plain copy of the cluster key as --cluster-key-file. If you have no such copy, `atoll ring rotate-key --help` says"
+    " how to replace the cluster key with one of your own"
+)
+
 
 @click.group()
 def encryption() -> None:
@@ -42,9 +48,13 @@ def on() -> None:
 @lists
 @connects
 def off() -> None:
-    """Stop encrypting new buckets. Buckets that are encrypted stay so."""
+    """Stop encrypting new buckets. Buckets that are encrypted stay so.
+
+    The data disks stay sealed, and need the master key or a plain copy of the cluster key to start.
+    """
     with connect() as client:
         _show(client.encryption(new_buckets=False))
+    note(STAYS_SEALED)
 
 
 @encryption.command()

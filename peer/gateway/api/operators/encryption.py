@@ -70,7 +70,8 @@ class Rotated(Struct):
 async def set_encryption(call: Call, body: EncryptionChange) -> Encryption:
     """Set whether new buckets are encrypted from their creation on.
 
-    The answering peer needs a master key, even to turn the setting off.
+    The answering peer needs a master key, even to turn the setting off. The data disks stay sealed then, and need the master
+    key or a plain copy of the cluster key to start.
     """
     call.audit("encryption.set", "new buckets" if body.new_buckets else "no new buckets")
     if body.new_buckets:

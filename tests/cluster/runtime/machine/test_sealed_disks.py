@@ -214,6 +214,40 @@ def test_a_disk_of_the_last_release_loses_the_hash_of_the_root_key_and_can_go_ba
         assert machine.start().exit_code() and "undo the change of the setting" in machine.log
 
 
+def test_after_encryption_off_the_disks_start_in_both_advised_ways(tmp_path: Path) -> None:
+    master, own_key = os.urandom(32), os.urandom(32)
+    with MachineWorld(tmp_path, start=False) as world:
+        machine, master_file = world.machines[0], write_keys(tmp_path / "master", master)
+        machine.start("--encryption-key-file", str(master_file)).wait_ready()
+        said = world.atoll("encryption", "off").stderr
+        assert "keep the master key" in said and "--cluster-key-file" in said and "ring rotate-key" in said
+        store(world)
+        assert machine.stop() == 0
+
+        master_file.unlink()
+        assert machine.start().exit_code()
+        refusal = machine.log.splitlines()[-1]
+        assert (
+            "give Atoll that master key, or a plain copy of the cluster key as --cluster-key-file" in refusal
+        )
+
+        write_keys(master_file, master)
+        world.key_file.write_text(f"{own_key.hex()}\n{(machine.disks[0] / KEY_FILE).read_text()}")
+        key_option = "--cluster-key-file", str(world.key_file)
+        machine.start(*key_option).wait_ready()
+        assert (done := world.atoll("ring", "rotate-key", "--yes")).returncode == 0, done.stderr
+        write_keys(world.key_file, own_key)
+        assert machine.stop() == 0
+
+        master_file.unlink()
+        machine.start(*key_option).wait_ready()
+        with world.client() as client:
+            client.create_bucket("later")
+            client.put("later", "a", client.get("kept", "a").read())
+        assert world.atoll("status").returncode == 0
+        assert not exposed(machine.disks, own_key, SECRET)
+
+
 def test_commands_open_the_files_with_either_key(tmp_path: Path) -> None:
     with MachineWorld(tmp_path, start=False) as world:
         machine, master_file = world.machines[0], write_keys(tmp_path / "master", os.urandom(32))
