@@ -54,9 +54,6 @@ XXH3_LEVEL: Final = 15
 """Fragments whose sums are XXH3."""
 PAST_STATES_LEVEL: Final = 17
 """The states of members in the history of epochs."""
-SHARE_IDS_LEVEL: Final = 17
-"""Ids that tie links and shares to their files (`fields.SHARE_ID`). Earlier software passes them on to copies, and drops
-them at an overwrite."""
 SEALED_LEVEL: Final = 17
 """A sealed root secret in the epoch, and sealed files in the data directory (`peer.services.clusterkey.sealed`)."""
 

@@ -38,7 +38,7 @@ from peer.base.tasks import paced
 from peer.objects import callers
 from peer.objects.callers import CALLER, JUDGED, OPERATORS
 from peer.objects.encryption.bucketkeys import BucketKeys, KeyId
-from peer.objects.heads import ACTIVE, DELETING, ENABLED, NEVER, Bucket, bucket_names
+from peer.objects.heads import ACTIVE, DELETING, ENABLED, NEVER, Bucket, Head, bucket_names
 from peer.objects.names import check_bucket_name
 from peer.objects.versions.history import History
 from peer.objects.versions.locks import LOCK
@@ -525,6 +525,8 @@ class Buckets:
                 for key, payload in page.entries:
                     # An interrupted removal is finished first, as nothing may be left of the key afterwards.
                     unsettled = payload.startswith(REMOVING)
+                    if not unsettled and Head.decode(payload).is_implied:
+                        continue  # no client has stored it; upkeep deletes its rows
                     if not unsettled or await History(self._replica, known, key).current() is not None:
                         return False
                 start = None if page.bound is None else page.bound + b"\0"

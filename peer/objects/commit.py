@@ -91,8 +91,6 @@ class HeadChange:
     gains: QuotaScope = "all"
     silent: bool = False
     """Whether it makes no event and gets no default retention, like a version from a backup."""
-    restores: bytes = NONE
-    """The place of the key's old version that it copies. If that was deleted, it is not the file that it replaces."""
     same_bytes: Callable[[Head], bool] | None = None
     """Tests whether a head from an earlier try has the same bytes as `head`. By default ETags are compared."""
     began: bytes = NONE
@@ -273,10 +271,14 @@ class Commit:
     async def _share_id(self, versions: History) -> bytes:
         """That of the replaced object, unless the head is a restore of another file; else the head's own."""
         assert self._head is not None
-        restored = self._head_change.restores
-        recent = await versions.recent(MAX_LIMIT) if self._inherited and restored else []
-        is_other_file = any(old.is_marker and old.place > restored for old in recent)
-        return self._inherited if self._inherited and not is_other_file else self._head.share_id
+        continued = fields.CONTINUES.of(self._head.more)
+        if self._inherited and continued:
+            replaced = decoded(self._next_step[1])
+            assert isinstance(replaced, Head)
+            heads = [replaced, *await versions.recent(MAX_LIMIT)]
+            if deletion_before(replaced.place, heads) != deletion_before(continued, heads):
+                return self._head.share_id
+        return self._inherited or self._head.share_id
 
     async def _prepare_head(self, known: Bucket, attempts: contextlib.ExitStack) -> Head | None:
         """Return the head with this bucket's flags and default retention; for a deletion, a delete marker or None."""
@@ -351,6 +353,17 @@ class Commit:
         if (stored.size, stored.is_marker) != (head.size, head.is_marker):
             return False
         return stored.etag == head.etag if same_bytes is None else same_bytes(stored)
+
+
+def deletion_before(place: bytes, heads: list[Head]) -> bytes:
+    """Identify the file of the version at `place` by the delete marker that precedes its first version; NONE if there is
+    none. `heads`: the versions of its key, in any order."""
+    for head in sorted(heads, key=lambda head: head.place, reverse=True):
+        if head.place <= place:
+            if head.is_marker:
+                return head.place
+            place = fields.CONTINUES.of(head.more) or place
+    return NONE
 
 
 def _is_newer(head: Head, current: Current) -> bool:

@@ -28,7 +28,6 @@ from peer.objects.upload import Sealed
 from peer.objects.versions.history import decoded
 from peer.objects.versions.locks import UNLOCKED, Lock
 from peer.objects.writes import Writes
-from peer.replication.ballot import NONE
 from peer.replication.registers.coordinator import Keep
 
 
@@ -127,9 +126,10 @@ class Copies:
             attempt = attempts.enter_context(writes.replica.attempts.one())
             now_us = await writes.replica.env.clocks.stamp_us()
             head = self._new_head(source.head, changes, attempt)._replace(modified_us=now_us)
-            restores = NONE
             if (source.bucket_id, source.key) == (known.id, key):  # a restored file is the same file
-                head, restores = head.with_share_id(source.head.share_id), source.head.place
+                head = head.with_share_id(source.head.share_id)
+                if known.versioning != NEVER:
+                    head = head._replace(more=fields.CONTINUES.into(head.more, source.head.place))
             old, new, side = KeyId(source.bucket_id, head.key_number), KeyId.of(known), source.inline
             if head.kind == INLINE:
                 if isinstance(source.customer, CustomerKey):  # the copy keeps that key
@@ -145,9 +145,7 @@ class Copies:
             try:
                 if head.kind != INLINE and old.matches(new):
                     await self._reporting_loss(source, writes.refer(head, attempt, back))
-                change = HeadChange(
-                    head, side, conditions, operation, how=COPY, gains=gains, restores=restores
-                )
+                change = HeadChange(head, side, conditions, operation, how=COPY, gains=gains)
                 if last is not None:
                     change = await last(change)
                 done = await writes.commit(bucket, key, change, attempts, known)

@@ -148,10 +148,6 @@ class Objects:
         """Enforce these quotas. They depend on `self.buckets`, so the constructor cannot take them."""
         self._writes.quotas = quotas
 
-    def report_shared_deletions(self, report: Callable[[str, bytes, bool], Awaitable[None]]) -> None:
-        """Call `report(bucket, key, for_good)` after each deletion of an object that has a share id."""
-        self._writes.report_shared_deletion = report
-
     # --- writing
 
     async def put(
@@ -298,7 +294,6 @@ class Objects:
                 if conditions is not None and conditions.spare:
                     raise is_current()
                 done = await self._writes.delete_plain(known, key, conditions)
-                await self._writes.note_deleted(bucket, key, done.found)
                 return Deleted(done.found is not None, version, False)
             history = self.history(known, key)
             if not (conditions and conditions.judged):  # upkeep uncovers nothing
@@ -306,7 +301,6 @@ class Objects:
             removed = await self._writes.events.removing(
                 known, key, version, partial(history.remove, version, conditions, bypass=bypass)
             )
-            await self._writes.note_deleted(bucket, key, removed, for_good=True)
             return Deleted(removed is not None, version, removed is not None and removed.is_marker)
 
         return await self.in_bucket(bucket, remove)

@@ -50,7 +50,6 @@ class Writes:
         self.garbage = garbage
         self.events = Events(replica)
         self.quotas: Quotas | None = None
-        self.report_shared_deletion: Callable[[str, bytes, bool], Awaitable[None]] | None = None
         self.tidying = 0
 
     @property
@@ -145,17 +144,7 @@ class Writes:
                     self.abandon(head.attempt, back, named_in(head))
         if known.versioning != NEVER and accepted is not None:
             self._tidy(known, key, accepted)
-        if change.head is None or (
-            accepted is not None and not accepted.share_id
-        ):  # a restore may lose the id
-            await self.note_deleted(bucket, key, done.found)
         return done
-
-    async def note_deleted(
-        self, bucket: str, key: bytes, gone: Head | None, *, for_good: bool = False
-    ) -> None:
-        if gone is not None and gone.share_id and self.report_shared_deletion is not None:
-            await self.report_shared_deletion(bucket, key, for_good)
 
     def _is_outdated(self, change: HeadChange, head: Head, referred: Bucket, known: Bucket) -> bool:
         """Whether bytes that were stored for `referred` must be stored again for `known`. A peer may learn only at the

@@ -86,7 +86,6 @@ class ObjectLayer:
             lacks=partial(lacks_of, core.healing),
         )
         objects.obey(accounts.quotas)
-        objects.report_shared_deletions(SharedFolders(objects, replica).after_deletion)
         self.mover = Mover(replica, rows, objects, accounts, log_file)
         expiring = [
             *rules(accounts, objects.buckets),
@@ -94,7 +93,8 @@ class ObjectLayer:
             self.mover.records.expiry,
             LockTable(replica).expiry,
         ]
-        sweep = Sweep(replica, rows, expiring, pass_every_s=options.upkeep_every_s)
+        folders = SharedFolders(objects, replica, accounts)
+        sweep = Sweep(replica, rows, expiring, pass_every_s=options.upkeep_every_s, urgent=folders.jobs)
         self.targets = Targets(replica, accounts.sealer, Webhooks())
         self.sender = Sender(replica, rows, objects, self.targets)
         self.backups = Backups(

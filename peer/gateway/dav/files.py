@@ -123,7 +123,7 @@ async def put(call: Call, place: Place) -> web.Response:
             if error.code == "NoSuchKey":  # S3's answer to If-Match without an object
                 raise Conflict(str(error)) from None
             raise
-    await kept.revive_links(call)
+    await kept.end_save(call, bucket, key)
     if old and fills:
         await placeholders.drop(call, bucket, key, old)
     accepted = {FILE_TIME: "accepted"} if MTIME in (metadata or {}) else {}

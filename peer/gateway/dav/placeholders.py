@@ -49,7 +49,7 @@ async def create(call: Call, permit: Permit, kept: Kept = NOTHING) -> bool:
         if error.retry:
             raise
         return False
-    await kept.revive_links(call)
+    await kept.end_save(call, permit.ask.bucket, key)
     return True
 
 

@@ -24,7 +24,7 @@ from peer.identity.access.following import Follower, map_links
 from peer.identity.access.gate import separate_permits
 from peer.identity.accounts.links import id_text
 from peer.objects import fields
-from peer.objects.heads import Head
+from peer.objects.heads import NEVER, Head
 from peer.services.moves import links
 
 SAVE_US: Final = 60 * SECOND_US
@@ -40,12 +40,14 @@ class Kept(NamedTuple):
     tags: dict[str, str] | None = None
     metadata: dict[str, str] | None = None
     ended: Sequence[tuple[bytes, str, int]] = ()
-    """User, id and `Moving.since_us` of each link without a share id that the removal has ended."""
+    """User, id and `Moving.since_us` of each link that the removal has ended."""
     share_id: bytes = b""
     """That of a removed file. An overwrite keeps it anyway (GUEST-8)."""
+    place: bytes = b""
+    """That of the removed version, if the bucket keeps it."""
 
     def into(self, more: fields.More | None) -> fields.More | None:
-        return fields.SHARE_ID.into(more, self.share_id)
+        return fields.CONTINUES.into(fields.SHARE_ID.into(more, self.share_id), self.place)
 
     @classmethod
     def of(cls, head: Head) -> Kept:
@@ -56,7 +58,9 @@ class Kept(NamedTuple):
     async def at(cls, call: Call, place: Place, old: Head | None) -> Kept:
         """For a file that is about to be stored in place of `old`. Looking for that has renewed the bucket's record."""
         if old:
-            return cls.of(old)
+            # A placeholder is removed once it is filled, and must not take the file's past with it.
+            continued = fields.PLACEHOLDER.of(old.more) and fields.CONTINUES.of(old.more)
+            return cls.of(old)._replace(place=continued or b"")
         bucket = await bucket_id(call, place.bucket, cached=True)
         noted = await Spellings(call).recall("removed", bucket, place.key)
         return cls(*noted["kept"][: len(cls._fields)]) if noted else NOTHING
@@ -64,8 +68,11 @@ class Kept(NamedTuple):
     def with_time(self, mtime: str | None) -> dict[str, str] | None:
         return with_entry(self.metadata or {}, MTIME, mtime) if mtime else self.metadata
 
-    async def revive_links(self, call: Call) -> None:
-        """Call when the file is stored."""
+    async def end_save(self, call: Call, bucket: str, key: bytes) -> None:
+        """Call when the file is stored. Its links work again, and no later file takes them."""
+        if self.share_id or self.ended or self.place:
+            with suppress(AtollError):
+                await Spellings(call).forget("removed", await bucket_id(call, bucket, cached=True), key)
         for user, id, since_us in self.ended:
             with suppress(NotFound):  # revoked
                 link = await call.context.accounts.links.find(user, id)
@@ -93,9 +100,15 @@ async def leaving(call: Call, place: Place, head: Head, to: Place | None = None)
     ended = [
         (link.user, id_text(link), link.moving.since_us)
         for link in (one.link for one in followers)
-        if link.moving and not link.share_id
+        if link.moving
     ]
     share_id = max((one.link.share_id for one in followers), default=b"")
-    if to is None and any(kept := Kept.of(head)._replace(ended=ended, share_id=share_id)):
+    kept = Kept.of(head)._replace(ended=ended, share_id=share_id)
+    if source.versioning != NEVER:
+        kept = kept._replace(place=head.place)
+    if to is None:
         with suppress(AtollError):  # deleting must work on full disks
-            await Spellings(call).keep({"kept": kept}, SAVE_US, "removed", source.id, place.key)
+            if any(kept):
+                await Spellings(call).keep({"kept": kept}, SAVE_US, "removed", source.id, place.key)
+            else:  # it may have removed another file of this name before
+                await Spellings(call).forget("removed", source.id, place.key)

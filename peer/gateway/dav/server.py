@@ -23,7 +23,6 @@ from peer.gateway.dav.properties import propfind
 from peer.gateway.dav.signin import sender
 from peer.gateway.http.context import SlowBody
 from peer.gateway.http.errors import MethodNotAllowed, error_headers
-from peer.identity.access.shared_folders import KEEPS_FOLDERS
 
 HANDLERS: Final[dict[str, Callable[[Call, Place], Awaitable[web.StreamResponse]]]] = {
     "GET": get,
@@ -70,7 +69,6 @@ async def _handle(call: Call, path: str) -> web.StreamResponse:
         return options(call)
     place = await resolve(call, path)
     call.subject = place.bucket, place.name, None
-    KEEPS_FOLDERS.set(True)  # see `folders.keep_parent`
     return await HANDLERS[call.method](call, place)
 
 

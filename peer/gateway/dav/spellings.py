@@ -77,6 +77,10 @@ class Spellings:
         note = await self._table.get(self._row(fact))
         return note.more if note and note.until_us > self._now_us() else None
 
+    async def forget(self, *fact: str | bytes) -> None:
+        if await self._has(*fact):
+            await self._table.delete(self._row(fact))
+
     async def _note(self, *fact: str | bytes, kept_us: int = KEPT_US) -> None:
         if not await self._has(*fact, for_us=kept_us * 9 // 10):
             note = Tries(1, self._now_us() + kept_us)

@@ -178,7 +178,7 @@ async def _carry_file(
     else:
         changes = Changes(saving.new_type(source.key, target.key), more=kept.into(guard.holder_field))
         await writing.objects.copies.copy(found, target.bucket, target.key, changes, conditions=conditions)
-    await kept.revive_links(call)
+    await kept.end_save(call, target.bucket, target.key)
     if old and placeholders.is_own(call, old):
         await placeholders.drop(call, target.bucket, target.key, old)
     elif old:

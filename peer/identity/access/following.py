@@ -24,7 +24,7 @@ from peer.base.times import SECOND_US
 from peer.identity.access.actions import Action
 from peer.identity.access.facts import Facts, Params
 from peer.identity.access.gate import Gate
-from peer.identity.access.shared_folders import SAMPLE_SIZE
+from peer.identity.access.share_ids import SAMPLE_SIZE, id_key_of
 from peer.identity.accounts.principal import Principal
 from peer.identity.accounts.records import Grant, Link, Moving
 from peer.identity.accounts.service import Accounts
@@ -114,10 +114,10 @@ class Follower:
 
     async def _next(self, over: bool) -> Link:
         link, moving, ids = self.link, self.link.moving, self._ctx.gate.share_ids
-        if moving is None or (moving.has_ended and link.share_id and ids.applies_to(link)):
+        if moving is None or (moving.has_ended and link.share_id and id_key_of(link)):
             return await ids.checked(link)
         outcome = await self._outcome(moving, over) or link
-        if outcome.moving is not None or not ids.applies_to(outcome):
+        if outcome.moving is not None or not id_key_of(outcome):
             return outcome
         identified = await ids.identified(outcome)
         if await self._outcome(moving, over) != outcome:  # another file may have got the id

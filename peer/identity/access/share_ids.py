@@ -4,26 +4,53 @@ A file gets a random id when it is first shared (`fields.SHARE_ID`), and the lin
 (`commit`), and a restore under the same name brings it back. A deletion just loses it, and so needs to know of no link.
 A folder's id is on its marker (`shared_folders`).
 
-GUEST-8  From SHARE_IDS_LEVEL on, a link opens its name only while the object there has its id. A link without an id
-    takes that of the object which has the name at the link's next use or sweep, or ends if there is none. Links to a whole
-    bucket and to a version with an id need none, and GUEST-5 applies instead while a move is announced.
+GUEST-8  A link opens its name only while the object there has its id, or, if a folder has lost its marker, while one of
+    its files is older than the link. A link without an id takes that of the object which has the name at the link's next
+    use or sweep, or ends if there is none. Links to a whole bucket and to a version with an id need none, and GUEST-5
+    applies instead while a move is announced.
 """
 
 from __future__ import annotations
 
 import math
 from contextlib import suppress
+from typing import Final
 
-from atoll.errors import AtollError, Full, NotFound
-from peer.identity.access.shared_folders import SAMPLE_SIZE, SharedFolders
+from atoll.errors import Conflict, Full, NotFound
+from peer.identity.accounts.links import Links
 from peer.identity.accounts.records import SHARE_ID, Link, Moving, updated
 from peer.identity.accounts.service import Accounts
 from peer.identity.accounts.sweep import Rule
+from peer.identity.accounts.tables import in_batches
+from peer.objects import fields
 from peer.objects.callers import as_system
-from peer.objects.heads import NULL, Head
-from peer.objects.store import DeleteMarker, Objects
+from peer.objects.commit import deletion_before
+from peer.objects.conditions import Conditions
+from peer.objects.heads import NULL, Attributes, Head
+from peer.objects.listing import list_objects
+from peer.objects.store import DeleteMarker, ObjectPut, Objects
+from peer.objects.upload import BytesBody
+from peer.replication.ballot import counter_of
 from peer.replication.replica import Replica
-from ring.levels import SHARE_IDS_LEVEL
+
+SAMPLE_SIZE: Final = 1000
+"""A folder is recognised by this many of its first objects."""
+MAX_MARKED: Final = 100
+"""So many of a file's newest versions get its id."""
+_IMPLIED_MARKER: Final = ObjectPut(
+    Attributes("application/octet-stream", more=fields.IMPLIED.into(None, True)),
+    size=0,
+    conditions=Conditions(if_none_match=frozenset("*")),
+    silent=True,
+)
+
+
+def folders_above(key: bytes) -> list[bytes]:
+    """`a/` and `a/b/` for `a/b/c`, and for `a/b/` itself."""
+    folders, end = [], 0
+    while end := key.find(b"/", end) + 1:
+        folders.append(key[:end])
+    return folders
 
 
 def id_key_of(link: Link) -> bytes:
@@ -39,18 +66,16 @@ class ShareIds:
     def __init__(self, objects: Objects, replica: Replica) -> None:
         self._objects = objects
         self._replica = replica
-        self._folders = SharedFolders(objects, replica)
-
-    def applies_to(self, link: Link) -> bool:
-        return self._replica.epoch.format_level >= SHARE_IDS_LEVEL and bool(id_key_of(link))
 
     async def checked(self, link: Link) -> Link:
         """Return the link as GUEST-8 wants it: unchanged, ended, revived, or with an id. No move may be announced."""
-        if not self.applies_to(link):
+        if not id_key_of(link):
             return link
         if not link.share_id:
             with suppress(Full):
-                return await self.identified(link)
+                link = await self.identified(link)
+                if link.share_id and not (link.is_prefix or link.version):
+                    await self._mark_old_versions(link)
             return link
         with as_system():
             head = await self._head_of(link)  # first, because this refreshes the bucket's record
@@ -58,14 +83,11 @@ class ShareIds:
                 return link
             if head is None or head.share_id != link.share_id:
                 if link.is_prefix and not link.lost_files and await self._has_outlived_marker(link):
-                    return await self.identified(link, link.share_id)
+                    # Only the sweep stores a missing marker, because the files may be about to be deleted, too.
+                    is_missing = head is None or head.is_marker
+                    return link if is_missing else await self.identified(link, link.share_id)
                 return self._ended(link, head)
-            if head.is_implied and not await self.has_files(link):
-                if not link.lost_files:  # otherwise the folder is just being restored
-                    with suppress(AtollError):  # the link ends even if the marker stays
-                        await self._folders.drop(link.bucket, id_key_of(link), head)
-                return self._ended(link, None)
-            if link.moving is None or (link.is_prefix and await self._was_reused(link, link.moving, head)):
+            if link.moving is None or not await self._is_back(link, link.moving, head):
                 return link
             return link.revived()
 
@@ -77,47 +99,75 @@ class ShareIds:
                 return link
             head, key = await self._head_of(link), id_key_of(link)
             if link.is_prefix and (head is None or head.is_marker) and await self.has_files(link):
-                await self._folders.imply(link.bucket, key)
+                with suppress(Conflict):  # a client has just stored a marker
+                    await self._objects.write(link.bucket, key, BytesBody(), _IMPLIED_MARKER)
             if head is None or not head.share_id:
                 try:
                     head = await self._objects.set_share_id(link.bucket, key, link.version or None, new_id)
                 except NotFound:
                     return self._ended(link, head)
-            if head.is_implied:
-                await self._folders.watch(link.bucket, key, head)
             return updated(link, {SHARE_ID: head.share_id})
 
     async def still_opens(self, link: Link, head: Head | None) -> bool:
         """Whether what was just read through a settled link belongs to it. `head`: the object that was read, if any."""
-        if not (link.share_id and self.applies_to(link)) or link.moving is not None:
+        if not (link.share_id and id_key_of(link)) or link.moving is not None:
             return True
         if link.is_prefix:
             with as_system():
                 head = await self._head_of(link)
+                if head is None or head.is_marker:
+                    return await self._has_outlived_marker(link)
         return head is not None and head.share_id == link.share_id
 
     async def has_files(self, link: Link) -> bool:
         """Whether a link's folder has anything but implied markers."""
         with as_system():
-            return bool(await self._folders.files(link.bucket, id_key_of(link), limit=8))
+            return bool(await self.files(link.bucket, id_key_of(link)))
+
+    async def files(self, bucket: str, folder: bytes, limit: int = 8) -> list[Head]:
+        """The first objects of a folder, without implied markers. Empty only if it has none. It looks twice, because a
+        listing can miss a file that is being renamed."""
+        for _ in range(2):
+            after: bytes | None = b""
+            while after is not None:
+                page = await list_objects(
+                    self._objects, self._replica, bucket, prefix=folder, delimiter=b"", after=after, limit=limit
+                )  # fmt: skip
+                if files := [head for _, head in page.objects if not head.is_implied]:
+                    return files
+                after = page.next
+        return []
+
+    async def settle(self, link: Link, links: Links) -> Link:
+        """Store what `checked` returns."""
+        checked = await self.checked(link)
+        return link if checked == link else await links.relocate(link, checked)
 
     def sweep_rule(self, accounts: Accounts) -> Rule[Link]:
-        """Checks the links whose outcome a new file could change before their next use."""
+        """Gives links their ids, before a new file can take the name."""
 
         def is_due(now_us: int, link: Link) -> bool:
-            if not self.applies_to(link):
-                return False
-            if not link.share_id:
-                return link.moving is None
-            return link.is_prefix and not link.is_partial  # an implied marker may be all that is left
+            return bool(id_key_of(link)) and not link.share_id and link.moving is None
 
         async def check(link: Link) -> None:
-            if (next := await self.checked(link)) != link:
-                await accounts.links.relocate(link, next)
-            elif link.moving is None and (head := await self._head_of(link)) and head.is_implied:
-                await self._folders.watch(link.bucket, id_key_of(link), head)
+            await self.settle(link, accounts.links)
 
         return Rule(table=accounts.tables.links, over=is_due, update=check)
+
+    async def _mark_old_versions(self, link: Link) -> None:
+        """Give the earlier versions of a newly shared file its id, so that it stays shared if one becomes current."""
+
+        async def mark(head: Head) -> None:
+            with suppress(NotFound):
+                await self._objects.set_share_id(link.bucket, link.key, head.version, link.share_id)
+
+        with as_system(), suppress(NotFound):
+            page = await self._objects.versions(link.bucket, prefix=link.key, limit=MAX_MARKED)
+            heads = [entry.head for entry in page.entries if entry.key == link.key]
+            if heads and heads[0].share_id == link.share_id:
+                file = deletion_before(heads[0].place, heads)
+                unmarked = [head for head in heads if not (head.is_marker or head.share_id)]
+                await in_batches(mark, [old for old in unmarked if deletion_before(old.place, heads) == file])
 
     async def _can_check(self, link: Link, *, cached: bool = False) -> bool:
         """False also if the link's bucket is gone or still being restored. The link opens nothing then."""
@@ -129,32 +179,31 @@ class ShareIds:
         return is_open or (cached and await self._can_check(link))
 
     async def _head_of(self, link: Link) -> Head | None:
-        """The object or delete marker at `id_key_of`."""
+        return await self.head_at(link.bucket, id_key_of(link), link.version or None)
+
+    async def head_at(self, bucket: str, key: bytes, version: str | None = None) -> Head | None:
+        """The object or delete marker."""
         try:
-            found = await self._objects.find(
-                link.bucket, id_key_of(link), inline=False, version=link.version or None
-            )
+            return (await self._objects.find(bucket, key, inline=False, version=version)).head
         except NotFound as error:
             return error.head if isinstance(error, DeleteMarker) else None
-        return found.head
 
     async def _has_outlived_marker(self, link: Link) -> bool:
         """Whether the shared folder is still there without its marker, which some programs delete when they sync."""
-        files = await self._folders.files(link.bucket, id_key_of(link), SAMPLE_SIZE)
-        if any(head.arrived_us < link.created_us for head in files.values()):
-            return True
-        for key, head in files.items():
-            if head.share_id == link.share_id and not await self._was_restored(link, key, head):
-                return True
-        return False
+        files = await self.files(link.bucket, id_key_of(link), SAMPLE_SIZE)
+        return any(head.arrived_us < link.created_us for head in files)
 
-    async def _was_restored(self, link: Link, key: bytes, witness: Head) -> bool:
-        """A witness that has come back does not show that its folder was there all the time."""
-        if witness.arrived_us > witness.modified_us:  # from a backup
+    async def _is_back(self, link: Link, ending: Moving, head: Head) -> bool:
+        """Whether an object with the id of an ended link is its restored file or folder."""
+        if link.is_prefix:
+            has_files = not head.is_implied or await self.has_files(link)
+            return has_files and not await self._was_reused(link, ending, head)
+        continued = fields.CONTINUES.of(head.more)
+        if (counter_of(continued) if continued else head.modified_us) <= ending.since_us:
             return True
-        page = await self._objects.versions(link.bucket, prefix=key, limit=SAMPLE_SIZE)
-        heads = [entry.head for entry in page.entries if entry.key == key]
-        return any(head.is_marker and head.modified_us > link.created_us for head in heads)
+        # Stored files may have the id of a folder around them, which they got regardless of what had the name before.
+        markers = [await self.head_at(link.bucket, folder) for folder in folders_above(link.key)]
+        return not any(marker and marker.share_id == link.share_id for marker in markers)
 
     async def _was_reused(self, link: Link, ending: Moving, marker: Head) -> bool:
         """Whether a restored folder also holds files that were stored under its name while it was deleted."""

@@ -1,95 +1,188 @@
-"""Gives a shared folder a marker, and deletes that marker again with the folder's last file.
+"""Looks after the markers of shared folders, as a part of the sweep.
 
-A folder's share id is on its marker. If no client has stored one, sharing stores an *implied* marker. Many programs leave
-markers behind when they delete a folder, and the next folder of that name would then inherit the id.
+A folder's share id is on its marker. If no client has stored one, sharing stores an *implied* marker. Programs that do not
+know it leave it behind when they delete the folder, and the next folder of that name would then inherit the id. Others
+delete it while the folder lives. A single request does not show which is meant, so the sweep waits:
 
-GUEST-9  One file below an implied marker, its *witness*, has a share id. The request that deletes a file with a share id
-    gives the markers above it a new witness, or deletes those that have no file left. So other deletions cost nothing. If
-    that request fails halfway, the link's next use or the sweep makes up for it.
+- It deletes an implied marker whose folder has been empty for EMPTY_S, whether or not a link names it.
+- It stores a marker again for a shared folder that has outlived its own, once nothing was deleted there for QUIET_S.
+  Sooner, it could keep a folder shared that `rm -r` is deleting, since that begins with the marker.
+
+Each owner of a row notes the folders in which it has stored a deletion, and only those are looked at. So a request waits
+for nothing, and an idle cluster reads nothing (WORK-5). The notes are in memory. After a start, or if there are too many,
+the folders of all links are noted instead.
 """
 
 from __future__ import annotations
 
-import asyncio
-from contextlib import suppress
-from contextvars import ContextVar
-from typing import Final
+import logging
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, NamedTuple
 
-from atoll.errors import AtollError, Conflict, NotFound
-from peer.objects import fields
-from peer.objects.callers import as_system
+from atoll.errors import AtollError, Conflict, Full, NotFound
+from peer.base.jobs.workers import Job
+from peer.identity.access.share_ids import ShareIds, folders_above, id_key_of
+from peer.identity.accounts.records import Link
+from peer.identity.accounts.service import Accounts
+from peer.objects.buckets import MAX_LISTED
 from peer.objects.conditions import Conditions
-from peer.objects.heads import Attributes, Head
-from peer.objects.listing import list_objects
-from peer.objects.store import ObjectPut, Objects
-from peer.objects.upload import BytesBody
+from peer.objects.heads import Bucket, Head
+from peer.objects.store import Objects
+from peer.replication.keys import OBJECT, PREFIX_BYTES, bucket_in
+from peer.replication.registers.acceptor import Stored
 from peer.replication.replica import Replica
+from peer.replication.value import is_tombstone
 
-SAMPLE_SIZE: Final = 1000
-"""A folder is recognised by this many of its first objects."""
-DEADLINE_S: Final = 10.0
-TRIES: Final = 8
-KEEPS_FOLDERS: Final = ContextVar("keeps_folders", default=False)
-"""Whether the running request stores a marker of its own for a folder that it empties, as WebDAV does."""
-_IMPLIED_MARKER: Final = ObjectPut(
-    Attributes("application/octet-stream", more=fields.IMPLIED.into(None, True)),
-    size=0,
-    conditions=Conditions(if_none_match=frozenset("*")),
-    silent=True,
-)
+log = logging.getLogger(__name__)
+
+EMPTY_S: Final = 900.0
+QUIET_S: Final = 60.0
+LOOK_EVERY_S: Final = 30.0
+"""At most. A resting sweep asks once a minute."""
+MAX_NOTED: Final = 2000
+FOLDERS_PER_STEP: Final = 32
+
+
+class Folder(NamedTuple):
+    bucket_id: bytes
+    key: bytes
+
+
+@dataclass(eq=False, slots=True)
+class Note:
+    """A folder to look at. Each change in the folder replaces its note, so that a look notices what it may have missed."""
+
+    waits_since_s: float | None = None
+
+
+class Mending(NamedTuple):
+    after_s: float
+    job: Job
 
 
 class SharedFolders:
-    """All methods but `after_deletion` need a caller that may see the bucket."""
+    """Its jobs need a caller that may see all buckets."""
 
-    def __init__(self, objects: Objects, replica: Replica) -> None:
+    def __init__(self, objects: Objects, replica: Replica, accounts: Accounts) -> None:
         self._objects = objects
-        self._replica = replica
+        self._links = accounts.links
+        self._table = accounts.tables.links
+        self._env = replica.env
+        self._ids = ShareIds(objects, replica)
+        self._noted: dict[Folder, Note] = {}
+        self._has_missed = True
+        self._next_round_s = self._env.now() + LOOK_EVERY_S
+        self._round: list[Job] = []
+        replica.acceptor.watchers.append(self._watch)
 
-    async def imply(self, bucket: str, folder: bytes) -> None:
-        with suppress(Conflict):  # a client has just stored a marker
-            await self._objects.write(bucket, folder, BytesBody(), _IMPLIED_MARKER)
+    def _watch(self, stored: Stored) -> None:
+        """A delete marker is not noted, because a tombstone replaces it when it moves into history."""
+        row = stored.key
+        if row[0] != OBJECT or not (is_tombstone(stored.value) or row.endswith(b"/")):
+            return
+        key = row[PREFIX_BYTES:]
+        for above in folders_above(key):
+            folder = Folder(bucket_in(row), above)
+            if (note := self._noted.get(folder)) is None and len(self._noted) >= MAX_NOTED:
+                self._has_missed = True
+            elif note is not None and key.endswith(b"/") and key != above:
+                self._noted[folder] = Note(note.waits_since_s)  # nested markers go together
+            else:
+                self._noted[folder] = Note()
 
-    async def files(self, bucket: str, folder: bytes, limit: int, after: bytes = b"") -> dict[bytes, Head]:
-        """Some objects of a folder, preferably from `after` on, and without implied markers. Empty only if it has none.
-        It looks twice, because a listing can miss a file that is being renamed."""
-        for start in (after, b"", b"") if after else (b"", b""):
-            position: bytes | None = start
-            while position is not None:
-                page = await list_objects(
-                    self._objects, self._replica, bucket, prefix=folder, delimiter=b"", after=position, limit=limit
-                )  # fmt: skip
-                if files := {key: head for key, head in page.objects if not head.is_implied}:
-                    return files
-                position = page.next
-        return {}
+    async def jobs(self) -> list[Job]:
+        """The next looks that are due. What fails is tried again in the next round."""
+        if not self._round and self._env.now() >= self._next_round_s:
+            self._next_round_s = self._env.now() + LOOK_EVERY_S
+            with _tried_again():
+                await self._note_missed()
+                self._round = await self._plan_round() if self._noted else []
+        jobs, self._round = self._round[:FOLDERS_PER_STEP], self._round[FOLDERS_PER_STEP:]
+        return jobs
 
-    async def watch(self, bucket: str, folder: bytes, marker: Head, after: bytes = b"") -> bool:
-        """Give an implied marker a witness, unless it has one. Return False if the folder has no file."""
-        for _ in range(TRIES):
-            if not (files := await self.files(bucket, folder, SAMPLE_SIZE, after)):
-                return False
-            if any(head.share_id for head in files.values()):
-                break
-            # Programs delete in order, so the last file lasts longest.
-            after = max(files, key=lambda key: (not key.endswith(b"/"), key))
-            with suppress(NotFound):
-                await self._objects.set_share_id(bucket, after, None, marker.share_id)
-                break
-        return True
+    async def _note_missed(self) -> None:
+        if not self._has_missed:
+            return
+        self._has_missed = False
+        try:
+            async for link in self._table.each():
+                if _is_of_folder(link) and not link.lost_files:
+                    self._noted.setdefault(Folder(link.bucket_id, id_key_of(link)), Note())
+        except BaseException:
+            self._has_missed = True
+            raise
 
-    async def drop(self, bucket: str, folder: bytes, marker: Head, *, for_good: bool = False) -> None:
-        version = marker.version if for_good else None
-        await self._objects.delete(bucket, folder, Conditions(judged=marker), version=version)
+    async def _plan_round(self) -> list[Job]:
+        folders = list(self._noted)
+        ids = {folder.bucket_id for folder in folders}
+        buckets = {bucket.id: bucket async for bucket in self._buckets() if bucket.id in ids}
+        named: dict[Folder, list[Link]] = {}
+        for bucket in buckets.values():
+            with suppress(Conflict, Full):  # its links cannot be listed, but its markers can be deleted
+                for link in filter(_is_of_folder, await self._links.into(bucket)):
+                    named.setdefault(Folder(link.bucket_id, id_key_of(link)), []).append(link)
+        jobs: list[Job] = []
+        for folder in folders:
+            if (found := buckets.get(folder.bucket_id)) is None:
+                del self._noted[folder]
+            elif not found.is_closed:  # otherwise it is being restored
+                jobs.append(partial(self._look, found, folder, named.get(folder, [])))
+        return jobs
 
-    async def after_deletion(self, bucket: str, key: bytes, for_good: bool) -> None:
-        """Called when an object with a share id was deleted (GUEST-9). `for_good`: its version was removed."""
-        folders = [key[: at + 1] for at in reversed(range(len(key) - 1)) if key[at] == ord("/")]
-        with as_system(), suppress(AtollError, TimeoutError):
-            async with asyncio.timeout(DEADLINE_S):
-                for folder in folders:
-                    with suppress(Conflict, NotFound):  # it has no marker, or another request was first
-                        marker = (await self._objects.find(bucket, folder, inline=False)).head
-                        is_empty = marker.is_implied and not await self.watch(bucket, folder, marker, key)
-                        if is_empty and not KEEPS_FOLDERS.get():
-                            await self.drop(bucket, folder, marker, for_good=for_good)
+    async def _buckets(self) -> AsyncIterator[Bucket]:
+        after: str | None = ""
+        while after is not None:
+            page, after = await self._objects.buckets.page(after, MAX_LISTED)
+            for bucket in page:
+                yield bucket
+
+    async def _look(self, bucket: Bucket, folder: Folder, links: list[Link]) -> None:
+        """The note stays while there is something to wait for, and after an error."""
+        note = self._noted[folder]
+        with _tried_again():
+            if (mending := await self._what_to_mend(bucket, folder.key, links)) is None:
+                if self._noted[folder] is note:
+                    del self._noted[folder]
+            elif note.waits_since_s is None:
+                note.waits_since_s = self._env.now()
+            elif self._noted[folder].waits_since_s == note.waits_since_s <= self._env.now() - mending.after_s:
+                await mending.job()
+
+    async def _what_to_mend(self, bucket: Bucket, key: bytes, links: list[Link]) -> Mending | None:
+        """Also records which of the links have ended or work again, before other files can confuse that."""
+        living = []
+        for link in links:
+            with suppress(NotFound):  # it was revoked
+                if not (link.is_partial or (await self._ids.settle(link, self._links)).lost_files):
+                    living.append(link)
+        marker = await self._ids.head_at(bucket.name, key)
+        if marker is None or marker.is_marker:
+            return Mending(QUIET_S, partial(self._store_again, living[0])) if living else None
+        if marker.is_implied and not await self._ids.files(bucket.name, key):
+            return Mending(EMPTY_S, partial(self._drop, bucket, key, marker))
+        return None
+
+    async def _store_again(self, link: Link) -> None:
+        await self._ids.identified(link, link.share_id)
+
+    async def _drop(self, bucket: Bucket, key: bytes, marker: Head) -> None:
+        """The marker stays as an old version only if there are files with which it could be restored."""
+        page = await self._objects.versions(bucket.name, prefix=key)
+        is_alone = not page.next and all(entry.head.is_implied for entry in page.entries)
+        version = marker.version if is_alone else None
+        await self._objects.delete(bucket.name, key, Conditions(judged=marker), version=version)
+
+
+def _is_of_folder(link: Link) -> bool:
+    return link.is_prefix and bool(link.share_id)
+
+
+@contextmanager
+def _tried_again() -> Iterator[None]:
+    try:
+        yield
+    except AtollError as error:
+        log.debug("shared folders are looked at later: %s", error)

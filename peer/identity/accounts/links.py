@@ -304,6 +304,8 @@ class Links:
         where its files are (GUEST-5, GUEST-8). Neither the limit of downloads nor the link's user is checked here."""
         row = _row_of_token(token)
         link = None if row is None else await self.fresh.get(row)
+        if row is not None and link is not None and link.lost_files and await self.has_moved(link):
+            link = await self.fresh.get(row)  # its files are back, and may have been renamed since
         if link is None or link.to is not None:
             raise no_link()
         if settle is not None:

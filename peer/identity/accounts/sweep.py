@@ -122,13 +122,16 @@ class Sweep(PassWorker):
     name = "sweep"
 
     def __init__(
-        self, replica: Replica, rows: RowStore, rules: Sequence[Rule[Any]], *, pass_every_s: float = PASS_EVERY_S
+        self, replica: Replica, rows: RowStore, rules: Sequence[Rule[Any]], *, pass_every_s: float = PASS_EVERY_S,
+        urgent: Callable[[], Awaitable[list[Job]]] | None = None,
     ) -> None:  # fmt: skip
-        """`pass_every_s`: from the end of one pass to the beginning of the next."""
+        """`pass_every_s`: from the end of one pass to the beginning of the next. `urgent` returns jobs that do not wait
+        for a pass. It is called at least once a minute."""
         super().__init__(replica.env, pass_every_s)
         self._replica = replica
         self._own = OwnRows(replica, rows)
         self._rules = rules
+        self._urgent = urgent
         self._rule = self._shard = 0
         self._row = b""
         """Where to go on in the shard; b"" at its beginning."""
@@ -137,6 +140,11 @@ class Sweep(PassWorker):
         self.detail |= dict.fromkeys(("records", "removed"), 0)
 
     async def step(self) -> bool:
+        jobs = await self._urgent() if self._urgent else []
+        await self._replica.throttle.each(jobs, self._do, CONCURRENCY)
+        return await self._continue_pass() or bool(jobs)
+
+    async def _continue_pass(self) -> bool:
         epoch = self._replica.epoch
         if epoch.previous is not None or not self._enter_pass():
             return False  # while owners change, a new one may not have its rows yet

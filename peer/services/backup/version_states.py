@@ -214,7 +214,9 @@ def parse_state(
     parts = _parse_parts(state, size)
     more = _optional_fields(state, other)
     more = (
-        fields.without(more, fields.SHARE_ID) if elsewhere else fields.merged(more, _name_bound_fields(state))
+        fields.without(more, fields.SHARE_ID, fields.CONTINUES)
+        if elsewhere
+        else fields.merged(more, _name_bound_fields(state))
     )
     if state.chunk_bytes != chunk_bytes and _etag_depends_on_chunks(size or 0, state.etag):
         more = _mark_etag_as_foreign(more, state)

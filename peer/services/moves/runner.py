@@ -16,7 +16,6 @@ from peer.base.jobs.loops import every
 from peer.identity.access.following import Follower, map_links
 from peer.identity.access.gate import separate_permits
 from peer.identity.access.public import is_public_object
-from peer.identity.access.shared_folders import KEEPS_FOLDERS
 from peer.objects.callers import ADDRESS
 from peer.objects.encryption.customer import STORED
 from peer.objects.renames import Renames
@@ -79,7 +78,6 @@ class Run:
         """Returns early while peers are missing. The move is then taken over like that of a dead peer."""
         # Events report the address and the request id.
         ADDRESS.set(self._move.order.facts.get("aws:sourceip", b"").decode())
-        KEEPS_FOLDERS.set(KEEPS_VERSIONS in self._move.order.facts)  # it comes from WebDAV
         requestid.CURRENT.set(self._move.order.request_id)
         beats = partial(every, self._env, BEAT_S, self._save, "the beat of a move", at_once=False)
         beating = self._env.spawn(beats(), "beats of a move")

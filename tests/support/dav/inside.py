@@ -12,7 +12,6 @@ from typing import Any
 from peer.gateway.api.context import ApiContext
 from peer.gateway.api.server import ApiServer
 from peer.gateway.http.protocol import HttpServer
-from peer.identity.access.shared_folders import SharedFolders
 from peer.identity.accounts.records import User
 from peer.identity.accounts.users import NewUser
 from peer.objects.callers import acting_for
@@ -47,7 +46,6 @@ class InsideDav:
         objects = Objects(peer.replica, store.chunks, store.pool) if self.ports else self.s3.objects
         accounts = accounts_of(peer)
         objects.obey(accounts.quotas)
-        objects.report_shared_deletions(SharedFolders(objects, peer.replica).after_deletion)
         mover = Mover(peer.replica, peer.rows, objects, accounts)
         peer.env.spawn(mover.watch())
         others: Any = dict.fromkeys(_ABSENT.split()) | {

@@ -34,8 +34,6 @@ def after_step(run: Run, number: int) -> None:
         run.cluster.run_worker("upkeep")
         run.ref.apply_lifecycle()
     _check_buckets(run)
-    for bucket in run.ref.buckets.values():
-        _check_emptied_folders(run, bucket)
     _check_shares(run)
     for bucket in run.ref.buckets.values():
         run.keys_used.update(bucket.keys)
@@ -104,22 +102,6 @@ def _check_openness(run: Run, bucket: Bucket) -> None:
         assert run.as_clerk(bucket, "GET", "")["public"], f"openness: {bucket.name} is not shown as public"
 
 
-def _check_emptied_folders(run: Run, bucket: Bucket) -> None:
-    """A shared folder's implied marker goes with its last file, before any link is used."""
-    while bucket.thinned:
-        folder, for_good = bucket.thinned.popitem()
-        marker = bucket.current(folder)
-        if not marker or marker.implied is False or len(bucket.objects(folder)) > 1:
-            continue
-        stays = any(one.content and one.id == marker.id for one in run.listed(bucket).get(folder, [])[-1:])
-        if stays:
-            assert not (marker.implied and marker.file), f"sight: {folder} stays shared without its files"
-        elif for_good:
-            run.ref.remove(bucket, folder, marker)
-        else:
-            run.ref.delete(bucket, folder)
-
-
 def _check_shares(run: Run) -> None:
     """The list of links and shares counts as their use, so it comes before the versions are compared."""
     ref = run.ref
@@ -170,61 +152,47 @@ def _settle(run: Run, share: Share, row: dict | None) -> None:
             bucket.add(name, Version(MARKER, ref.day, implied=True))
         if bucket.current(name):
             _tie(bucket, share)
+    share.is_new = False
     holder = bucket.current(name)
     if not (holder and share.file and holder.file == share.file):
-        share.ended = share.ended or not _outlives_marker(run, share, row)
+        share.ended = share.ended or not _outlives_marker(bucket, share)
     elif not is_folder(name):
         share.ended = False
-    elif share.ended:
-        if row and "files_gone" not in row:
-            files = {(key, one.content) for key, one in bucket.objects(name).items()}
-            assert bucket.has_files(name) and files <= share.files, (
-                f"sight: {share} works again, for other files: {files}"
-            )
-            share.ended = False
-    elif bucket.may_be_empty(name):
-        if ref.lasts(share) and not bucket.has_files(name):
-            ref.delete(bucket, name)
-        else:
-            _adopt_marker(run, bucket, name)
-        share.ended = not bucket.current(name)
+    elif share.ended and row and "files_gone" not in row:
+        files = {(key, one.content) for key, one in bucket.objects(name).items()}
+        assert bucket.has_files(name) and files <= share.files, (
+            f"sight: {share} works again, for other files: {files}"
+        )
+        share.ended = False
     if not share.ended:
         share.files |= {(key, one.content) for key, one in bucket.versions() if covers(name, key)}
-        share.present = {key for key, one in bucket.objects(name).items() if key != name}
 
 
-def _outlives_marker(run: Run, share: Share, row: dict | None) -> bool:
-    """A folder that has lost only its marker gets it back if a file is older than the share. It may if any file has
-    stayed, since that can be the witness. It must not if none has."""
-    bucket, name = run.ref.bucket_of(share), share.name
-    stayed = [one for key, one in bucket.objects(name).items() if key in share.present]
-    if not (is_folder(name) and stayed):
+def _outlives_marker(bucket: Bucket, share: Share) -> bool:
+    """A folder that has lost only its marker stays shared if a file is older than the share."""
+    files = [one for one in bucket.objects(share.name).values() if not one.implied]
+    if not (is_folder(share.name) and any(one.arrived < share.made for one in files)):
         return False
-    if not run.ref.lasts(share):  # its next use decides
-        _adopt_marker(run, bucket, name)
-    elif "files_gone" in row and all(one.arrived > share.made for one in stayed):
-        return False
-    elif not bucket.current(name):
-        bucket.add(name, Version(MARKER, run.ref.day, implied=True))
-    if marker := bucket.current(name):
+    if marker := bucket.current(share.name):
         share.file = marker.file = marker.file or share.file
     return True
 
 
 def _tie(bucket: Bucket, share: Share) -> None:
-    holder = bucket.current(share.name)
+    holder, name = bucket.current(share.name), share.name
     share.file = holder.file = holder.file or new_id()
+    for old in bucket.keys[name] if share.is_new and not is_folder(name) else ():
+        if old.content and bucket.deletion_before(name, old.place) == bucket.deletion_before(
+            name, holder.place
+        ):
+            old.file = old.file or share.file
 
 
 def _adopt_marker(run: Run, bucket: Bucket, name: str) -> None:
-    """If the link was used, a folder with files has got an implied marker, and one without has lost it."""
-    if not is_folder(name):
-        return
+    """If the link has followed, a folder with files has got an implied marker."""
     is_listed = any(one.content for one in run.listed(bucket).get(name, [])[-1:])
-    if is_listed and not bucket.current(name) and bucket.has_files(name):
+    if is_folder(name) and is_listed and not bucket.current(name) and bucket.has_files(name):
         bucket.add(name, Version(MARKER, run.ref.day, implied=True))
-    elif not is_listed and bucket.current(name) and bucket.may_be_empty(name):
-        run.ref.delete(bucket, name)
 
 
 def _check_listings(run: Run, bucket: Bucket) -> None:

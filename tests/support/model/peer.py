@@ -1,6 +1,7 @@
 """`python -m tests.support.model.peer SECONDS ...` is `atoll ...` with the wall clock shifted, a quick backup, and moves
 and a target that can be held."""
 
+import math
 import os
 import runpy
 import sys
@@ -10,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from peer.gateway.s3.auth import signature
+from peer.identity.access import shared_folders
 from peer.runtime import assembly
 from peer.services.backup.options import DEFAULT
 from peer.services.rewind.past import Past
@@ -26,6 +28,7 @@ if __name__ == "__main__":
     )
     signature.MAX_SKEW_S += abs(shift_ns) // 10**9  # `atoll import` signs by the real clock
     Past.timelines.__defaults__ = (4,)  # versions in a page of a rewind
+    shared_folders.EMPTY_S = shared_folders.QUIET_S = math.inf  # `test_links_law` has these, on virtual time
     held_moves.install()
     slow_target.install(Path(os.environ[held_moves.VARIABLE], "backup"))
     runpy.run_module("tools.cli", run_name="__main__", alter_sys=True)

@@ -64,6 +64,10 @@ class Version:
     """Whether it is a marker that sharing has stored. None if a command brought it, and it may be either."""
     arrived: int = field(default_factory=new_id)
     """Tells whether it is older than a share."""
+    place: int = field(default_factory=new_id)
+    """Orders the versions of a key. Unlike `arrived`, it comes back from a backup."""
+    continues: int = 0
+    """The place of the version that a restore has copied, or that a save has deleted first."""
 
     @property
     def marks_shared_folder(self) -> bool:
@@ -87,8 +91,6 @@ class Bucket:
     encrypted: bool = False
     website: bool = False
     quota: int = 0
-    thinned: dict[str, bool] = field(default_factory=dict)
-    """The folders that have lost a file in this step, and whether its version was removed."""
 
     def current(self, key: str) -> Version | None:
         versions = self.keys.get(key)
@@ -106,9 +108,14 @@ class Bucket:
     def may_be_empty(self, folder: str) -> bool:
         return all(one.implied is not False for one in self.objects(folder).values())
 
-    def note_loss(self, key: str, *, for_good: bool = False) -> None:
-        if "/" in key[:-1]:
-            self.thinned[key[: key.index("/") + 1]] = for_good
+    def deletion_before(self, key: str, place: int) -> int:
+        """Versions are of one file if they have the same."""
+        for one in reversed(self.keys[key]):
+            if one.place <= place:
+                if not one.content:
+                    return one.place
+                place = one.continues or place
+        return 0
 
     def versions(self) -> list[tuple[str, Version]]:
         return [(key, one) for key in sorted(self.keys) for one in self.keys[key] if one.content]
@@ -181,8 +188,8 @@ class Share:
     """What its name held, old versions too, until it ended. A folder with anything else must not revive it."""
     made: int = field(default_factory=new_id)
     """Compare `Version.arrived`."""
-    present: set[str] = field(default_factory=set)
-    """The keys of its folder's files after the last step."""
+    is_new: bool = True
+    """Until it has its first file."""
     undecided: list[tuple[int, str]] = field(default_factory=list)
     """After a move that was done in part: the buckets and names at which it may be. It may also end."""
 
@@ -325,7 +332,6 @@ class Reference:
 
     def delete(self, bucket: Bucket, key: str) -> None:
         bucket.add(key, Version(None, self.day))
-        bucket.note_loss(key)
 
     def copy(self, version: Version, target: Bucket, key: str, *, keeps_null: bool = False) -> None:
         target.add(key, Version(version.content, self.day, tagged=version.tagged), keeps_null=keeps_null)
@@ -336,7 +342,6 @@ class Reference:
             to_key, Version(old.content, self.day, tagged=old.tagged, implied=old.implied), keeps_null=True
         )
         bucket.add(key, Version(None, self.day, renamed=True), keeps_null=True)
-        bucket.note_loss(key)
 
     def remove(self, bucket: Bucket, key: str, version: Version) -> None:
         versions = bucket.keys[key]
@@ -347,8 +352,6 @@ class Reference:
             and covers(RULED, key)
         ):
             versions[-2].returned = self.day
-        if version is bucket.current(key):
-            bucket.note_loss(key, for_good=True)
         versions.remove(version)
 
     def apply_lifecycle(self) -> None:

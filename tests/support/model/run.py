@@ -66,6 +66,8 @@ class Run:
         self.dav_removed: dict[tuple[object, ...], Content] = {}
         self.saved_over: dict[Content, set[Content]] = {}
         """The earlier contents whose labels a save by WebDAV may have kept (DAVTREE-5)."""
+        self.dav_places: dict[tuple[object, ...], int] = {}
+        """By device, bucket, key and day: the place of the version that was removed."""
         self.dav_saves: dict[tuple[object, ...], tuple[list, bool]] = {}
         """By device, bucket and key: the shares that its deletion has ended, and whether the file had tags."""
         self.dav_removals: set[tuple[str, str]] = set()
@@ -207,6 +209,7 @@ class Run:
         for version in bucket.keys[key]:
             if same := known.get((version.id, version.content)):
                 version.file, version.implied, version.arrived = same.file, same.implied, same.arrived
+                version.place, version.continues = same.place, same.continues
             else:
                 version.file = file = file if version.content else 0
                 version.implied = None if version.content == MARKER else False

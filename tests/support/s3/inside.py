@@ -239,10 +239,18 @@ def presigned(method: str, path: str, query: Iterable[tuple[str, str]], date: st
     pairs = sorted((_quoted(name), _quoted(value)) for name, value in (*query, *told.items()))
     listed = "&".join(f"{name}={value}" for name, value in pairs)
     canonical = f"{method}\n{path}\n{listed}\nhost:{HOST}\n\nhost\nUNSIGNED-PAYLOAD"
-    return f"{path}?{listed}&X-Amz-Signature={_signature(date, canonical)}"
+    return f"{path}?{listed}&X-Amz-Signature={_signature(date, canonical, SECRET_KEY)}"
 
 
-def signed(method: str, target: str, headers: dict[str, str], body: bytes, date: str) -> dict[str, str]:
+def signed(
+    method: str,
+    target: str,
+    headers: dict[str, str],
+    body: bytes,
+    date: str,
+    access_key: str = ACCESS_KEY,
+    secret_key: str = SECRET_KEY,
+) -> dict[str, str]:
     """The headers, with a signature of version 4."""
     path, _, query = target.partition("?")
     sent = {"Host": HOST, "x-amz-date": date, "x-amz-content-sha256": hashlib.sha256(body).hexdigest()}
@@ -265,22 +273,23 @@ def signed(method: str, target: str, headers: dict[str, str], body: bytes, date:
         ]
     )
     scope = f"{date[:8]}/us-east-1/s3/aws4_request"
-    claim = f"Credential={ACCESS_KEY}/{scope}, SignedHeaders={';'.join(names)}, Signature={_signature(date, canonical)}"
+    signature = _signature(date, canonical, secret_key)
+    claim = f"Credential={access_key}/{scope}, SignedHeaders={';'.join(names)}, Signature={signature}"
     return sent | {"Authorization": f"AWS4-HMAC-SHA256 {claim}"}
 
 
-def _signature(date: str, canonical: str) -> str:
+def _signature(date: str, canonical: str, secret_key: str) -> str:
     digest = hashlib.sha256(_bytes(canonical)).hexdigest()
     text = f"AWS4-HMAC-SHA256\n{date}\n{date[:8]}/us-east-1/s3/aws4_request\n{digest}"
-    return hmac.new(signing_key(date), _bytes(text), "sha256").hexdigest()
+    return hmac.new(signing_key(date, secret_key), _bytes(text), "sha256").hexdigest()
 
 
 def _quoted(text: str) -> str:
     return quote(text, safe="", errors="surrogateescape")
 
 
-def signing_key(date: str) -> bytes:
-    key = _bytes("AWS4" + SECRET_KEY)
+def signing_key(date: str, secret_key: str = SECRET_KEY) -> bytes:
+    key = _bytes("AWS4" + secret_key)
     for part in (date[:8], "us-east-1", "s3", "aws4_request"):
         key = hmac.new(key, part.encode(), "sha256").digest()
     return key

@@ -49,6 +49,7 @@ DECIDED: dict[Field[Any], tuple[object, tuple[bool, bool], bool]] = {
     fields.HISTORY: (b"ids", NOT_AS_IT_IS, False),
     fields.SHARE_ID: (b"share id", SAME_NAME, False),
     fields.IMPLIED: (True, ANYWHERE, False),
+    fields.CONTINUES: (b"place", SAME_NAME, False),
 }
 RELEASED_FIELDS = list(DECIDED)[:20]
 RELEASED_HEAD = bytes.fromhex(

@@ -112,7 +112,7 @@ async def _tied_to_files(call: Call, link: Link) -> Link:
     the sender's name, so that it lasts while it is empty."""
     ids, key = call.context.gate.share_ids, id_key_of(link)
     is_folder = link.is_prefix and bool(key)
-    if is_folder and (link.receives or (ids.applies_to(link) and not await ids.has_files(link))):
+    if is_folder and (link.receives or not await ids.has_files(link)):
         with suppress(Conflict, Denied, Full), separate_permits():
             permit = await call.need(Action.PutObject, link.bucket, key)
             put = ObjectPut(Attributes(DEFAULT_TYPE), 0, Conditions(if_none_match=frozenset("*")))

@@ -51,6 +51,32 @@ def test_the_aws_cli_syncs_lists_and_removes_a_tree(world: ClusterWorld, tree: P
     first.run("s3", "rb", "s3://with-aws")
 
 
+@pytest.mark.slow
+def test_a_mirror_by_the_aws_cli_keeps_a_folder_shared_and_its_removal_ends_that(
+    world: ClusterWorld, tmp_path: Path
+) -> None:
+    program, local = aws(world, tmp_path, 0), tmp_path / "builds"
+    local.mkdir()
+    (local / "build-1.zip").write_bytes(b"1")
+    program.run("s3", "mb", "s3://mirrored")
+    program.run("s3", "sync", local, "s3://mirrored/builds/")
+    with world.client() as client:
+        link = urlsplit(client.share("mirrored", prefix="builds/").url).path
+
+    def mirror_and_get(name: str) -> int:
+        program.run("s3", "sync", "--delete", local, "s3://mirrored/builds/")
+        return world.call("GET", f"{link}/{name}", peer=1, authorised=False).status
+
+    (local / "build-1.zip").rename(local / "build-2.zip")
+    assert mirror_and_get("build-2.zip") == 200
+    (local / "build-2.zip").unlink()  # as when the deletion is done before the upload begins
+    assert mirror_and_get("build-2.zip") == 404
+    (local / "build-3.zip").write_bytes(b"3")
+    assert mirror_and_get("build-3.zip") == 200
+    program.run("s3", "rm", "--recursive", "s3://mirrored/builds/")
+    assert mirror_and_get("build-3.zip") == 410
+
+
 @pytest.mark.parametrize("world", only(["https"], ["http", "coded"]), indirect=True)
 def test_rclone_syncs_a_tree_with_its_times_and_copies_it_back(
     world: ClusterWorld, tree: Path, tmp_path: Path

@@ -179,7 +179,9 @@ def restore(
             now.current(key).file if now and now.current(key) and version is target.current(key) else 0
         )
         if (target.id, key) == (then.id, origin):
-            version.file = inherited or next((one for one in saved if one.id == version.id), saved[-1]).file
+            same = next((one for one in saved if one.id == version.id), saved[-1])
+            version.file, version.continues = inherited or same.file, same.continues
+            version.place = same.place if same.id == version.id != "null" else version.place
         named = ref.tenants["red"] if answer == "--tenant=red" else None
         assert target.tenant in (then.tenant, now and now.tenant, OPERATORS, named), (
             f"sight: another tenant got {key}: {ran}"

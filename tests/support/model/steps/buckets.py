@@ -40,7 +40,9 @@ def delete_bucket(run: Run, bucket: Bucket, who: Sender, way: Literal["api", "s3
     answer = getattr(run, way)(
         who, "DELETE", f"/v1/buckets/{bucket.name}" if way == "api" else f"/{bucket.name}"
     )
-    if judge(answer, run.ref.allows(who, "manage", bucket) and not any(bucket.keys.values())):
+    implied = [one.implied for versions in bucket.keys.values() for one in versions]
+    is_empty = False if False in implied else None if None in implied else True
+    if judge(answer, run.ref.allows(who, "manage", bucket) and is_empty):
         del run.ref.buckets[bucket.name]
 
 

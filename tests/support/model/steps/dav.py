@@ -33,7 +33,10 @@ def _may_remove(run: Run, who: Sender, bucket: Bucket, name: str) -> bool:
 
 def _saved(run: Run, who: Sender, bucket: Bucket, key: str) -> bool:
     """A device stores a file that it may just have deleted: its shares may work again. Return whether it had tags."""
+    is_new = not any(one.content for one in bucket.keys[key][-2:-1])
     shares, was_tagged = run.dav_saves.get((who.credentials, bucket.id, key), ([], False))
+    if is_new:
+        bucket.current(key).continues = run.dav_places.pop((who.credentials, bucket.id, key, run.ref.day), 0)
     for share in shares:
         if "files_gone" not in share_rows(run).get(share.id, ["files_gone"]):
             bucket.current(key).file = share.file
@@ -47,9 +50,9 @@ def _remove(run: Run, who: Sender, bucket: Bucket, name: str) -> None:
         run.dav_saves[who.credentials, bucket.id, name] = shares, bucket.current(name).tagged
     if not is_folder(name):
         run.dav_removed[who.credentials, bucket.id, name] = bucket.current(name).content
+        run.dav_places[who.credentials, bucket.id, name, run.ref.day] = bucket.current(name).place
     for key in bucket.objects(name):
         run.ref.delete(bucket, key)
-    bucket.thinned.clear()
 
 
 def _keep_parent(run: Run, who: Sender, bucket: Bucket, name: str) -> None:
@@ -148,7 +151,6 @@ def dav_transfer(
         keeps = bucket is not target and bucket.versioning != "off" and target.versioning != "enabled"
         how, shares = "keeping" if keeps else "rename", shares_within(run, bucket, name)
         judge_move(run, answer, who, (bucket, name), (target, to_name), how, shares)
-        bucket.thinned.clear()
         is_hindered = ref.has_quota(target) or any(map(ref.is_locked, files.values()))
         is_done = judge(answer, None if is_hindered or not ref.owns(who, bucket) else True)
     else:

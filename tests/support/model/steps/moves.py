@@ -82,11 +82,5 @@ def move_meanwhile(
     for one, name in ((bucket, old), (target, new)):
         one.keys.pop(name, None)
         run.adopt(one, name)
-    marker = target.current(to_folder)
-    may_have_emptied = change == "delete_new" and target.objects(to_folder).keys() <= {to_folder, new}
-    if may_have_emptied and marker and marker.implied is not False:
-        stored = run.listed(target).get(to_folder)
-        if not (stored and stored[-1].content):
-            ref.delete(target, to_folder)
     for name in files.keys() - {old}:
         ref.rename(bucket, name, target, to_folder + name.removeprefix(folder))

@@ -358,7 +358,7 @@ def undelete(run: Run, bucket: Bucket, key: str, who: Sender):
     ran = run.cli(who, "restore", "-y", f"{bucket.name}/{key}")
     if judge(ran, run.may_store(allowed, bucket)):
         ref.copy(version, bucket, key)
-        bucket.current(key).file = version.file
+        bucket.current(key).file, bucket.current(key).continues = version.file, version.place
 
 
 @step(versions=3, quotas=1, rewinds=3)
@@ -410,7 +410,7 @@ def rewind_to(run: Run, bucket: Bucket, folder: str, who: Sender, then: Moment) 
                 f"sight: a rewind exposed {version}"
             )
             if one is bucket and (old := past[0].current(key)) and old.content == version.content:
-                _restore_file(bucket.keys[key], old.id, version)
+                _restore_file(bucket, key, old.id, version)
     lost = to_keep - ref.current_contents()
     assert not lost or was_removed, f"halfway: a rewind removed {lost}, which it was to keep: {ran}"
     if succeeded(ran) and not was_removed:
@@ -424,12 +424,15 @@ def rewind_to(run: Run, bucket: Bucket, folder: str, who: Sender, then: Moment) 
         assert now == then, f"success: a rewind gave {now}, not {then}: {ran}"
 
 
-def _restore_file(versions: list[Version], source_id: str | None, copy: Version) -> None:
+def _restore_file(bucket: Bucket, key: str, source_id: str | None, copy: Version) -> None:
     """The copy of a version from before a deletion is that file again, and not the one that it replaces."""
-    for at, source in enumerate(versions[: versions.index(copy)]):
+    older = bucket.keys[key][: bucket.keys[key].index(copy)]
+    for source in older:
         if source.id == source_id:
-            was_deleted = not all(one.content for one in versions[at : versions.index(copy)])
-            copy.file = source.file if was_deleted else copy.file or source.file
+            is_other = bucket.deletion_before(key, source.place) != bucket.deletion_before(
+                key, older[-1].place
+            )
+            copy.file, copy.continues = source.file if is_other else copy.file or source.file, source.place
 
 
 def _contents(bucket: Bucket, folder: str) -> set[Content]:

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-import random
 from contextlib import closing
 from contextvars import Context
-from urllib.parse import urlsplit
 
 import pytest
 
@@ -15,79 +13,13 @@ from atoll.errors import Full
 from peer.base.times import iso_time
 from peer.identity.access import shared_folders
 from peer.identity.access.share_ids import ShareIds
-from peer.identity.accounts.links import LinkTarget
 from peer.identity.accounts.records import Limits
-from peer.identity.accounts.sweep import Sweep
 from peer.objects import fields
 from peer.objects.callers import as_system
 from peer.objects.commit import Commit
-from peer.objects.heads import ENABLED
 from peer.objects.lifecycle.rules import Lifecycle
 from peer.objects.versions.locks import Lock
-from tests.support.dav.inside import InsideDav
-from tests.support.objects.world import Body
-
-ENDED = 410
-
-
-class Box(InsideDav):
-    def __init__(self, versions: bool) -> None:
-        super().__init__()
-        if versions:
-            self.box = self.run(self.objects.buckets.set_versioning("box", ENABLED))
-
-    def store(self, key: str, data: bytes):
-        return self.objects.put("box", key.encode(), Body(data), size=len(data), content_type="a/b")
-
-    def put(self, key: str, data: bytes = b"old") -> str:
-        self.run(asyncio.sleep(0.01))
-        return self.run(self.store(key, data)).version
-
-    def delete(self, *keys: str, version: str | None = None) -> str | None:
-        self.run(asyncio.sleep(0.01))
-        deleted = [self.run(self.objects.delete("box", key.encode(), version=version)) for key in keys]
-        return deleted[0].version
-
-    def api(self, method: str, path: str, body: object = None, **more):
-        sent = b"" if body is None else json.dumps(body).encode()
-        return self.ask(method, path, sent, authorization=f"Bearer {more.pop('key', self.key)}", **more)
-
-    def copy(self, key: str, to_key: str, verb: str = "copy", **more) -> None:
-        answer = self.api("POST", f"/v1/buckets/box/{verb}", {"key": key, "to_key": to_key, **more})
-        assert answer.status == 200, answer
-
-    def share(self, name: str, **more) -> str:
-        """Return the path of a link."""
-        body = {"bucket": "box", "prefix" if name.endswith("/") else "key": name, **more}
-        answer = self.api("POST", "/v1/shares", body)
-        assert answer.status == 201, answer
-        return urlsplit(json.loads(answer.body)["url"]).path
-
-    def old_link(self, name: str) -> str:
-        """A link without an id, as earlier versions and their backups have them."""
-        target = LinkTarget(self.box, name.encode(), name.endswith("/"))
-        return f"/s/{self.accounts.links.token_of(self.run(self.accounts.links.create(self.ann.id, target)))}"
-
-    def opens(self, link: str, name: str = "") -> bytes | int:
-        answer = self.ask("GET", f"{link}/{name}" if name else link, key="")
-        return answer.body if answer.status == 200 else answer.status
-
-    def names(self) -> list[str]:
-        entries = self.run(self.objects.versions("box")).entries
-        return [one.key.decode() for one in entries if one.latest and not one.head.is_marker]
-
-    def sweep(self) -> None:
-        peer, ids = self.world.peers[0], self.contexts[0].gate.share_ids
-
-        async def one_pass() -> None:
-            sweep = Sweep(peer.replica, peer.rows, [ids.sweep_rule(self.accounts)])
-            while not sweep.detail["passes"]:
-                sweep.start()
-                await sweep.step()
-            assert not sweep.last_error and not sweep.detail["removed"]
-
-        self.run(one_pass())
-        self.run(asyncio.sleep(10))  # until cached links expire
+from tests.support.accounts.links import ENDED, Box
 
 
 @pytest.fixture(params=[False, True], ids=["plain", "versions"])
@@ -100,39 +32,6 @@ def box(request):
 def versioned():
     with closing(Box(True)) as cluster:
         yield cluster
-
-
-def test_a_link_opens_exactly_its_file_after_any_steps(box):
-    """A model says which file has each name. The link is opened only now and then, since a use records its end."""
-    rng, names = random.Random(1), ["a", "b"]
-    files: dict[str, tuple[int, bytes]] = {}  # name -> (identity, content)
-    links: list[tuple[str, str, int]] = []
-    for step in range(120):
-        name, other = rng.sample(names, 2)
-        action, content = (
-            rng.choice(["put", "put", "delete", "copy", "move", "rename", "share"]),
-            b"%d" % step,
-        )
-        if action == "put":
-            box.put(name, content)
-            files[name] = files.get(name, (step,))[0], content
-        elif name not in files:
-            continue
-        elif action == "share":
-            links = [*links[-2:], (box.share(name), name, files[name][0])]
-        elif action == "delete":
-            box.delete(name)
-            del files[name]
-        else:
-            how = {} if action == "copy" else {"verb": "move", "rename": action == "rename"}
-            box.copy(name, other, **how)
-            files[other] = (
-                files.get(other, (step,))[0],
-                (files[name] if action == "copy" else files.pop(name))[1],
-            )
-        for link, shared, identity in links if rng.random() < 0.3 else ():
-            now = files.get(shared, (-1, b""))
-            assert box.opens(link) == (now[1] if now[0] == identity else ENDED), step
 
 
 def test_a_link_to_the_null_version_ends_with_it():
@@ -177,68 +76,202 @@ def test_sharing_adds_no_version_and_needs_no_quota(versioned):
     assert not Lock.of(box.run(box.objects.find("box", b"d/")).head.more).mode
 
 
-@pytest.mark.parametrize("noticed_by", ["deletion", "use", "sweep"])
-def test_a_folder_ends_although_a_program_leaves_the_marker_that_sharing_made(box, noticed_by):
+def test_an_ended_link_gets_no_file_when_the_rest_of_its_shared_folder_is_deleted(box):
+    for key in ("family/other", "family/scan.pdf"):
+        box.put(key)
+    folder, link = box.share("family/"), box.share("family/scan.pdf")
+    box.delete("family/scan.pdf")
+    box.put("family/scan.pdf", b"secret")
+    box.delete("family/other")
+    box.wait(20)
+    assert (box.opens(link), box.opens(folder, "scan.pdf")) == (ENDED, b"secret")
+
+
+@pytest.mark.parametrize("back_by", ["save", "restore", "namesake"])
+def test_a_stored_file_with_the_id_of_its_folder_revives_only_its_own_links(versioned, back_by):
+    """0.36.0 gives a folder's id to one of its files, also while it runs beside this version."""
+    box = versioned
+
+    def give_id_of_folder() -> None:
+        share_id = box.run(box.objects.find("box", b"d/")).head.share_id
+        assert box.run(box.objects.set_share_id("box", b"d/e/a", None, share_id)).share_id == share_id
+
+    version = box.put("d/e/a")
+    folder = box.share("d/")
+    give_id_of_folder()
+    link = box.share("d/e/a")
+    box.put("d/e/a", b"new")
+    assert box.opens(link) == b"new"
+    assert box.ask("DELETE", "/dav/box/d/e/a").status == 204
+    if back_by == "save":
+        assert box.ask("PUT", "/dav/box/d/e/a", b"saved").status == 201
+        box.put("d/e/a")
+    elif back_by == "restore":
+        box.copy("d/e/a", "d/e/a", version=version)
+    else:
+        box.put("d/e/a", b"secret")
+        give_id_of_folder()
+    box.wait(20)
+    assert box.opens(link) == (ENDED if back_by == "namesake" else b"old")
+    assert box.opens(folder, "e/a") != ENDED
+
+
+@pytest.mark.parametrize("is_used", [False, True])
+def test_an_emptied_folder_stays_shared_for_a_quarter_of_an_hour(box, is_used):
     box.put("d/sub/a")
     link, inner = box.share("d/"), box.share("d/sub/")
-    box.put("d/b")
+    for _ in range(2):
+        box.delete("d/sub/a")
+        box.wait(14.9)
+        assert not is_used or box.opens(link, "sub/a") == box.opens(inner, "a") == 404
+        box.put("d/sub/a", b"mirrored")
+    assert box.opens(link, "sub/a") == box.opens(inner, "a") == b"mirrored"
     box.delete("d/sub/a")
-    assert box.opens(link, "b") == b"old"
-    if noticed_by != "deletion":  # its peer has died
-        box.objects.report_shared_deletions(None)
-    box.delete("d/b")
-    if noticed_by == "use":
-        assert box.opens(link) == box.opens(inner) == ENDED
-    elif noticed_by == "sweep":
-        box.sweep()
+    box.wait(18)
     assert box.names() == []
     box.put("d/sub/a", b"secret")
     assert box.opens(link, "sub/a") == box.opens(inner, "a") == ENDED
     assert box.opens(box.share("d/"), "sub/a") == b"secret" and box.opens(link, "sub/a") == ENDED
 
 
-def test_the_marker_goes_with_the_last_file_in_any_order(box, monkeypatch):
-    """Goal: GUEST-9, with several pages, and with deletions, moves and overwrites at the same time."""
-    monkeypatch.setattr(shared_folders, "SAMPLE_SIZE", 3)
-    rng = random.Random(2)
+@pytest.mark.parametrize("why", ["restart", "too many"])
+def test_an_emptied_folder_ends_although_its_deletion_was_not_noted(box, why, monkeypatch):
+    box.put("d/a")
+    link = box.share("d/")
+    box.wait(3)
+    if why == "restart":
+        box.sweeps[0]._urgent = None
+    else:
+        monkeypatch.setattr(shared_folders, "MAX_NOTED", 0)
+    box.delete("d/a")
+    if why == "restart":
+        box.run(box.start_sweep(0))
+    box.wait(18)
+    assert box.opens(link) == ENDED
 
-    async def remove(key: str) -> None:
-        await asyncio.sleep(rng.random() / 100)
-        how = rng.choice(["delete", "overwrite", "rename", "remove"])
-        if how == "overwrite":
-            await box.store(key, b"new")
-        found = await box.objects.find("box", key.encode())
-        if how == "rename":
-            await box.objects.renames.rename(found, "box", b"out")
-        else:
-            version = found.head.version if how == "remove" else None
-            await box.objects.delete("box", key.encode(), version=version)
 
-    async def remove_all(keys: list[str]) -> None:
-        await asyncio.gather(*map(remove, keys))
+def test_the_sweep_reads_no_objects_once_nothing_changes(box, monkeypatch):
+    for key in ("d/a", "d/b", "e/a"):
+        box.put(key)
+    links = box.share("d/"), box.share("e/")
+    box.delete("d/b", "e/a")
+    box.wait(20)
+    reads = []
+    monkeypatch.setattr(box.objects, "in_bucket", lambda *asked: reads.append(asked))
+    box.wait(150)
+    monkeypatch.undo()
+    assert not reads and box.sweeps[0].detail["passes"] >= 3
+    assert [box.opens(link, "a") for link in links] == [b"old", ENDED]
 
-    for round in range(6):
-        keys = [f"{round}/{name}" for name in ("a", "b", "c/1", "c/2", "d", "e", "f")]
-        for key in keys:
-            box.put(key)
-        links = box.share(f"{round}/"), box.share(f"{round}/c/")
-        rng.shuffle(keys)
-        box.run(remove_all(keys[:-1]))
-        assert f"{round}/" in box.names()
-        box.run(remove_all(keys[-1:]))
-        assert [key for key in box.names() if key != "out"] == []
-        secret = box.put(f"{round}/c/1", b"secret")
-        assert box.opens(links[0], "c/1") == box.opens(links[1], "1") == ENDED
-        box.delete(f"{round}/c/1", version=secret)
+
+def test_the_marker_that_sharing_made_goes_without_a_link_and_leaves_no_version(box):
+    version = box.put("d/a")
+    box.share("d/")
+    box.run(box.accounts.links.revoke_all(box.ann.id))
+    box.wait(20)
+    assert box.names() == ["d/", "d/a"]
+    box.delete("d/a", version=version)
+    box.wait(18)
+    assert not box.run(box.objects.versions("box")).entries
+
+
+def test_the_marker_that_sharing_made_does_not_keep_its_bucket(box):
+    version = box.put("d/a")
+    link = box.share("d/")
+    assert box.api("DELETE", "/v1/buckets/box").status == 409
+    box.delete("d/a", version=version)
+    assert box.api("DELETE", "/v1/buckets/box").status == 204
+    box.bucket("box")
+    box.put("d/a", b"secret")
+    box.wait(20)
+    assert box.names() == ["d/a"] and box.opens(link, "a") == 404
 
 
 def test_a_folder_stays_shared_if_a_sync_deletes_only_its_marker(box):
     box.put("d/a")
     link = box.share("d/")
-    for content in (b"first", b"second"):
-        box.put("d/a", content)
-        box.delete("d/")
-        assert box.opens(link, "a") == content
+    box.put("d/b", b"later")
+    box.delete("d/")
+    assert box.opens(link, "b") == b"later"
+    box.wait(4)
+    box.delete("d/a")
+    assert box.opens(link, "b") == b"later"
+
+
+def test_a_use_during_the_deletion_of_a_folder_does_not_keep_it_shared(box):
+    keys = [f"d/{number}" for number in range(10)]
+    for key in keys:
+        box.put(key)
+    link = box.share("d/")
+    for key in ("d/", *keys):
+        assert box.opens(link, "9") == b"old"
+        box.delete(key)
+        box.wait(0.4)
+    box.put("d/9", b"secret")
+    assert box.opens(link, "9") == ENDED
+
+
+SAVES = {
+    "delete and rename": ["PUT a.tmp", "DELETE a", "MOVE a.tmp a"],
+    "delete and put": ["DELETE a", "PUT a"],
+    "set aside": ["PUT a.tmp", "MOVE a a~", "MOVE a.tmp a", "DELETE a~"],
+    "placeholder": ["DELETE a", "EMPTY a", "PUT a"],
+}
+
+
+@pytest.mark.parametrize("save", SAVES)
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_link_shows_a_restored_version_from_before_saves_and_the_sharing(versioned, save, is_deleted):
+    box = versioned
+    secret = box.put("a", b"secret")
+    box.delete("a")
+    first = box.put("a", b"first")
+    for method, name, *to in map(str.split, SAVES[save] * 2):
+        headers = {"destination": f"/dav/box/{to[0]}"} if to else {}
+        body = b"saved" if method == "PUT" else b""
+        assert box.ask(method.replace("EMPTY", "PUT"), f"/dav/box/{name}", body, **headers).status < 300
+    link = box.share("a")
+    if is_deleted:
+        box.delete("a")
+    box.copy("a", "a", version=first)
+    assert box.opens(link) == b"first"
+    box.copy("a", "a", version=secret)
+    assert box.opens(link) == ENDED
+
+
+@pytest.mark.parametrize("first", ["saved", "deleted"])
+def test_a_save_takes_no_links_of_a_file_that_had_its_name_a_moment_ago(box, first):
+    box.put("a")
+    link = box.share("a")
+    assert box.ask("DELETE", "/dav/box/a").status == 204
+    if first == "saved":
+        assert box.ask("PUT", "/dav/box/a", b"saved").status == 201
+        box.delete("a")
+    else:
+        box.put("a", b"secret")
+        assert box.ask("DELETE", "/dav/box/a").status == 204
+    assert box.ask("PUT", "/dav/box/a", b"secret").status == 201
+    assert box.opens(link) == ENDED
+
+
+def test_a_peer_that_has_seen_a_link_end_follows_its_restored_file():
+    with closing(Box(True, peers=2)) as box:
+        version = box.put("a")
+        link = box.share("a")
+        box.delete("a")
+        assert [box.ask("GET", link, key="", at=1).status for _ in range(2)] == [ENDED, ENDED]
+        box.copy("a", "a", version=version)
+        assert box.ask("MOVE", "/dav/box/a", destination="/dav/box/b").status == 201
+        assert box.ask("GET", link, key="", at=1).body == b"old"
+
+
+def test_a_link_shows_a_version_from_before_the_sharing_when_the_newer_one_is_removed(versioned):
+    box = versioned
+    box.put("a", b"first")
+    second = box.put("a", b"second")
+    link = box.share("a")
+    box.delete("a", version=second)
+    assert box.opens(link) == b"first"
 
 
 def test_the_restore_of_an_earlier_file_does_not_take_over_the_link_of_a_later_one(versioned):
@@ -254,25 +287,13 @@ def test_the_restore_of_an_earlier_file_does_not_take_over_the_link_of_a_later_o
     assert box.opens(link) == ENDED
 
 
-def test_a_folder_ends_with_an_earlier_file_that_was_restored_over_its_witness(versioned):
+def test_a_restored_file_does_not_open_the_next_folder_of_that_name(versioned):
     box = versioned
-    earlier = box.put("d/a")
-    box.delete("d/a")
-    box.put("d/a")
+    version = box.put("d/a")
     link = box.share("d/")
-    box.copy("d/a", "d/a", version=earlier)
-    box.delete("d/a")
-    box.put("d/a", b"secret")
-    assert box.opens(link, "a") == ENDED
-
-
-def test_a_restored_witness_does_not_open_the_next_folder_of_that_name(versioned):
-    box = versioned
-    witness = box.put("d/a")
-    link = box.share("d/")
-    box.delete("d/a")
+    box.delete("d/", "d/a")
     box.put("d/other", b"secret")
-    box.copy("d/a", "d/a", version=witness)
+    box.copy("d/a", "d/a", version=version)
     assert box.opens(link, "other") == ENDED
 
 
@@ -281,7 +302,7 @@ def test_a_folder_is_not_revived_with_files_that_came_and_went_while_it_was_dele
     versions = {"d/a": box.put("d/a")}
     link = box.share("d/")
     versions = {"d/": box.run(box.objects.find("box", b"d/")).head.version} | versions
-    box.delete("d/a")
+    box.delete("d/", "d/a")
     versions["d/other"] = box.put("d/other", b"secret")
     box.delete("d/other")
     assert box.opens(link) == ENDED
@@ -296,7 +317,7 @@ def test_a_folder_that_a_client_made_or_keeps_stays_shared_while_it_is_empty(box
     links = {name: box.share(name) for name in ("made/", "mounted/", "new/")}
     box.delete("made/a")
     assert box.ask("DELETE", "/dav/box/mounted/a").status == 204
-    box.sweep()
+    box.wait(20)
     for name, link in links.items():
         box.put(f"{name}later", b"later")
         assert box.opens(link, "later") == b"later"
@@ -328,7 +349,7 @@ def test_a_restore_revives_a_link_but_not_for_the_files_of_another_folder(versio
         for key, version in versions.items():
             box.copy(key, key, version=version) if by == "copy" else box.delete(key, version=markers[key])
         if by == "removal":
-            box.sweep()
+            box.wait(2)
         box.put("d/later", b"later")
         box.run(asyncio.sleep(10))
 
@@ -362,10 +383,10 @@ def test_the_sweep_ties_old_links_to_their_files_or_ends_them(box):
     for key in ("a", "d/a"):
         box.put(key)
     links = {name: box.old_link(name) for name in ("a", "d/", "vacant", "empty/")}
-    box.sweep()
+    box.wait(62)
     assert (box.opens(links["a"]), box.opens(links["d/"], "a")) == (b"old", b"old")
     links = {name: box.old_link(name) for name in links}
-    box.sweep()
+    box.wait(62)
     box.delete(*box.names())
     for key in ("a", "d/a", "vacant", "empty/a"):
         box.put(key, b"secret")
