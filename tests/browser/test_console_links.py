@@ -163,7 +163,6 @@ def test_an_emptied_shared_folder_stays_in_sight_and_every_way_into_it_says_who_
     with page_of(browser, cluster.api_url()) as page, cluster.client() as client:
         owner = Owner(cluster, page, "links-cem")
         client.create_user("links-ben")
-        owner.store("Inbox/", body=b"")  # otherwise the folder ends with its last file
         owner.store("Inbox/a.txt", "note.txt")
         asked = {"bucket": owner.drive, "prefix": "Inbox/", "user": "links-ben"}
         assert owner.call("POST", NEW_LINK, json.dumps(asked).encode()).status == 201

@@ -14,6 +14,7 @@ from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import load_rest, page_of, until, violations
 from tests.support.console.photos import photo
 from tests.support.console.steps import Owner, choose, upload
+from tests.support.effort import only
 from tests.support.waiting import wait_until
 
 LIST = "virtual-list"
@@ -112,6 +113,36 @@ def test_a_folder_is_shared_viewed_edited_and_taken_back(
         expect(hers.locator(".holders li")).to_have_count(0)
         his.evaluate("location.hash += 'Day 1/'")  # not a click: the page may have noticed already
         until(his, "“Trip” is no longer shared with you", "main")
+
+
+@pytest.mark.parametrize("how", only(["delete"], ["move"]))
+def test_a_shared_folder_that_is_emptied_in_the_page_stays_shared(
+    cluster: ClusterWorld, browser: Browser, tmp_path: Path, how: str
+) -> None:
+    """Goal: it gets a marker of a client, which the sweep leaves. An editor deletes its file; the owner moves a folder."""
+    with page_of(browser, cluster.api_url()) as hers, page_of(browser, cluster.api_url(1)) as his:
+        ann, bob = Owner(cluster, hers, f"{how}-ann"), Owner(cluster, his, f"{how}-bob")
+        ann.store("Trip/Day 1/a.txt")
+        give(ann, prefix="Trip/", user=bob.name, edit=True)
+        if how == "delete":
+            show(his, f"{ann.drive}/Trip/Day 1/", "a.txt")
+            act(his, "a.txt", "Delete")
+            press(his, "Delete")
+            until(his, "” deleted", ".toasts")
+        else:
+            show(hers, f"{ann.drive}/Trip/", "Day 1")
+            act(hers, "Day 1", "Move to…")
+            hers.get_by_role("treeitem", name="My files").click()
+            press(hers, "Move")
+            until(hers, "will no longer see")
+            press(hers, "Continue")
+            until(hers, "moved", ".toasts")
+        assert ann.call("PUT", "/v1/buckets/<drive>/objects/Trip/", b"", If_None_Match="*").status == 412
+        show(his, f"{ann.drive}/Trip/", "Trip")
+        (tmp_path / "b.txt").write_text("b")
+        upload(his, tmp_path / "b.txt")
+        until(his, "b.txt", LIST)
+        assert bob.call("GET", f"/v1/buckets/{ann.drive}/objects/Trip/b.txt").body == b"b"
 
 
 @pytest.mark.slow

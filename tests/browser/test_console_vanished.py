@@ -12,7 +12,6 @@ from playwright.sync_api import Browser, Page, Route, expect
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import load_rest, page_of, until
 from tests.support.console.steps import Owner, choose
-from tests.support.released.earlier import LEVEL, code_that_brings_a_level, earlier_code, replace_code
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -120,12 +119,13 @@ def test_a_copy_and_each_undo_name_what_has_vanished(page: Page, ann: Owner) -> 
     until(page, "Not restored: “c.txt”.", ".toasts")
 
 
-def test_an_emptied_shared_folder_is_not_said_to_be_renamed(page: Page, ann: Owner) -> None:
+def test_a_deleted_shared_folder_is_not_said_to_be_renamed(page: Page, ann: Owner) -> None:
     terms = {"bucket": ann.drive, "prefix": "Trip/"}
     link = ann.call("POST", "/v1/shares", json.dumps(terms).encode()).json
     page.reload()
     load_rest(page)
     begin_rename(page, "Trip")
+    delete(ann, "Trip/")
     delete(ann, "Trip/x.txt")
     page.keyboard.press("Enter")
     assert_reported(page, "Trip")
@@ -336,47 +336,16 @@ def test_a_lost_answer_is_not_said_to_have_changed_nothing(page: Page, ann: Owne
     )  # routes run in the page's calls
 
 
-class TestBeforeTheRingIsUpgraded:
-    """Below the format level of share ids, a folder stays shared without its files."""
-
-    @pytest.fixture(scope="class")
-    @staticmethod
-    def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterWorld]:
-        folder = tmp_path_factory.mktemp("earlier")
-        with ClusterWorld(folder / "peers", code=earlier_code(folder / "code", LEVEL - 1)) as world:
-            newer = code_that_brings_a_level(folder / "newer")
-            for peer in range(world.layout.peers):
-                replace_code(world, peer, newer)
-            world.wait_all_alive()
-            yield world
-
-    def test_an_empty_shared_folder_is_not_said_to_be_renamed(self, page: Page, ann: Owner) -> None:
-        terms = {"bucket": ann.drive, "prefix": "Empty/"}
-        ann.store("Empty/a.txt")
-        assert ann.call("POST", "/v1/shares", json.dumps(terms).encode()).status < 300
-        delete(ann, "Empty/a.txt")
-        page.reload()
-        load_rest(page)
-        begin_rename(page, "Empty")
-        page.keyboard.press("Enter")
-        page.get_by_role("button", name="Continue").click()
-        until(page, "“Empty” has no files", ".toasts")
-        assert [share["prefix"] for share in ann.call("GET", "/v1/shares").json["shares"]] == ["Empty/"]
-
-    def test_a_shared_folder_whose_files_have_left_is_said_to_have_been_empty(
-        self, page: Page, ann: Owner
-    ) -> None:
-        terms = {"bucket": ann.drive, "prefix": "Trip/"}
-        assert ann.call("POST", "/v1/shares", json.dumps(terms).encode()).status < 300
-        page.reload()
-        load_rest(page)
-        choose(page, "Trip")
-        page.keyboard.press("Delete")
-        until(page, "Delete what is shared?", "dialog")
-        assert (
-            ann.call("POST", "/v1/buckets/<drive>/move", b'{"key": "Trip/x.txt", "to_key": "x"}').status < 300
-        )
-        page.locator("dialog").get_by_role("button", name="Delete").click()
-        assert "It had no files" in until(page, "“Trip”", ".toasts")
-        (link,) = ann.call("GET", "/v1/shares").json["shares"]
-        assert page.request.get(link["url"]).status == 410
+def test_a_shared_folder_whose_files_have_left_ends_when_it_is_deleted(page: Page, ann: Owner) -> None:
+    terms = {"bucket": ann.drive, "prefix": "Trip/"}
+    link = ann.call("POST", "/v1/shares", json.dumps(terms).encode()).json
+    page.reload()
+    load_rest(page)
+    choose(page, "Trip")
+    page.keyboard.press("Delete")
+    until(page, "Delete what is shared?", "dialog")
+    assert ann.call("POST", "/v1/buckets/<drive>/move", b'{"key": "Trip/x.txt", "to_key": "x"}').status < 300
+    assert page.request.get(link["url"]).status == 200
+    page.locator("dialog").get_by_role("button", name="Delete").click()
+    until(page, "“Trip” deleted", ".toasts")
+    assert page.request.get(link["url"]).status == 410

@@ -16,7 +16,7 @@ import { choose } from "./clash.js";
 import { dismiss, preview, start, succeeded, watch } from "./cluster-moves.js";
 import { described } from "../listing/described.js";
 import { drives } from "../drives/drives.js";
-import { beforeMove, consequences, follow } from "../sharing/following.js";
+import { beforeMove, consequences, follow, keepEmptied } from "../sharing/following.js";
 import { reload } from "../sharing/shared.js";
 import { isForeign } from "../drives/received.js";
 
@@ -122,6 +122,7 @@ export async function run(move, title = `Moving ${move.what}`, earlier = undefin
  * @param {Move} move @param {Job} [job] */
 export async function completed(move, job) {
   if (!job || !succeeded(job)) return "";
+  await keepEmptied(move.bucket, move.to_bucket, move.steps);
   const { steps, since = job.moved ? Date.parse(job.started) : undefined } = move;
   const proven = job.moved >= steps.length && (steps.length === 1 || !steps.some((step) => step.folder));
   return proven || await arrived({ ...move, since }, steps) ? counted(job.moved, "file") : "";

@@ -5,10 +5,11 @@ import { publicPart } from "../../buckets/public.js";
 import { h } from "../../core/dom.js";
 import { count, counted } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
-import { ask, at } from "../../link/api.js";
+import { ask, at, object, query, request } from "../../link/api.js";
 import { dialog } from "../../ui/dialog.js";
 import { toast } from "../../ui/toast.js";
 import { driveNamed, driveOf } from "../drives/drives.js";
+import { folderAround } from "../listing/names.js";
 import { audience, called, opens, targetOf } from "./reach.js";
 import { nameAt, reload } from "./shared.js";
 import { lookAgain, viewers, visibleTo } from "./viewers.js";
@@ -152,6 +153,23 @@ export async function beforeDelete(bucket, items) {
   return await agreed("Delete what is shared?", lines, more, { does: "Delete", danger: true });
 }
 
+/** Stores a marker for each shared folder that the steps have emptied. The one that sharing has stored would be deleted
+ * soon, and the sharing would end with it.
+ * @param {string} bucket @param {string | null} to_bucket @param {Step[]} steps */
+export async function keepEmptied(bucket, to_bucket, steps) {
+  const leaving = steps.filter(({ key, to }) => to_bucket !== bucket || !to?.startsWith(folderAround(key)));
+  const keep = async (/** @type {string} */ prefix) => {
+    if (!prefix) return;
+    const { objects } = await ask(at(bucket, "objects") + query({ prefix, limit: 2 }));
+    if (!objects.length) await keep(folderAround(prefix));
+    else if (objects.length === 1 && objects[0].key === prefix) {
+      await request(object(bucket, prefix), { method: "PUT", headers: { "if-none-match": "*" } });
+    }
+  };
+  // It fails if the folder has such a marker already, or if the user may not store one.
+  for (const folder of new Set(leaving.map(({ key }) => folderAround(key)))) await keep(folder).catch(() => {});
+}
+
 /** Runs `work`, which moves the steps or, if `to_bucket` is null, deletes them, so that their links follow or end. Also
  * for work that is continued or undone.
  * @template T @param {string} bucket @param {string | null} to_bucket @param {Step[]} steps @param {(links: Concerned[]) => Promise<T>} work */
@@ -160,6 +178,7 @@ export async function follow(bucket, to_bucket, steps, work) {
   try {
     return await work(links);
   } finally {
+    await keepEmptied(bucket, to_bucket, steps);
     // If this fails, each link is settled when it is next opened.
     if (links.length) await announce(bucket, to_bucket, steps, "end").catch(() => {});
     for (const one of links.length ? new Set([bucket, to_bucket ?? bucket]) : []) reload(one).catch(() => {});
