@@ -23,8 +23,8 @@ from tests.support.accounts.links import ENDED, Box
 from tests.support.effort import only, seeds
 
 WEIGHTS = {
-    "put": 4, "share": 3, "delete": 2, "save": 2, "rename": 2, "rename_folder": 1, "mirror": 2, "empty": 1,
-    "delete_marker": 1, "delete_folder": 1, "restore": 3, "remove_newest": 1, "wait": 1,
+    "put": 4, "share": 4, "delete": 2, "save": 2, "rename": 2, "rename_folder": 1, "mirror": 3, "empty": 2,
+    "delete_marker": 1, "delete_folder": 2, "restore": 3, "remove_newest": 1, "wait": 1,
 }  # fmt: skip
 STEPS = [step for step, weight in WEIGHTS.items() for _ in range(weight)]
 FOLDERS = ("d/", "e/", "")
@@ -176,7 +176,7 @@ class Story:
         self.stored(key, content)
 
     async def share(self, key: str, _: str) -> None:
-        name = self.rng.choice([key, folder_of(key) or key])
+        name = (self.rng.random() < 0.6 and folder_of(key)) or key
         if not self.current(key):
             return
         answer = await self.api(
@@ -251,29 +251,27 @@ class Story:
             link.name = new if link.target is self.folders[new] else link.name
 
     async def mirror(self, key: str, _: str) -> None:
-        """Leaves one new file, and deletes the others before or meanwhile."""
-        others, content = [one for one in self.files_in(folder_of(key)) if one != key], self.content()
-        if not others:
+        """Stores the folder's other name, and deletes this one before or meanwhile."""
+        if not self.current(key):
             return
-        deletions = [self.s3("DELETE", other) for other in others]
-        if pause_s := self.rng.choice([0, 1, 600]):
-            await asyncio.gather(*deletions)
-            for other in others:
-                self.deleted(other)
+        new, content = folder_of(key) + NAMES[key.endswith(NAMES[0])], self.content()
+        if pause_s := self.rng.choice([0, 1, 600, 800]):
+            await self.s3("DELETE", key)
+            self.deleted(key)
             await asyncio.sleep(pause_s)
-            await self.s3("PUT", key, content)
-            self.stored(key, content)
+            await self.s3("PUT", new, content)
+            self.stored(new, content)
         else:
-            await asyncio.gather(*deletions, self.s3("PUT", key, content))
-            self.stored(key, content)
-            for other in others:
-                self.deleted(other)
+            await asyncio.gather(self.s3("DELETE", key), self.s3("PUT", new, content))
+            self.stored(new, content)
+            self.deleted(key)
 
     async def empty(self, key: str, _: str) -> None:
         keys = self.files_in(folder_of(key))
         await asyncio.gather(*(self.s3("DELETE", one) for one in keys))
         for one in keys:
             self.deleted(one)
+        await asyncio.sleep(self.rng.choice([0, STAYS_S + 1]))
 
     async def delete_marker(self, key: str, _: str) -> None:
         folder = self.folders.get(name := folder_of(key))
