@@ -280,7 +280,7 @@ def test_what_never_left_is_not_said_to_have_moved_back(page: Page, ann: Owner) 
     assert "0 files of “Trip” moved back" in until(page, "moved", ".toasts")
 
 
-def test_a_shared_folder_whose_files_have_left_is_not_said_to_be_deleted(page: Page, ann: Owner) -> None:
+def test_a_shared_folder_whose_files_have_left_is_said_to_have_been_empty(page: Page, ann: Owner) -> None:
     terms = {"bucket": ann.drive, "prefix": "Trip/"}
     link = ann.call("POST", "/v1/shares", json.dumps(terms).encode()).json
     page.reload()
@@ -289,8 +289,9 @@ def test_a_shared_folder_whose_files_have_left_is_not_said_to_be_deleted(page: P
     page.keyboard.press("Delete")
     until(page, "Delete what is shared?", "dialog")
     assert ann.call("POST", "/v1/buckets/<drive>/move", b'{"key": "Trip/x.txt", "to_key": "x"}').status < 300
+    assert page.request.get(link["url"]).status == 200
     page.locator("dialog").get_by_role("button", name="Delete").click()
-    assert "Nothing is left to delete here" in until(page, "“Trip”", ".toasts")
+    assert "It had no files" in until(page, "“Trip”", ".toasts")
     assert page.request.get(link["url"]).status == 410
 
 
@@ -334,18 +335,3 @@ def test_a_lost_answer_is_not_said_to_have_changed_nothing(page: Page, ann: Owne
     wait_until(
         lambda: page.title() and "b.txt" in keys(ann), "it is restored"
     )  # routes run in the page's calls
-
-
-def test_a_shared_folder_whose_files_have_left_ends_when_it_is_deleted(page: Page, ann: Owner) -> None:
-    terms = {"bucket": ann.drive, "prefix": "Trip/"}
-    link = ann.call("POST", "/v1/shares", json.dumps(terms).encode()).json
-    page.reload()
-    load_rest(page)
-    choose(page, "Trip")
-    page.keyboard.press("Delete")
-    until(page, "Delete what is shared?", "dialog")
-    assert ann.call("POST", "/v1/buckets/<drive>/move", b'{"key": "Trip/x.txt", "to_key": "x"}').status < 300
-    assert page.request.get(link["url"]).status == 200
-    page.locator("dialog").get_by_role("button", name="Delete").click()
-    until(page, "“Trip” deleted", ".toasts")
-    assert page.request.get(link["url"]).status == 410

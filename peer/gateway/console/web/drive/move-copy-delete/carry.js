@@ -180,14 +180,14 @@ async function deleteTogether(bucket, objects, batch) {
 
 /** Deletes files and folders. If the drive keeps old versions, the returned markers can restore them; null if there are
  * too many to remember. `missing` has the keys of the items that were gone, perhaps by a try whose answer was lost.
- * `sent` counts the objects whose deletion was requested.
+ * `sent` counts the files whose deletion was requested, without the markers of folders.
  * @param {string} bucket @param {Item[]} items @param {Tell} tell @param {AbortSignal} ended */
 export async function removeAll(bucket, items, tell, ended) {
   /** @type {Marker[]} */
   const markers = [];
   const files = items.filter((one) => !one.folder);
   const total = files.length === items.length ? files.length : 0;
-  let done = 0;
+  let [done, sent] = [0, 0];
   const missing = new Set(items.map(({ key }) => key));
   const some = async (/** @type {{key: string}[]} */ objects, batch = "", folder = "") => {
     ended.throwIfAborted();
@@ -196,6 +196,7 @@ export async function removeAll(bucket, items, tell, ended) {
       if (one.marker && markers.length <= MARKERS_MOST) markers.push({ key: one.key, version: one.version });
     }
     done += objects.length;
+    sent += objects.filter(({ key }) => !key.endsWith("/")).length;
     tell(done, total);
   };
   for (let start = 0; start < files.length; start += KEYS_MOST) {
@@ -207,7 +208,7 @@ export async function removeAll(bucket, items, tell, ended) {
       if (page.length) await some(page.map(({ key }) => ({ key })), batch, key);
     }
   }
-  return { markers: markers.length > MARKERS_MOST ? null : markers, missing: [...missing], sent: done };
+  return { markers: markers.length > MARKERS_MOST ? null : markers, missing: [...missing], sent };
 }
 
 /** Undoes `removeAll`. Returns the keys that have not come back: their names were taken, or their versions are gone.

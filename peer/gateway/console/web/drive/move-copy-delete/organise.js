@@ -356,7 +356,7 @@ export async function remove(here, entries) {
   const restorable = !owner && drive.versions;
   const undo = restorable && markers?.length ? () => restore(here, markers, entries) : undefined;
   const rest = missing.length < keys.length ? "The rest is deleted." : "Nothing is left to delete here.";
-  if (keys.length === 1 && links.length && !sent) toast(`${what} deleted. It had no files.`); // its sharing has ended
+  if (keys.length === 1 && links.length && !sent) toast(`${what} deleted. It had no files.`, { undo });
   else if (missing.length) toast(vanished(here.bucket, missing, rest).message, { undo, error: true });
   else if (restorable && !markers) toast(`${what} deleted. Everything stays in Deleted ${await stays(here.bucket)}.`);
   else toast(`${what} deleted`, { undo });
