@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from atoll.client.content.files import open_stream, through_links
-from tools.cli.backup.restore import opened, reads_target, utf8_name
+from tools.cli.backup.restore import from_options, opened, reads_target, utf8_name
 from tools.cli.data.get import explain_broken_pipe, path_for
 from tools.clikit.common_options import lists
 from tools.clikit.moments import PastTime
@@ -75,7 +75,7 @@ def get(
         if scope.folder:
             if not path or path == "-":
                 raise click.UsageError("this is a folder; give the local folder to write to as PATH")
-            return work.get_folder(scope, Path(path))
+            return work.get_folder(scope, Path(path), from_options(source, **target))
         with explain_broken_pipe(wanted):
             if path == "-":
                 return work.get_file(scope, sys.stdout.buffer)

@@ -294,19 +294,27 @@ def restore(
             source.open(identities)
             with connect() as client:
                 return repair_damaged(source, client, named, jobs or JOBS, dry_run)
-        if _is_kit(place):
-            identity = identity or place
-        reading = _file_options(
-            {"--from-credentials-file": keys, "--from-ca-file": ca, "--identity": identity}
-        )
-        reading += ["--target-at", target_at.isoformat()] if target_at else []
+        reading = from_options(source, place, keys, ca, identity, target_at)
         adding = _file_options({"--to-credentials-file": keys or "FILE", "--to-ca-file": ca})
-        work = RestoreCommand(
-            source, identities, at, adding, ["--from", str(source.address), *reading], undelete=undelete
-        )
+        work = RestoreCommand(source, identities, at, adding, reading, undelete=undelete)
         work.prepare(named, elsewhere, utf8_name(tenant or ""))
         with connect() as client:
             return work.run(client, jobs, dry_run, bool(delete))
+
+
+def from_options(
+    source: Source, place: str, keys: Path | None, ca: str | None, identity: str | None, target_at: datetime | None
+) -> list[str]:  # fmt: skip
+    """Return the options with which a printed command opens the same backup."""
+    if _is_kit(place):
+        identity = identity or place
+    files = _file_options({"--from-credentials-file": keys, "--from-ca-file": ca, "--identity": identity})
+    return [
+        "--from",
+        str(source.address),
+        *files,
+        *(["--target-at", target_at.isoformat()] if target_at else []),
+    ]
 
 
 def _file_options(files: dict[str, Path | str | None]) -> list[str]:

@@ -6,9 +6,10 @@ The objects of a folder are fetched in parallel, and each is verified before it 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator
-from contextlib import closing
-from itertools import chain
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing, suppress
+from itertools import chain, islice
 from pathlib import Path
 from typing import BinaryIO
 
@@ -23,12 +24,15 @@ from tools.clikit.localtree import LocalTree, Unmappable, parts_of
 from tools.clikit.output import Records
 from tools.clikit.parallel import JobResult, Tally, check_stopped, run_parallel
 from tools.clikit.progress import Item, Transfers
+from tools.restoring.base_command import print_notes
 from tools.restoring.lagging_backup import missing_rename_notes
 from tools.restoring.offline.offline_command import JOBS, OfflineCommand
 from tools.restoring.parts import Scope, belongs_to, stored_size
+from tools.restoring.reading.deletions import last_deletion
 from tools.restoring.reading.history import History
 from tools.restoring.reading.source import Damaged
 
+MAX_COMMANDS = 100
 NEEDS_KEY = (
     "it is encrypted with a key of its client (SSE-C); use `atoll backup restore`, and then that client"
 )
@@ -85,7 +89,11 @@ class GetCommand(OfflineCommand):
         )
         return self._finish()
 
-    def get_folder(self, scope: Scope, root: Path) -> int:
+    def get_folder(self, scope: Scope, root: Path, from_options: Sequence[str]) -> int:
+        """`from_options` open this backup, for the commands that a message suggests."""
+        part = self._plan.parts[0]
+        if part.amount.versions and not (part.amount.objects or part.deleted_us):
+            raise self._only_old_versions(scope, root, from_options)
         self._refuse_path_in_backup(root)
         self._is_backup_below_root = bool(folder := self._source.address.folder) and _lies_in(folder, root)
         amount, is_damaged = self._plan.parts[0].amount, False
@@ -117,6 +125,27 @@ class GetCommand(OfflineCommand):
             return tally.exit_code()
         code = self._finish(is_damaged=is_damaged)
         return PARTLY if tally.failed else code
+
+    def _only_old_versions(self, scope: Scope, root: Path, from_options: Sequence[str]) -> NotFound:
+        """The folder was deleted before the first complete copy, so no --at has its files. Print how to get them."""
+        print_notes(self._warnings())
+        deletions = (last_deletion(history, self._plan.at_us) for history in self._plan.histories(scope))
+        records = [deletion.record for deletion in islice(filter(None, deletions), MAX_COMMANDS + 1)]
+        for description in self._source.read_records(records[:MAX_COMMANDS]):
+            with suppress(AtollError, Unmappable):  # the listing shows these
+                key = _or_raise(description).key.decode()
+                path = root.joinpath(*parts_of(key.removeprefix(scope.name)))
+                version = _or_raise(description).version
+                command = ["atoll", "backup", "get", f"{scope.bucket}/{key}", str(path), "--version", version]
+                print_notes([f"  {shlex.join([*command, *from_options])}"])
+        if not records:
+            return NotFound(f"the backup has no file in {scope}, of any time that it keeps")
+        listing = shlex.join(["atoll", "backup", "ls", "-r", str(scope), "-o", "jsonl", *from_options])
+        more = f", and `{listing}` shows the versions of all" if len(records) > MAX_COMMANDS else ""
+        return NotFound(
+            f"{scope} was deleted before the first complete copy, so the backup has its files only as old versions;"
+            f" the commands above get them{more}"
+        )
 
     def _fetch_group(
         self, group: list[Record], scope: Scope, root: Path, tree: LocalTree, progress: Transfers

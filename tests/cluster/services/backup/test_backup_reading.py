@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -254,3 +255,25 @@ def test_a_listing_reads_one_key_of_each_subfolder(
     monkeypatch.setattr(folder_rows, "MAX_PROBED", 0)
     assert states(run, "simple")["left/"] == "unknown"
     assert {name for name in listed if not name.startswith(".") or "inventory" in name} == keys
+
+
+def test_a_folder_that_was_deleted_before_the_first_copy_is_not_passed_off_as_fetched(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    target, contents = Target.folder(tmp_path / "target"), {"a b": b"first", "deeper/a b": b"second"}
+    with site(tmp_path / "site") as world, world.client() as client:
+        client.create_bucket("docs", shards=1)
+        client.set_versioning("docs", enabled=True)
+        for name, content in (("deeper/", b""), ("a b", b"older"), *contents.items()):
+            client.put("docs", f"old/{name}", content)
+            client.delete("docs", f"old/{name}")
+        succeed(world, *target.add)
+        claimed(world)
+    atoll = Atoll(tmp_path, monkeypatch)
+    for wanted, folder in (("docs/old/", "one"), ("docs", "all/old")):
+        ran = atoll("backup", "get", wanted, folder.partition("/")[0], *target.restore[2:])
+        assert ran.code == 3 and not (tmp_path / folder).exists(), ran.err
+        for line in ran.err.splitlines():
+            if line.startswith("  atoll "):
+                assert atoll(*shlex.split(line)[1:]).code == 0
+        assert files(tmp_path / folder) == contents
