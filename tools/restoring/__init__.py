@@ -10,7 +10,7 @@ Further terms:
 
 - `at_us` (--at) is the **restored time**; None means the newest state. It cannot be before the first claim.
 - `target_at_us` (--target-at) reads the backup's own files as they were then, from a versioned S3 bucket, for example
-  before an attack. Everything later is invisible, including revocations, and a takeover is impossible.
+  before an attack. Later files are only read to withhold access, and a takeover is impossible.
 - A **caveat** is a reason why the backup may lack something, and a **fault** is a lost or unreadable file. Both are
   printed as warnings, and make the exit code 7 (PARTLY).
 - A version is either an **object**, which has content, or a delete marker. Version ids sort by age.

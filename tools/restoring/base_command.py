@@ -136,6 +136,7 @@ class BaseCommand:
         self._lost_count = lost.count
         # A restore tells the cluster what it has restored completely. It must exclude these buckets ("areas") and accounts.
         self._plan.lost_areas, self._plan.lost_accounts = lost.areas, lost.accounts
+        self._plan.lost_later = lost.later_catalog
         self._faults += lost.warnings()
 
     def _check_pruning(self) -> None:

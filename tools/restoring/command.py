@@ -27,7 +27,6 @@ from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import confirm, note
 from tools.restoring import decisions
 from tools.restoring.access.ended import withhold_ended
-from tools.restoring.access.grants import revived_access
 from tools.restoring.access.object_acls import FirstNames, RevokedAcls, version_is_public
 from tools.restoring.access.readers import report_readers
 from tools.restoring.access.shares import share_again_lines
@@ -41,7 +40,7 @@ from tools.restoring.caveats import (
 )
 from tools.restoring.decisions import Action, Conclusion, Preview, Result, Risks
 from tools.restoring.deleting import delete_later_objects
-from tools.restoring.formatting import at_option, datetime_to_us, join_names
+from tools.restoring.formatting import at_option, datetime_to_us
 from tools.restoring.lagging_backup import LaggingBackup, missing_rename_notes
 from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
@@ -52,7 +51,7 @@ from tools.restoring.sending.report import RestoreReport
 from tools.restoring.sending.sender import RestoreSender
 from tools.restoring.takeover import read_relation
 from tools.restoring.undelete.undeleting import Undeletion
-from tools.restoring.wording import MAX_LISTED, caveat_text, preview_lines, question_text, target_at_text
+from tools.restoring.wording import caveat_text, preview_lines, question_text, target_at_text
 
 MAX_SMALL_VERSIONS, MAX_SMALL_BYTES = 100, 100_000_000
 """A restore up to this size ends so soon that its warnings are printed only at the end."""
@@ -140,7 +139,8 @@ class RestoreCommand(BaseCommand):
         dry_sender, preview, refusal = self._preview(client, jobs, dry_run)
         # This prints who can read the destination. A reader is new if they could not read the original files.
         has_new_readers = not refusal and report_readers(plan, client, self._revoked_acls)
-        revives_access = self._warn_of_revived_access()
+        if target_at_us := self._source.target_at_us:
+            print_notes([f"warning: {target_at_text(target_at_us)}"])
         if preview is not None:
             sys.stdout.flush()
             print_notes(
@@ -152,7 +152,7 @@ class RestoreCommand(BaseCommand):
                 return self._finish_dry_run(dry_sender, preview, refusal)
             if preview.replaced and not has_warned:
                 print_notes(self._warnings())
-        risks = Risks(to_delete, preview.replaced if preview else 0, has_new_readers, revives_access)
+        risks = Risks(to_delete, preview.replaced if preview else 0, has_new_readers)
         for question in decisions.questions(risks):
             confirm(question_text(question, risks))
         if self._lagging:
@@ -176,21 +176,9 @@ class RestoreCommand(BaseCommand):
         return prints_caveats
 
     def _withhold_ended_access(self) -> None:
-        ended = withhold_ended(self._plan)
-        if files := self._revoked_acls.withhold():
-            ended.append(f"the public ACL of {files}")
-        if ended:
+        if ended := withhold_ended(self._plan, self._revoked_acls):
             print_notes(["this was ended or changed since that time, and is left out:"])
             print_notes(f"  {name}" for name in ended)
-
-    def _warn_of_revived_access(self) -> bool:
-        """Warn if users and policies go back to an earlier state, and return whether to ask about that."""
-        if revived := join_names(list(revived_access(self._plan)), MAX_LISTED):
-            text = "this was deleted or changed since that time, and comes back as it was"
-            print_notes([f"warning: {text}: {revived}"])
-        if target_at_us := self._source.target_at_us:
-            print_notes([f"warning: {target_at_text(target_at_us)}"])
-        return bool(revived or (target_at_us and self._plan.is_full_restore))
 
     def _consult_cluster(self, client: Client) -> None:
         """Ask the cluster about the backup. If it is the one that writes it, it knows best how complete that is."""

@@ -71,14 +71,12 @@ class Risks(NamedTuple):
     deleted: int
     replaced: int
     has_new_readers: bool
-    revives_access: bool
 
 
 class Question(Enum):
     DELETE = auto()
     REPLACE = auto()
     NEW_READERS = auto()
-    OLD_ACCESS = auto()
 
 
 def questions(risks: Risks) -> list[Question]:
@@ -87,7 +85,6 @@ def questions(risks: Risks) -> list[Question]:
         Question.DELETE: risks.deleted > 0,
         Question.REPLACE: risks.replaced > 0,
         Question.NEW_READERS: risks.has_new_readers,
-        Question.OLD_ACCESS: risks.revives_access,
     }
     return [question for question, is_needed in needed.items() if is_needed]
 

@@ -83,6 +83,8 @@ class Part:
     scope: Scope
     settings: VersionDescription | AtollError
     """The bucket's settings, or the reason why they cannot be read."""
+    saved_settings: VersionDescription | AtollError = field(init=False)
+    """The same as they were read, before any access was withheld."""
     amount: Amount = field(default_factory=Amount)
     deleted_count: int = 0
     """The number of keys that are not restored because they were deleted before the restored time."""
@@ -93,6 +95,8 @@ class Part:
     """The burst of deletions that --undelete undoes."""
     next_stored_us: int = 0
     """Some keys may get an object only after the restored time. This is when the first of them does, or 0."""
+    tenant_doubt: str = ""
+    """Why the tenant that had the bucket at the restored time may have lost access since."""
 
     # These are filled only if the newest state is restored.
     changed_us: int = 0
@@ -101,6 +105,9 @@ class Part:
     """The number of keys of which a full restore would recover an object."""
     recovered_names: list[str] = field(default_factory=list)
     """The first few of those keys."""
+
+    def __post_init__(self) -> None:
+        self.saved_settings = self.settings
 
     @property
     def created_us(self) -> int:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from atoll.errors import Invalid, NotFound
 from peer.services.backup.target.claims import ClaimHistory, encrypted_bucket_phrase
 from peer.services.backup.target.names import ACCOUNTS, BUCKETS, Record, prefix_of
+from peer.services.backup.target.records import VersionDescription
 from tools.restoring.formatting import join_names
 from tools.restoring.parts import Amount, Part, Scope
 from tools.restoring.reading.bucket_states import BucketState, read_bucket_states
@@ -68,8 +69,12 @@ class RestorePlan:
         """The top-level directories (a bucket, ACCOUNTS or BUCKETS) in which the backup has lost files."""
         self.lost_accounts: list[str] = []
         """The directories of the accounts that the backup has lost entirely."""
+        self.lost_later: set[str] = set()
+        """The directories of the accounts and bucket settings whose newest state, after the restored time, is lost."""
         self.withheld_accounts: set[str] = set()
-        """The directories of the access keys, links and shares to leave out."""
+        """The directories of the accounts to leave out."""
+        self.empty_tenant: VersionDescription | None = None
+        """An added tenant without users, for the buckets that no tenant of the backup may have."""
         self.overrides: dict[Record, dict[str, object]] = {}
         """Fields that are sent in place of those in a record's state, because these would give too much access."""
         self.on_key: Callable[[Part, History], None] = lambda part, history: None
@@ -169,11 +174,12 @@ class RestorePlan:
         is_key = self.source.history_of(bucket, name).files > 0  # the key's directory is not empty
         return [key] if is_key else [Scope(bucket, f"{name}/"), key]
 
-    def histories(self, scope: Scope) -> Iterable[History]:
+    def histories(self, scope: Scope, source: Source | None = None) -> Iterable[History]:
+        source = source or self.source
         if scope.is_single_key:
-            return [self.source.history_of(scope.bucket, scope.name)]
-        histories = self.source.histories(self.source.names.prefix_of(scope.bucket, scope.name.encode()))
-        return (history for history in histories if scope.may_contain(history.name, self.source.names))
+            return [source.history_of(scope.bucket, scope.name)]
+        histories = source.histories(source.names.prefix_of(scope.bucket, scope.name.encode()))
+        return (history for history in histories if scope.may_contain(history.name, source.names))
 
     def versions(self, history: History, part: Part | None = None) -> Iterator[ListedVersion]:
         """Return the versions of a key that are restored. Accounts are stored as keys, too; their `part` is None.

@@ -23,12 +23,10 @@ from peer.services.backup.target.snapshots import Snapshot, take_snapshot
 from tools.clikit.output import count_text
 from tools.clikit.parallel import pages
 from tools.clikit.progress import Steps
-from tools.restoring.access.grants import narrow_rights, revived_access
-from tools.restoring.formatting import at_option, human_time, join_names
+from tools.restoring.formatting import at_option, human_time
 from tools.restoring.plan import RestorePlan
 from tools.restoring.reading.history import History
 from tools.restoring.reading.source import Source, spool_folder
-from tools.restoring.wording import MAX_LISTED
 
 MAX_EXAMPLES = 3
 MAX_CACHED_BEGINNINGS = 256
@@ -55,21 +53,16 @@ def check_takeover(source: Source, client: Client) -> str:
     warning = require_takeover(relation.restore, change, str(source.address))
     warnings = (
         warning,
-        _earlier_state_warning(source, relation.restore),
+        _earlier_state_warning(relation.restore),
         _missing_files_warning(source, client),
     )
     return "; ".join(filter(None, warnings))
 
 
-def _earlier_state_warning(source: Source, restore: RestoreState | None) -> str:
-    """Warn if the cluster was restored with --at, and name the revoked access that this brought back."""
+def _earlier_state_warning(restore: RestoreState | None) -> str:
     if restore is None or not restore.at_us:
         return ""
-    plan = RestorePlan(source, restore.at_us, claims=None)  # plan that restore again, to see what it brought
-    plan.add_everything(on_progress=lambda: None)
-    revived = join_names(list(revived_access(plan)), MAX_LISTED)
-    detail = f", also of this, which was deleted or changed since: {revived}" if revived else ""
-    return f"this cluster has the state of {human_time(restore.at_us)}{detail}"
+    return f"this cluster has the state of {human_time(restore.at_us)}, without the accounts that were created since"
 
 
 def takeover_warnings(
@@ -104,11 +97,8 @@ def takeover_warnings(
             if relation.is_writer or relation.restore:
                 _borrow_name_key(source, client)
                 yield _missing_files_warning(source, client)
-            if relation.restore and relation.restore.at_us and not relation.is_writer:
-                yield (
-                    f"this cluster has the users, passwords and policies of {human_time(relation.restore.at_us)},"
-                    " also those that were changed since"
-                )
+            if not relation.is_writer:
+                yield _earlier_state_warning(relation.restore)
     except AtollError as error:
         # A folder that does not exist on this machine may exist on the peer's, so it is not known to be empty.
         is_empty = (
@@ -237,20 +227,15 @@ def has_all_buckets(plan: RestorePlan) -> bool:
     """Whether the plan of a full restore still has every bucket of the backup, with the settings of the restored time.
 
     The buckets are planned before the snapshot is taken, so a change between the two would otherwise go unnoticed."""
-    planned = [part.settings for part in plan.parts if isinstance(part.settings, VersionDescription)]
+    planned = [
+        part.saved_settings for part in plan.parts if isinstance(part.saved_settings, VersionDescription)
+    ]
     states = {(bucket.key, bucket.state["created_us"]): bucket.state for bucket in planned}
     records = [
         record for folder in plan.source.folders(prefix_of(BUCKETS)) for record in folder.at(plan.at_us)
     ]
-    for bucket in plan.source.read_records(records):
-        if isinstance(bucket, VersionDescription):  # otherwise an error, which the restore reports itself
-            planned_state = states.get((bucket.key, bucket.state["created_us"]))
-            if not planned_state:
-                return False
-            # All settings must be equal, except that the plan may allow less access: it leaves out grants that were made
-            # while the backup lagged (`grants`). `narrow_rights` returns the planned rights without what they allow
-            # beyond the backup's, so if they allow nothing more, they come back unchanged.
-            rights = narrow_rights(bucket.state["rights"], planned_state["rights"])
-            if planned_state != bucket.state | {"rights": rights}:
-                return False
-    return True
+    return all(
+        states.get((bucket.key, bucket.state["created_us"])) == bucket.state
+        for bucket in plan.source.read_records(records)
+        if isinstance(bucket, VersionDescription)  # otherwise an error, which the restore reports itself
+    )

@@ -89,11 +89,11 @@ _OTHER_BACKUPS = {
         "the backup at {address} has later changes of accounts, so revoked keys, links and passwords may work again, and"
         " new ones are missing. Revoke them anew, or get those accounts: " + _START_OVER
     ),
-    # A restore with --at brings back access that was revoked since, and prints a list of that access. The list is
-    # incomplete, because the other backup may know of further revocations. A dry run from there prints the rest.
+    # A restore with --at leaves out the access that was revoked since, but the other backup may know of further
+    # revocations. A dry run from there prints them.
     CaveatKind.OTHER_HAS_REVOKED: (
-        "the backup at {address} has later changes of accounts or policies than the one that is read, so more revoked"
-        " access may work again than is named here."
+        "the backup at {address} has later changes of accounts or policies than the one that is read, so revoked"
+        " access may work again."
         " `atoll backup restore --dry-run --from {quoted_address} --identity KIT`, with the same --at, names it"
     ),
     # The other backup is unreadable, and the one in use copies only a part of what the user asked for.
@@ -186,12 +186,10 @@ _CAVEAT_TEMPLATES = _INCOMPLETE_BACKUP | _OTHER_BACKUPS | _UNDELETE | _OUTDATED_
 
 
 def target_at_text(target_at_us: int) -> str:
-    """Warn of --target-at, which reads a backup's files as they were at an earlier time, such as before an attack.
-
-    The text cannot list what was revoked later, because the backup's later files are not to be trusted."""
+    """Warn of --target-at, which reads a backup's files as they were at an earlier time, such as before an attack."""
     return (
-        f"--target-at leaves out all changes after {human_time(target_at_us)}: later files are missing, and restored users,"
-        " keys, links, policies and ACLs work again even if they were revoked later. Revoke those anew"
+        f"--target-at leaves out the files and accounts from after {human_time(target_at_us)}. Access that was revoked later"
+        " stays out, unless the store has lost those versions; in that case, revoke it again"
     )
 
 
@@ -224,8 +222,6 @@ def question_text(question: Question, risks: Risks) -> str:
         Question.REPLACE: f"Replace {count_text(risks.replaced, 'object')}?",
         # A warning has just named the people who could read the restored files, but not the original ones.
         Question.NEW_READERS: "Restore for the new readers?",
-        # A warning has just said that users or policies would come back as they were.
-        Question.OLD_ACCESS: "Restore that access as it was?",
     }[question]
 
 

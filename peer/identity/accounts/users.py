@@ -34,6 +34,7 @@ from peer.identity.accounts.records import (
     ACTIVE,
     CONFINED,
     DISABLED,
+    MUST_RESET,
     NARROWING,
     NEW,
     NO_USER,
@@ -247,7 +248,9 @@ class Users:
                 return current  # this change was made already, but its answer was lost
             if current.password != user.password:
                 return Conflict("the password was changed meanwhile; sign in with the new one", status=409)
-            return current._replace(password=hashed, generation=current.generation + 1)
+            return updated(
+                current, {"password": hashed, "generation": current.generation + 1, MUST_RESET: False}
+            )
 
         return await self.change(user.id, update)
 

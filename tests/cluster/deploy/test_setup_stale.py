@@ -144,7 +144,7 @@ def test_target_at_warns_of_later_changes_and_promises_no_takeover(site):
     store(server, "later")
     server.power_off()
 
-    spare, revived = site.machine("spare"), "even if they were revoked later"
+    spare, revived = site.machine("spare"), "revoke it again"
     plan = spare.atoll("setup", spare.disk, *END, *then, "--dry-run", stdin=kit)
     assert revived in plan and "has no backup" in plan and "takes over" not in plan, plan
     spare.setup("--from", "-", "--drill", *then, stdin=kit)

@@ -125,14 +125,16 @@ def test_a_drill_to_a_time_revives_no_key_and_its_end_names_what_it_lacks(site):
     with server.client() as client:
         client.create_user("ann")
         key = client.create_access_key(user="ann").access_key
+        client.set_group("staff", ["readwrite"])
         store(server, "second")
         then = client.backups()[0].copied_up_to.isoformat()
         client.revoke_access_key(key)
+        client.set_group("staff", ["readonly"])
     store(server, "later")
     server.power_off()
     spare = site.machine("spare")
     _, said = spare.attempt("setup", spare.disk, "--from", "-", "--drill", "--at", then, "--yes", stdin=kit)
-    assert "is left out" in said and key in said, said
+    assert "is left out" in said and key in said and "group staff" in said, said
     code, said = spare.attempt("setup", "--from", "-", "--no-drill", stdin=kit)
     assert code == 6 and key not in said and "such as photos/later" in said, said
 

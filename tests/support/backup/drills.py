@@ -160,6 +160,18 @@ class Target:
         )
 
 
+@contextmanager
+def versioned_store(home: Path) -> Iterator[tuple[ClusterWorld, Target]]:
+    """Another Atoll as an S3 store that keeps versions, and its bucket `atoll-copy` as a target."""
+    with ClusterWorld(home / "store", 1, replicas=1) as store:
+        s3 = s3_of(store)
+        s3.create_bucket(Bucket="atoll-copy")
+        s3.put_bucket_versioning(Bucket="atoll-copy", VersioningConfiguration={"Status": "Enabled"})
+        (home / "target").mkdir()
+        account = Account(store.place(0).s3_url, *store.credentials)
+        yield store, Target.existing(home / "target", account, "atoll-copy")
+
+
 def succeed(world: ClusterWorld, *arguments: str, peer: int = 0) -> str:
     """Run a command that must succeed; return all that it printed."""
     done = world.atoll(*arguments, peer=peer)

@@ -1,118 +1,185 @@
-"""Keeps a restore to an earlier time from reviving the users, access keys, links and public access that were ended later.
+"""Removes the access that has ended since the restored time from a plan (CATALOG-4).
 
-An attacker's deletions look like revocations, so those are left out as well. A key or link is cheap to make again, whereas
-a stolen one that works again goes unnoticed.
+This module reads the earlier and the later states. `account_rules` and `bucket_rules` decide.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import shlex
+from collections.abc import Iterator, Sequence
+from itertools import batched, islice
 
-from peer.services.backup.target.names import ACCOUNTS, prefix_of
+import msgspec
+from blake3 import blake3
+
+from peer.services.backup.target.names import ACCOUNTS, BUCKETS, Record, prefix_of
 from peer.services.backup.target.records import VersionDescription
-from tools.restoring.access.grants import (
-    DISABLED,
-    KEY_PREFIX,
-    LINK_PREFIX,
-    TENANT_PREFIX,
-    USER_PREFIX,
-    Fields,
-    last_settings_if_changed,
-    narrow_rights,
-    narrow_user,
-    row_name,
-    rows_at,
-    with_denials,
-)
+from tools.restoring.access.account_rows import Row, kind_of
+from tools.restoring.access.account_rules import ACTIVE, Account, narrow_accounts
+from tools.restoring.access.bucket_rules import State, is_well_formed, narrow_bucket
+from tools.restoring.access.object_acls import RevokedAcls
 from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
-from tools.restoring.reading.history import History
-from tools.restoring.reading.key_versions import last_change_us
+from tools.restoring.reading.later_files import File, Timeline, catalog_timeline
+from tools.restoring.reading.source import Damaged, Source
+from tools.restoring.sending.entries import MAX_BATCH_RECORDS
 
-_LIMITS = ("secret", "password", "grants", "unlock", "policies", "policy", "most", "edit")
-"""Besides its expiry, the fields that decide who can use a key or link, and for what."""
-_LEFT_OUT = {"secret": {"$hex": ""}, "until_us": 0, "more": {"revoked": True}}
-"""Turns a generated access key into a mark without a secret, which lets an operator give its id again."""
+MAX_UNTRUSTED_BYTES = 16 << 20
+"""Of one account or bucket. If a thief has written more, its later state counts as unreadable."""
+
+type Rows = dict[str, Row]
+"""The rows of one key of the accounts, by their ids."""
 
 
-def withhold_ended(plan: RestorePlan) -> list[str]:
-    """Remove from the plan what has ended since the restored time, and return its names."""
-    names = [name for part in plan.parts for name in _withhold_rights(plan, part)]
-    if plan.is_full_restore and plan.at_us is not None:
-        for prefix, withhold in (
-            (USER_PREFIX, _narrow_user),
-            (TENANT_PREFIX, _keep_tenant_disabled),
-            (KEY_PREFIX, _withhold_rows),
-            (LINK_PREFIX, _withhold_rows),
-        ):
-            for history in plan.source.histories(prefix_of(ACCOUNTS, prefix)):
-                if last_change_us(history) > plan.at_us:
-                    names += withhold(plan, history)
+def withhold_ended(plan: RestorePlan, acls: RevokedAcls) -> list[str]:
+    """Return a phrase for each thing that is left out."""
+    names: list[str] = []
+    with plan.source.with_later_files() as source:
+        if plan.at_us is not None or source.target_at_us is not None:
+            if plan.is_full_restore:
+                names += _withhold_accounts(plan, source)
+            for part in plan.parts:
+                names += _withhold_settings(plan, source, part)
+        if files := acls.withhold(source):
+            names.append(f"the public ACL of {files}")
     return names
 
 
-def has_ended(then: Fields, last: Fields | None) -> bool:
-    """Whether a key or link was deleted, expires sooner, or has other limits in its `last` row."""
-    if (then["more"] or {}).get("revoked"):  # it is no key, but says whether its id can be given
-        return False
-    if last is None or 0 < last["until_us"] < (then["until_us"] or float("inf")):
-        return True
-    before, after = (row | (row["more"] or {}) for row in (then, last))
-    return any(before.get(name) != after.get(name) for name in _LIMITS)
+# --- accounts
 
 
-def _withhold_rights(plan: RestorePlan, part: Part) -> Iterator[str]:
-    restored = part.settings
-    if part.scope.into or plan.at_us is None or not isinstance(restored, VersionDescription):
-        return
-    if last := last_settings_if_changed(plan.bucket_states(part.scope.bucket), restored):
-        denying = with_denials(restored.state["rights"], last.description.state["rights"])
-        rights = narrow_rights(last.description.state["rights"], denying)
-        part.settings = restored._replace(state=restored.state | {"rights": rights})
-        if denying != restored.state["rights"]:
-            yield f"the access that later Deny statements of bucket {part.scope.bucket} forbid; they stay in its policy"
-        if rights != denying:
-            yield f"the access that the policy or ACL of bucket {part.scope.bucket} gave to others"
-
-
-def _narrow_user(plan: RestorePlan, history: History) -> Iterator[str]:
-    """A disabled user's keys and links do not work, but the user's tenant and files come back."""
-    last = rows_at(plan.source, history, None)
-    for id, user in rows_at(plan.source, history, plan.at_us).items():
-        narrowed = narrow_user(user, last.get(id, {}))
-        _override(plan, history, {id: narrowed})
-        if narrowed["state"] != user["state"]:
-            yield f"all access of user {user['name']}, who comes back disabled"
-        if narrowed["role"] != user["role"]:
-            yield f"the role {user['role']} of user {user['name']}, who keeps the role {narrowed['role']}"
-
-
-def _keep_tenant_disabled(plan: RestorePlan, history: History) -> Iterator[str]:
-    last = rows_at(plan.source, history, None)
-    for id, tenant in rows_at(plan.source, history, plan.at_us).items():
-        if tenant["state"] != DISABLED and last.get(id, {}).get("state") == DISABLED:
-            _override(plan, history, {id: tenant | {"state": DISABLED}})
-            yield f"all access of tenant {tenant['name']}, which stays disabled"
-
-
-def _withhold_rows(plan: RestorePlan, history: History) -> Iterator[str]:
-    then, last = rows_at(plan.source, history, plan.at_us), rows_at(plan.source, history, None)
-    kept = {}
-    for id, row in then.items():
-        if has_ended(row, last.get(id)):
-            yield row_name(row)
-            if "number" in row and not row["number"]["$hex"].startswith(b"given\0".hex()):
-                kept[id] = row | _LEFT_OUT
-        elif "used" in row:  # a link's later downloads count against its limit
-            kept[id] = row | {"used": last[id]["used"]}
+def _withhold_accounts(plan: RestorePlan, source: Source) -> Iterator[str]:
+    keys = list(_read_accounts(plan, source))
+    outcomes = narrow_accounts([account for _, accounts in keys for account in accounts.values()])
+    for record, accounts in keys:
+        rows: Rows = {}
+        for id, outcome in zip(accounts, islice(outcomes, len(accounts)), strict=True):
+            yield from outcome.withheld
+            if outcome.row is not None:
+                rows[id] = outcome.row
+        restored = {id: account.then for id, account in accounts.items() if account.then is not None}
+        if record is None or rows == restored:
+            continue
+        if rows:
+            plan.overrides[record] = {"rows": rows}
         else:
-            kept[id] = row
-    if kept:
-        _override(plan, history, kept)
-    elif then:
-        plan.withheld_accounts.add(history.name)
+            plan.withheld_accounts.add(record.folder)
 
 
-def _override(plan: RestorePlan, history: History, rows: dict[str, Fields]) -> None:
-    for record in history.records_at(plan.at_us):
-        plan.overrides[record] = {"rows": rows}
+def _read_accounts(plan: RestorePlan, source: Source) -> Iterator[tuple[Record | None, dict[str, Account]]]:
+    """Yield each key's restored record, and its rows by id. Links that have not changed are skipped, as they are many."""
+    timelines = (
+        (history.name, catalog_timeline(history, plan.at_us, source.target_at_us))
+        for history in source.histories(prefix_of(ACCOUNTS))
+    )
+    needed = (
+        (directory, timeline)
+        for directory, timeline in timelines
+        if kind_of(directory) != "link"
+        or timeline.later
+        or timeline.untrusted
+        or directory in plan.lost_later
+    )
+    for batch in batched(needed, MAX_BATCH_RECORDS, strict=False):
+        restored = [timeline.restored for _, timeline in batch if timeline.restored]
+        states = dict(zip(restored, _read_states(source, restored), strict=True))
+        for directory, timeline in batch:
+            record = timeline.restored
+            then = (_rows_in(states[record]) if record else None) or {}
+            later = _later_rows(source, timeline) + ([None] if directory in plan.lost_later else [])
+            ids = dict.fromkeys(id for rows in (then, *later) for id in rows or ())
+            yield record, {
+                id: Account(kind_of(directory), then.get(id), [{} if rows is None else rows.get(id) for rows in later])
+                for id in ids
+            }  # fmt: skip
+
+
+def _later_rows(source: Source, timeline: Timeline) -> list[Rows | None]:
+    """Return the later states of an account that count. None stands for one that cannot be read.
+
+    A deleted user counts with the last row, too, or enabling the user would revive a password that was changed before.
+    Each untrusted state counts, because the newest may be a thief's copy of the restored one."""
+    is_deleted = bool(timeline.later) and not isinstance(timeline.later[-1], Record)
+    deletions = is_deleted or not all(isinstance(file, Record) for file in timeline.untrusted)
+    states = _read_states(source, _records_in(timeline.later)[-1:]) + _read_untrusted(source, timeline)
+    return [_rows_in(state) for state in states] + ([{}] if deletions else [])
+
+
+def _rows_in(state: State) -> Rows | None:
+    try:
+        return msgspec.convert(state.get("rows"), dict[str, Row])
+    except msgspec.ValidationError:
+        return None
+
+
+# --- buckets
+
+
+def _withhold_settings(plan: RestorePlan, source: Source, part: Part) -> Iterator[str]:
+    restored, name = part.settings, part.scope.bucket
+    if not isinstance(restored, VersionDescription):
+        return
+    history = source.history_of(BUCKETS, name)
+    timeline = catalog_timeline(history, plan.at_us, source.target_at_us)
+    # A bucket that was removed counts with its last settings.
+    trusted = _of_bucket(part, _read_states(source, _records_in(timeline.later)))[-1:]
+    trusted += [{}] if history.name in plan.lost_later else []
+    untrusted = _of_bucket(part, _read_untrusted(source, timeline))
+    if not (trusted or untrusted):
+        return
+    state, withheld, part.tenant_doubt = narrow_bucket(name, restored.state, trusted, untrusted)
+    if not part.scope.into:  # a bucket with another name gets no rights anyway
+        part.settings = restored._replace(state=state)
+        yield from withheld
+    if part.tenant_doubt and plan.is_full_restore:  # any other restore asks
+        assert isinstance(part.settings, VersionDescription)
+        part.settings = part.settings._replace(
+            state=part.settings.state | {"tenant": _add_empty_tenant(plan)}
+        )
+        destination = part.scope.destination
+        yield (
+            f"all access of its tenant to bucket {destination}, because {part.tenant_doubt};"
+            f" hand it on with `atoll bucket set {shlex.quote(destination)} --tenant NAME`"
+        )
+
+
+def _of_bucket(part: Part, states: Sequence[State]) -> list[State]:
+    """Drop the states of other buckets that have had the name, and make malformed ones empty."""
+    checked = (state if is_well_formed(state) else {} for state in states)
+    return [state for state in checked if not state or state["created_us"] == part.created_us]
+
+
+def _add_empty_tenant(plan: RestorePlan) -> str:
+    """Add a tenant without users, and return its id. A repeated restore gets the same one."""
+    id = blake3(f"{plan.first_claim_us} {plan.at_us} {plan.source.target_at_us}".encode()).hexdigest(8)
+    row = {
+        "id": {"$hex": id},
+        "name": f"unassigned-{id[:4]}",
+        "created_us": plan.first_claim_us,
+        "state": ACTIVE,
+    }
+    plan.empty_tenant = VersionDescription(ACCOUNTS, f"2/tenant-{id}".encode(), "", True, {"rows": {id: row}})
+    return id
+
+
+# --- reading
+
+
+def _records_in(files: Sequence[File]) -> list[Record]:
+    return [file for file in files if isinstance(file, Record)]
+
+
+def _read_untrusted(source: Source, timeline: Timeline) -> list[State]:
+    records = _records_in(timeline.untrusted)
+    is_too_much = sum(record.sent.size for record in records) > MAX_UNTRUSTED_BYTES
+    return [{}] if is_too_much else _read_states(source, records)
+
+
+def _read_states(source: Source, records: Sequence[Record]) -> list[State]:
+    """The state of a damaged record is empty."""
+    states = []
+    for result in source.read_records(records) if records else ():
+        if not isinstance(result, VersionDescription | Damaged):
+            raise result
+        states.append(result.state if isinstance(result, VersionDescription) else {})
+    return states

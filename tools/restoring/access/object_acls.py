@@ -6,12 +6,16 @@ state brings the file back without its public ACL.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from peer.services.backup.target.names import Record
 from peer.services.backup.target.records import VersionDescription
 from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
 from tools.restoring.reading.history import History
 from tools.restoring.reading.key_versions import later_records
+from tools.restoring.reading.later_files import untrusted_records
+from tools.restoring.reading.source import Source
 from tools.restoring.sending.entries import MAX_BATCH_RECORDS, Version
 
 MAX_NAMED_FILES = 10
@@ -53,34 +57,45 @@ class RevokedAcls:
         restored_us = deletion.existed_us if deletion else self._plan.at_us
         if restored_us is None:
             return  # the newest state is restored, so the backup has no later record
-        gets_other_bucket = bool(part.scope.into)
-        gets_other_key = part.scope.new_name not in ("", part.scope.name)
-        if gets_other_bucket or gets_other_key:
-            return  # such an object is restored without its ACL
-        for pair in later_records(history, restored_us):
-            self._pending.append(pair)
-            if len(self._pending) == MAX_BATCH_RECORDS:
-                self._compare_pending()
+        if _keeps_acls(part):
+            self._add(later_records(history, restored_us), self._plan.source)
 
-    def withhold(self) -> FirstNames:
-        """Remove the revoked ACLs from the plan, and return the names of their objects."""
-        self._compare_pending()
+    def withhold(self, source: Source) -> FirstNames:
+        """Remove the revoked ACLs from the plan, and return the names of their objects. `source` has the later files."""
+        plan = self._plan
+        if (target_at_us := source.target_at_us) is not None:
+            for part in filter(_keeps_acls, plan.parts):
+                for history in plan.histories(part.scope, source):
+                    self._add(untrusted_records(history, plan.at_us, target_at_us), source)
+        self._compare_pending(source)
         return self._names
 
-    def _compare_pending(self) -> None:
+    def _add(self, pairs: Iterable[tuple[Record, Record]], source: Source) -> None:
+        for pair in pairs:
+            self._pending.append(pair)
+            if len(self._pending) == MAX_BATCH_RECORDS:
+                self._compare_pending(source)
+
+    def _compare_pending(self, source: Source) -> None:
         pairs, self._pending = self._pending, []
-        restored_acls = self._read_public_acls([restored for restored, _ in pairs])
+        restored_acls = _read_public_acls(source, [restored for restored, _ in pairs])
         # A later record needs to be read only if the restored one is public.
         public = [(*pair, acl) for pair, acl in zip(pairs, restored_acls, strict=True) if acl]
-        later_acls = self._read_public_acls([later for _, later, _ in public])
+        later_acls = _read_public_acls(source, [later for _, later, _ in public])
         for (restored, later, restored_acl), later_acl in zip(public, later_acls, strict=True):
             stayed_as_open = later_acl in (restored_acl, MOST_OPEN_ACL)
             if not stayed_as_open:
                 self._plan.overrides[restored] = {"acl": ""}
-                self._names.add(self._plan.source.names.label(later.folder))
+                self._names.add(source.names.label(later.folder))
 
-    def _read_public_acls(self, records: list[Record]) -> list[str]:
-        return [_public_acl(description) for description in self._plan.source.read_records(records)]
+
+def _keeps_acls(part: Part) -> bool:
+    """An object that gets another bucket or key is restored without its ACL."""
+    return not part.scope.into and part.scope.new_name in ("", part.scope.name)
+
+
+def _read_public_acls(source: Source, records: list[Record]) -> list[str]:
+    return [_public_acl(description) for description in source.read_records(records)]
 
 
 def version_is_public(version: Version) -> bool:
@@ -92,4 +107,4 @@ def version_is_public(version: Version) -> bool:
 def _public_acl(description: object) -> str:
     """Return the ACL from a record if it gives others access. Otherwise, or for an unreadable record, return ""."""
     acl = description.state.get("acl", "") if isinstance(description, VersionDescription) else ""
-    return str(acl) if acl.startswith(("public-", "authenticated-")) else ""
+    return acl if isinstance(acl, str) and acl.startswith(("public-", "authenticated-")) else ""

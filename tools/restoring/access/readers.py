@@ -18,13 +18,13 @@ from atoll.client.sync import Client
 from atoll.errors import Conflict, Invalid, NotFound
 from peer.services.backup.target.names import ACCOUNTS, BUCKETS, folder_of
 from peer.services.backup.target.records import VersionDescription
-from tools.restoring.access.grants import allows_more, last_settings_if_changed
+from tools.restoring.access.bucket_rules import allows_more
 from tools.restoring.access.object_acls import RevokedAcls
 from tools.restoring.base_command import print_notes
 from tools.restoring.formatting import join_names
 from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
-from tools.restoring.reading.bucket_states import settings_at_deletion
+from tools.restoring.reading.bucket_states import last_settings_if_changed, settings_at_deletion
 from tools.restoring.sending.entries import entry_of
 
 MAX_LINKS = 999
@@ -77,6 +77,10 @@ def _readers_by_other_settings(plan: RestorePlan, part: Part, client: Client) ->
     A bucket was public on Monday, made private on Tuesday, and removed on Wednesday. The user restores Monday's state. By
     Monday's settings, the public is no new reader. By the bucket's last settings, it is."""
     restored = part.settings
+    if part.tenant_doubt and not (
+        plan.is_full_restore or plan.tenant
+    ):  # giving --tenant is the user's consent
+        yield Reader(f"the users of its tenant at that time, although {part.tenant_doubt}", is_new=True)
     # The user gave --at, or --undelete has found deletions.
     restores_earlier_state = plan.at_us or part.undeleted
     if plan.is_full_restore or not restores_earlier_state or not isinstance(restored, VersionDescription):

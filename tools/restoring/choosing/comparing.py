@@ -135,8 +135,8 @@ class BackupComparer:
     def _revocation_notes(self, chosen_place: str) -> list[Caveat]:
         """Name the backups whose newest accounts or bucket settings are ahead of those in the chosen backup.
 
-        A full restore with --at lists the access that was revoked after that time and will work again. That list has
-        only the revocations in its own backup, and a backup that is ahead may hold more."""
+        A full restore with --at leaves out the access that was revoked after that time. It knows only the revocations in
+        its own backup, and a backup that is ahead may hold more."""
         if (own := self._newest_by_place.get(chosen_place)) is None:
             return []
         others = [other for other in self._newest_by_place.values() if other is not own]

@@ -17,7 +17,7 @@ from peer.services.backup.target.folders import summand_of
 from peer.services.backup.target.marks import Marks
 from peer.services.backup.target.names import ACCOUNTS, BUCKETS, TRIPWIRES, VISIBLE, key_of, prefix_of
 from tools.clikit.progress import Steps
-from tools.restoring.access.grants import LINK_PREFIX
+from tools.restoring.access.account_rows import LINK_PREFIX
 from tools.restoring.choosing.candidates import Aspect, Candidate, Subject, Summary
 from tools.restoring.reading.deletions import newest_content
 from tools.restoring.reading.history import History

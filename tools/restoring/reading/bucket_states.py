@@ -51,6 +51,20 @@ def read_bucket_states(source: Source, bucket: str) -> list[BucketState]:
     return states
 
 
+def last_settings_if_changed(
+    states: Sequence[BucketState], restored: VersionDescription
+) -> BucketState | None:
+    """Return a bucket's last settings if their rights or tenant differ from those in its `restored` settings.
+
+    `states` are the settings, oldest first, of all buckets that have had its name. Creation times tell those apart."""
+    own_states = [state for state in states if state.bucket_id == restored.state["created_us"]]
+    if not own_states:
+        return None
+    last = own_states[-1]
+    has_changed = any(last.description.state[name] != restored.state[name] for name in ("rights", "tenant"))
+    return last if has_changed else None
+
+
 def is_being_restored(settings: VersionDescription) -> bool:
     """Return whether these are the settings of a bucket that a restore had created, but not yet finished."""
     optional_fields = settings.state.get("more", ())

@@ -130,6 +130,9 @@ class LostFiles:
         self._misdated_count = 0
         self.accounts: list[str] = []
         """The directories of up to MAX_ACCOUNTS accounts of which nothing is left."""
+        self.later_catalog: set[str] = set()
+        """The directories of accounts and bucket settings that have lost a newest state which the restore does not read.
+        It may have revoked access."""
 
     def _add_result(self, result: ListedFolder | Loss) -> None:
         if isinstance(result, ListedFolder):
@@ -148,6 +151,8 @@ class LostFiles:
             if len(self._loss_texts) < MAX_NAMED and result.line.folder not in self._unrecorded_keys:
                 # The loss is known to concern this restore, so leave out the remark on which --at it concerns.
                 self._loss_texts.append(loss_text(result._replace(until_us=0), self._names))
+        elif not result.until_us and result.line.folder.partition("/")[0] in _AREA_NAMES:
+            self.later_catalog.add(result.line.folder)
 
     def _is_needed(self, loss: Loss) -> bool:
         """Return whether the restore would have read the lost file."""

@@ -12,7 +12,7 @@ import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import CancelledError
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from functools import cached_property
 from itertools import islice
 from pathlib import Path
@@ -76,12 +76,17 @@ class Source:
     Call `open` before reading records or contents, and `close` at the end."""
 
     def __init__(
-        self, address: Address, credentials: Credentials | None, target_at_us: int | None = None
+        self,
+        address: Address,
+        credentials: Credentials | None,
+        target_at_us: int | None = None,
+        *,
+        has_later_files: bool = False,
     ) -> None:
         self.address, self.target_at_us = address, target_at_us
-        self._credentials = credentials
+        self._credentials, self._has_later_files = credentials, has_later_files
         spool = spool_folder()
-        self._store = open_to_read(address, credentials, target_at_us, spool)
+        self._store = open_to_read(address, credentials, target_at_us, spool, has_later_files)
         self._lister = Lister(self._store, spool)
         self._disk = FolderStore(address.folder) if address.folder else None
         self._saved = SavedListings(self._store, spool) if address.folder else None
@@ -135,6 +140,18 @@ class Source:
             raise Invalid("this backup is not encrypted; if that is as you expect, leave out --identity")
         self.names = self._read_names(backup, self._cipher)
         return backup
+
+    @contextmanager
+    def with_later_files(self) -> Iterator[Source]:
+        """Provide a view of this open backup that also has the files that the store got after --target-at."""
+        if self.target_at_us is None:
+            yield self
+            return
+        with closing(
+            Source(self.address, self._credentials, self.target_at_us, has_later_files=True)
+        ) as view:
+            view._cipher, view.names = self._cipher, self.names
+            yield view
 
     @cached_property
     def names(self) -> Names:
@@ -394,6 +411,10 @@ class Source:
                     return await read(item)
             except TargetError as error:
                 return _file_error(error)
+            except Invalid as error:  # a record of a newer format, with which a thief could stop the restore
+                if self._has_later_files:
+                    return Damaged(str(error))
+                raise
 
         async def read_all() -> list[R | AtollError]:
             return await asyncio.gather(*map(read_one, wanted))

@@ -29,6 +29,7 @@ class AccountSteps:
     def __init__(self, plan: RestorePlan, steps: StepClient, report: RestoreReport) -> None:
         self._source, self._steps, self._report = plan.source, steps, report
         self._reader = VersionReader(plan, report)
+        self._empty_tenant = plan.empty_tenant
         self._unreadable = list(plan.lost_accounts)
         """The accounts that are lost or damaged in the backup, by the names of their directories there."""
 
@@ -38,6 +39,8 @@ class AccountSteps:
         # A bucket needs its tenant. The users come after the buckets, so that nobody can sign in and find a bucket missing.
         if not self._restore((TENANTS,)):
             return False
+        if self._empty_tenant:
+            self._steps.send_batch("account", [entry_of(self._empty_tenant)], dry=False)
         create_buckets()
         if not self._restore((USERS, PERMISSIONS, LINKS)):
             return False

@@ -10,10 +10,13 @@ from collections.abc import Callable, Iterator, Sequence
 from atoll.errors import AtollError, Conflict, NotFound
 from peer.services.backup.target.records import VersionDescription
 from tools.clikit.output import count_text
-from tools.restoring.access.grants import last_settings_if_changed
 from tools.restoring.formatting import human_time
 from tools.restoring.plan import RestorePlan
-from tools.restoring.reading.bucket_states import choose_settings, settings_at_deletion
+from tools.restoring.reading.bucket_states import (
+    choose_settings,
+    last_settings_if_changed,
+    settings_at_deletion,
+)
 from tools.restoring.reading.deletions import Deletion, last_deletion
 from tools.restoring.undelete.deletion_groups import (
     MINUTE_US,

@@ -27,7 +27,7 @@ from peer.identity.accounts.mail.texts import Mails
 from peer.identity.accounts.names import folded
 from peer.identity.accounts.networks import Origin
 from peer.identity.accounts.principal import Principal
-from peer.identity.accounts.records import ACTIVE, NEW, Issuer, Proof, User
+from peer.identity.accounts.records import ACTIVE, MUST_RESET, NEW, Issuer, Proof, User, value_of
 from peer.identity.accounts.signin.factors import EMAIL, Factors
 from peer.identity.accounts.signin.passwords import MAX_PASSWORD_BYTES, check_password
 from peer.identity.accounts.signin.proofs import LINK, RESET, Proofs
@@ -204,7 +204,12 @@ class SignIn:
         user = await self._users.of_login(_check_lengths(login, ""))
         who, id = (UNKNOWN, b"") if user is None else (user.name, user.id)
         await self._audit.note("user.reset", who, user=id, network=origin.network)
-        if user is not None and user.email and user.state == ACTIVE and not user.sso:
+        if (
+            user is not None
+            and user.email
+            and user.state == ACTIVE
+            and not (user.sso or value_of(user, MUST_RESET))
+        ):
             self._outbox.begin("a mail for a new password", partial(self._mail_reset, user))
 
     async def mail_reset_now(self, user: User, issuer: Issuer | None) -> str:

@@ -42,9 +42,13 @@ def open_store(
 
 
 def open_to_read(
-    address: Address, credentials: Credentials | None, at_us: int | None = None, spool: Path | None = None
+    address: Address,
+    credentials: Credentials | None,
+    at_us: int | None = None,
+    spool: Path | None = None,
+    has_later_files: bool = False,
 ) -> Store:
-    """Create the store for a restore or a check. With `at_us`, it shows an S3 target as it was then, by its own clock.
+    """Create the store for a restore or a check. With `at_us`, it is the `PastStore` of an S3 target.
 
     Some S3 services hide certain file names, so the writer may have escaped them. `EscapingStore` undoes that."""
     from peer.services.backup.target.escaping import EscapingStore
@@ -58,5 +62,5 @@ def open_to_read(
     from peer.services.backup.target.s3_past import PastStore
     from peer.services.backup.target.s3_requests import BucketClient
 
-    past = PastStore(BucketClient(address, credentials or Credentials(), None, None), address.prefix, at_us)
-    return EscapingStore(past, writes=False)
+    bucket = BucketClient(address, credentials or Credentials(), None, None)
+    return EscapingStore(PastStore(bucket, address.prefix, at_us, has_later_files), writes=False)

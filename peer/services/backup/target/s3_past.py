@@ -9,8 +9,9 @@ ASITWAS-1  What the backup was at a time depends only on the times that S3 gives
 from __future__ import annotations
 
 import builtins
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from contextlib import aclosing
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Final, NamedTuple, NoReturn
 from xml.etree.ElementTree import Element
@@ -31,15 +32,37 @@ class _Version(NamedTuple):
     modified_us: int
     id: str
     size: int | None
-    """None if there is no file to yield: the version is a delete marker, or has been yielded already."""
+    """None for a delete marker."""
+
+
+@dataclass(slots=True)
+class _Nearest:
+    """The versions of one name that are closest to a time."""
+
+    before: _Version | None = None
+    after: _Version | None = None
+    """Never a delete marker."""
+
+    def add(self, version: _Version, at_us: int) -> None:
+        """S3 lists the versions of a name newest first, which decides between equal times."""
+        if version.modified_us <= at_us:
+            if self.before is None or version.modified_us > self.before.modified_us:
+                self.before = version
+        elif version.size is not None and (
+            self.after is None or version.modified_us <= self.after.modified_us
+        ):
+            self.after = version
 
 
 class PastStore(S3Store):
-    """A read-only `Store`. It has each file whose latest version up to `at_us` is not a delete marker."""
+    """A read-only `Store`. It has each file whose latest version up to `at_us` is not a delete marker.
 
-    def __init__(self, bucket: BucketClient, prefix: str, at_us: int) -> None:
+    With `has_later_files`, it also has the files that were stored after that time, even if they have been deleted. Each is
+    its first version. A backup writes a file only once, so any further version is somebody else's."""
+
+    def __init__(self, bucket: BucketClient, prefix: str, at_us: int, has_later_files: bool = False) -> None:
         super().__init__(bucket, prefix, spool=None)
-        self._at_us = at_us
+        self._at_us, self._has_later_files = at_us, has_later_files
         self._version_ids: dict[str, str] = {}
 
     async def list(self, prefix: str, retry: Retry | None = None) -> AsyncIterator[builtins.list[Entry]]:
@@ -77,7 +100,7 @@ class PastStore(S3Store):
 
     async def _get_request(self, name: str) -> Request:
         if name not in self._version_ids:
-            # Listing caches version ids. With the name as the prefix, the file sorts first, so one page is enough.
+            # Listing caches version ids. With the name as the prefix, the file sorts first, so one batch is enough.
             await self._first_page(name)
         if name not in self._version_ids:
             raise Fault("it was not there at that time", "missing")
@@ -88,34 +111,30 @@ class PastStore(S3Store):
             return await anext(pages, [])
 
     async def _list_past(self, prefix: str) -> AsyncGenerator[builtins.list[Entry]]:
-        """List the files as they were at `at_us` (ASITWAS-1).
-
-        S3 lists the versions of a name newest first, and they may continue on the next page.
-        """
-        latest: dict[str, _Version] = {}  # by name, the newest version up to `at_us`
+        """List the files as they were at `at_us` (ASITWAS-1)."""
+        open_names: dict[str, _Nearest] = {}
         async for page, _ in self._version_pages(prefix):
             for version in page:
-                known = latest.get(version.name)
-                is_newer = known is None or version.modified_us > known.modified_us
-                if is_newer and version.modified_us <= self._at_us:
-                    latest[version.name] = version
-            if entries := self._cache_entries(latest):
+                open_names.setdefault(version.name, _Nearest()).add(version, self._at_us)
+            # The names of this page may have older versions on the next. An empty page ends no name.
+            may_continue = {version.name for version in page} or set(open_names)
+            ended = [open_names.pop(name) for name in list(open_names) if name not in may_continue]
+            if entries := self._cache_entries(ended):
                 yield entries
-            # The names of this page may have older versions on the next. Remember them, so that those versions lose
-            # against `latest`, but without a size, so that no name is yielded twice. An empty page forgets nothing.
-            may_continue = {version.name for version in page} if page else set(latest)
-            latest = {
-                name: version._replace(size=None) for name, version in latest.items() if name in may_continue
-            }
+        if entries := self._cache_entries(open_names.values()):
+            yield entries
 
-    def _cache_entries(self, latest: dict[str, _Version]) -> builtins.list[Entry]:
-        """Return the entries of the files that existed, and cache their version ids."""
+    def _cache_entries(self, names: Iterable[_Nearest]) -> builtins.list[Entry]:
+        """Return the entries of the files that this store has, and cache their version ids."""
         entries = []
-        for name, modified_us, version_id, size in latest.values():
-            if size is not None and not name.endswith("/"):
-                self._version_ids.pop(name, None)  # moves it to the end, which is evicted last
-                self._version_ids[name] = version_id
-                entries.append(Entry(name, size, modified_us))
+        for nearest in names:
+            version = nearest.before
+            if self._has_later_files and (version is None or version.size is None):
+                version = nearest.after
+            if version is not None and version.size is not None and not version.name.endswith("/"):
+                self._version_ids.pop(version.name, None)  # moves it to the end, which is evicted last
+                self._version_ids[version.name] = version.id
+                entries.append(Entry(version.name, version.size, version.modified_us))
         while len(self._version_ids) > MAX_CACHED_IDS:
             del self._version_ids[next(iter(self._version_ids))]
         return entries

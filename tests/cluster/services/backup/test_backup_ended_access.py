@@ -3,10 +3,26 @@
 from __future__ import annotations
 
 import json
+import re
+import shlex
+from contextlib import closing
+from datetime import UTC, datetime
 from pathlib import Path
 
-from tests.support.backup.drills import Target, backed_up, s3_of, site, succeed
+import pyotp
+import pytest
+
+from atoll.client.sync import Client
+from atoll.errors import Denied
+from peer.services.backup.target.ciphers import for_identities
+from peer.services.backup.target.names import ACCOUNTS, LAST_US
+from peer.services.backup.target.records import _size_and_hash, seal_record
+from tests.cluster.identity.accounts.test_mail import Receiver, serving
+from tests.cluster.services.backup.test_backup_accounts import post, sign_in
+from tests.support.backup.drills import PASSWORD, Target, backed_up, s3_of, site, succeed, versioned_store
 from tests.support.s3.comparison import Account
+from tests.support.waiting import wait_until
+from tools.cli.backup.restore import open_source
 
 PUBLIC = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
 
@@ -127,3 +143,120 @@ def test_denials_that_were_added_later_stay(tmp_path: Path) -> None:
         assert json.loads(s3_of(new).get_bucket_policy(Bucket="docs")["Policy"]) == later
         assert ran.returncode == 0 and "warning" not in ran.stderr, ran.stderr
         assert "later Deny statements of bucket docs" in ran.stderr
+
+
+def printed_commands(text: str, about: str) -> list[list[str]]:
+    (line,) = (line for line in text.splitlines() if about in line)
+    return [shlex.split(command)[1:] for command in re.findall("`(.*?)`", line)]
+
+
+def test_a_user_whose_sign_in_has_changed_gets_in_only_through_an_operator(tmp_path: Path) -> None:
+    target = Target.folder(tmp_path)
+    with site(tmp_path / "old") as old, old.client() as client:
+        for name in ("ann", "bob", "same"):
+            client.create_user(name, password=PASSWORD, email=f"{name}@example.org")
+        key, token = client.create_access_key(user="ann"), sign_in(old, "bob")
+        app = post(old, "/v1/auth/factors/begin", token, kind="totp", password=PASSWORD)["secret"]
+        post(old, "/v1/auth/factors/confirm", token, kind="totp", code=pyotp.TOTP(app).now())
+        succeed(old, *target.add)
+        then = backed_up(old).isoformat()
+        client.set_user_password("ann", "no longer stolen")
+        post(old, "/v1/auth/factors/begin", token, kind="recovery", password=PASSWORD)
+        backed_up(old)
+
+    server = serving(box := Receiver())
+    try:
+        with site(tmp_path / "new", environment={"ATOLL_SMTP": f"smtp://127.0.0.1:{server.port}"}) as new:
+            said = succeed(new, *target.restore, "--at", then)
+            for name in ("ann", "bob", "same"):
+                new.call("POST", "/v1/auth/reset", json.dumps({"user": name}).encode(), authorised=False)
+            wait_until(lambda: box.mails, "the last mail arrives")
+            with Client(new.api_url(), access_key=key.access_key, secret_key=key.secret_key) as own:
+                assert own.buckets() == []
+            for name in ("ann", "bob"):
+                with pytest.raises(Denied):
+                    sign_in(new, name)
+                *_, invitation = (succeed(new, *words) for words in printed_commands(said, f"user {name}"))
+                code = re.search("[a-z2-7]{32}", invitation)[0]
+                body = json.dumps({"code": code, "password": "a fresh password"}).encode()
+                assert new.call("POST", "/v1/auth/reset", body, authorised=False).status == 204
+                sign_in(new, name, "a fresh password")
+            assert [to for to, _, _ in box.mails] == ["same@example.org"]
+            new.call("POST", "/v1/auth/reset", b'{"user": "ann"}', authorised=False)
+            wait_until(lambda: len(box.mails) == 2, "she can reset her password again")
+    finally:
+        server.stop()
+
+
+def test_a_revocation_that_the_target_has_lost_still_counts(tmp_path: Path) -> None:
+    target = Target.folder(tmp_path)
+    with site(tmp_path / "old") as old, old.client() as client:
+        client.create_user("ann")
+        stolen, kept = (client.create_access_key(user="ann").access_key for _ in range(2))
+        succeed(old, *target.add)
+        then = backed_up(old).isoformat()
+        client.revoke_access_key(stolen)
+        backed_up(old)
+        succeed(old, "backup", "check", "offsite", "--all")  # this writes an inventory
+    (revocation,) = Path(target.address, ACCOUNTS).glob("3/key-*/*_null")
+    revocation.unlink()
+    with site(tmp_path / "new") as new, new.client() as client:
+        assert stolen in succeed(new, *target.restore, "--at", then)
+        assert [key.access_key for key in client.access_keys(user="ann")] == [kept]
+
+
+def forge_newest_records(target: Target, s3, then: datetime) -> None:
+    """A thief repeats each record of that time as the newest, and adds one of an unknown format to a webhook."""
+    keys = json.loads((target.home / "target.json").read_text())
+    cipher = for_identities((target.home / "identity.txt").read_text())
+    with closing(open_source(target.address, keys, then)) as source:
+        source.open(cipher)
+        for record in [
+            history.current(None) for area in (ACCOUNTS, ".buckets") for history in source.histories(area)
+        ]:
+            forged, data = seal_record(cipher, record._replace(time_us=LAST_US), source.read_record(record))
+            if "/target-" in record.folder:
+                data = cipher.seal(b'{"format": 99}')
+                forged = forged._replace(sent=_size_and_hash(data))
+            s3.put_object(Bucket="atoll-copy", Key=forged.name, Body=data)
+
+
+def test_a_thief_at_the_store_can_only_withhold(tmp_path: Path) -> None:
+    with versioned_store(tmp_path) as (store, target):
+        with site(tmp_path / "old") as old, old.client() as client:
+            client.create_user("ann")
+            stolen, kept = (client.create_access_key(user="ann") for _ in range(2))
+            client.create_bucket("docs", shards=1, tenant="ann")
+            client.create_target("hook", store.api_url(), local=True)
+            s3 = s3_of(old, (kept.access_key, kept.secret_key))
+            s3.put_object(Bucket="docs", Key="site/a", Body=b"x")
+            s3.put_bucket_policy(Bucket="docs", Policy=policy("site"))
+            succeed(old, *target.add)
+            succeed(old, "backup", "status", "--wait")
+            then = datetime.now(UTC)
+            client.revoke_access_key(stolen.access_key)
+            s3.put_bucket_policy(Bucket="docs", Policy=policy("site").replace("Allow", "Deny"))
+            succeed(old, "backup", "status", "--wait")
+        forge_newest_records(target, s3_of(store), then)
+
+        restore = (*target.restore, "--target-at", then.isoformat())
+        with site(tmp_path / "new") as new, new.client() as client:
+            said = succeed(new, *restore)
+            assert "revoke it again" in said and "webhook target hook" in said
+            assert [key.access_key for key in client.access_keys(user="ann")] == [kept.access_key]
+            ann = Account(new.place(0).s3_url, kept.access_key, kept.secret_key)
+            assert [ann.send("GET", "docs/site/a", signed=signed).status for signed in (True, False)] == [
+                403,
+                403,
+            ]
+            succeed(new, *restore)  # a repeat finds the bucket where it has put it
+
+            partly = new.atoll(*restore, "docs", "--into", "copy")
+            assert partly.returncode and "Deny statements" in partly.stderr and "--yes" in partly.stderr
+
+            (command,) = printed_commands(said, "hand it on")
+            succeed(new, *command[:-1], "ann")
+            assert [ann.send("GET", "docs/site/a", signed=signed).status for signed in (True, False)] == [
+                200,
+                403,
+            ]

@@ -17,7 +17,7 @@ from atoll.errors import Conflict
 from peer.services.backup.target.ciphers import for_identities
 from peer.services.backup.target.store import Address
 from tests.support.backup.cutting import cut_at
-from tests.support.backup.drills import PASSWORD, Target, s3_of, site, succeed
+from tests.support.backup.drills import PASSWORD, Target, s3_of, site, succeed, versioned_store
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.comparison import Account
@@ -75,12 +75,8 @@ def target(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Target]:
     if getattr(request, "param", "folder") == "folder":
         yield Target.folder(tmp_path / "target")
         return
-    with ClusterWorld(tmp_path / "store", 1, replicas=1) as store:
-        s3 = s3_of(store)
-        s3.create_bucket(Bucket="atoll-copy")
-        s3.put_bucket_versioning(Bucket="atoll-copy", VersioningConfiguration={"Status": "Enabled"})
-        (home := tmp_path / "target").mkdir()
-        yield Target.existing(home, Account(store.place(0).s3_url, *store.credentials), "atoll-copy")
+    with versioned_store(tmp_path) as (_, versioned):
+        yield versioned
 
 
 @pytest.fixture

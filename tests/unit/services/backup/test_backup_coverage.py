@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import replace
 
 import msgspec
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from peer.identity.access.policy import MAX_BYTES
 from peer.services.backup.leader.coverage import ALL_BUCKETS, Coverage
 from peer.services.backup.leader.events import Round
 from peer.services.backup.options import DEFAULT
@@ -18,7 +16,6 @@ from peer.services.backup.target.folders import Folder
 from peer.services.backup.target.listings import Listing
 from peer.services.backup.target.names import LAST_US, Content, Record, Removal, SizeAndHash
 from peer.services.backup.target.store import Entry
-from tools.restoring.access.grants import narrow_rights, narrow_user, with_denials
 from tools.restoring.reading.history import History
 from tools.restoring.reading.recovering import recovered_key, versions_since
 
@@ -136,35 +133,3 @@ def test_a_recovered_name_is_a_key_of_its_own(name: str, above: str) -> None:
     key = (above + name).encode()[:1024].decode(errors="ignore")
     names = {recovered_key(key, Content("", time_us, "", "")) for time_us in (1, 2)}
     assert len(names - {key}) == 2 and all(len(name.encode()) <= 1024 for name in names)
-
-
-def policy(*rules: str) -> dict[str, str]:
-    statements = [dict(zip(("Effect", "Resource"), rule.split(), strict=True)) for rule in rules]
-    return {"policy": json.dumps({"Statement": statements}, separators=(",", ":"))}
-
-
-def test_later_denials_join_the_earlier_ones_if_both_fit_into_a_policy() -> None:
-    assert with_denials({}, policy("Allow a", "Deny b"))["policy"] == policy("Deny b")["policy"]
-    assert with_denials(policy("Deny a"), policy("Deny b"))["policy"] == policy("Deny a", "Deny b")["policy"]
-    then, last = (policy("Deny " + name * (MAX_BYTES // 2)) for name in "ab")
-    assert with_denials(then, last)["policy"] == last["policy"]
-
-
-def test_a_sign_in_through_a_provider_cannot_undo_what_a_restore_withholds() -> None:
-    user = {"state": "active", "role": "viewer", "tenant": "a", "more": None}
-    unmapped = user | {"state": "disabled", "more": {"unmapped": True}}
-    assert narrow_user(unmapped, {}) == user | {"state": "disabled"}
-    lowered = user | {"role": "user", "more": {"overruled": [None, "viewer", []]}}
-    assert narrow_user(user, lowered) == lowered
-
-
-def test_late_rights_revoke_but_do_not_grant() -> None:
-    before = policy("Allow a", "Allow b", "Deny c")
-    assert narrow_rights(before, before) == before and narrow_rights(before, {}) == {}
-    assert narrow_rights(before, policy("Allow a", "Allow d", "Deny c", "Deny e")) == policy(
-        "Allow a", "Deny c", "Deny e"
-    )
-    assert narrow_rights(before, policy("Allow a")) == {}
-    assert narrow_rights({"block": "IgnorePublicAcls"}, {"acl": "public-read"}) == {
-        "block": "IgnorePublicAcls"
-    }
