@@ -14,6 +14,7 @@ from blake3 import blake3
 
 from peer.services.backup.target.names import ACCOUNTS, BUCKETS, Record, prefix_of
 from peer.services.backup.target.records import VersionDescription
+from tools.clikit.progress import Steps
 from tools.restoring.access.account_rows import Row, kind_of
 from tools.restoring.access.account_rules import ACTIVE, Account, narrow_accounts
 from tools.restoring.access.bucket_rules import State, is_well_formed, narrow_bucket
@@ -21,7 +22,7 @@ from tools.restoring.access.object_acls import RevokedAcls
 from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
 from tools.restoring.reading.later_files import File, Timeline, catalog_timeline
-from tools.restoring.reading.source import Damaged, Source
+from tools.restoring.reading.source import Source
 from tools.restoring.sending.entries import MAX_BATCH_RECORDS
 
 MAX_UNTRUSTED_BYTES = 16 << 20
@@ -34,13 +35,13 @@ type Rows = dict[str, Row]
 def withhold_ended(plan: RestorePlan, acls: RevokedAcls) -> list[str]:
     """Return a phrase for each thing that is left out."""
     names: list[str] = []
-    with plan.source.with_later_files() as source:
+    with plan.source.with_later_files() as source, Steps("compared") as steps:
         if plan.at_us is not None or source.target_at_us is not None:
             if plan.is_full_restore:
-                names += _withhold_accounts(plan, source)
+                names += _withhold_accounts(plan, source, steps)
             for part in plan.parts:
                 names += _withhold_settings(plan, source, part)
-        if files := acls.withhold(source):
+        if files := acls.withhold(source, steps):
             names.append(f"the public ACL of {files}")
     return names
 
@@ -48,8 +49,8 @@ def withhold_ended(plan: RestorePlan, acls: RevokedAcls) -> list[str]:
 # --- accounts
 
 
-def _withhold_accounts(plan: RestorePlan, source: Source) -> Iterator[str]:
-    keys = list(_read_accounts(plan, source))
+def _withhold_accounts(plan: RestorePlan, source: Source, steps: Steps) -> Iterator[str]:
+    keys = list(_read_accounts(plan, source, steps))
     outcomes = narrow_accounts([account for _, accounts in keys for account in accounts.values()])
     for record, accounts in keys:
         rows: Rows = {}
@@ -66,7 +67,9 @@ def _withhold_accounts(plan: RestorePlan, source: Source) -> Iterator[str]:
             plan.withheld_accounts.add(record.folder)
 
 
-def _read_accounts(plan: RestorePlan, source: Source) -> Iterator[tuple[Record | None, dict[str, Account]]]:
+def _read_accounts(
+    plan: RestorePlan, source: Source, steps: Steps
+) -> Iterator[tuple[Record | None, dict[str, Account]]]:
     """Yield each key's restored record, and its rows by id. Links that have not changed are skipped, as they are many."""
     timelines = (
         (history.name, catalog_timeline(history, plan.at_us, source.target_at_us))
@@ -82,11 +85,12 @@ def _read_accounts(plan: RestorePlan, source: Source) -> Iterator[tuple[Record |
     )
     for batch in batched(needed, MAX_BATCH_RECORDS, strict=False):
         restored = [timeline.restored for _, timeline in batch if timeline.restored]
-        states = dict(zip(restored, _read_states(source, restored), strict=True))
+        states = dict(zip(restored, source.read_states(restored), strict=True))
         for directory, timeline in batch:
             record = timeline.restored
             then = (_rows_in(states[record]) if record else None) or {}
             later = _later_rows(source, timeline) + ([None] if directory in plan.lost_later else [])
+            steps.advance(1)
             ids = dict.fromkeys(id for rows in (then, *later) for id in rows or ())
             yield record, {
                 id: Account(kind_of(directory), then.get(id), [{} if rows is None else rows.get(id) for rows in later])
@@ -101,7 +105,7 @@ def _later_rows(source: Source, timeline: Timeline) -> list[Rows | None]:
     Each untrusted state counts, because the newest may be a thief's copy of the restored one."""
     is_deleted = bool(timeline.later) and not isinstance(timeline.later[-1], Record)
     deletions = is_deleted or not all(isinstance(file, Record) for file in timeline.untrusted)
-    states = _read_states(source, _records_in(timeline.later)[-1:]) + _read_untrusted(source, timeline)
+    states = source.read_later_states(_records_in(timeline.later)[-1:]) + _read_untrusted(source, timeline)
     return [_rows_in(state) for state in states] + ([{}] if deletions else [])
 
 
@@ -122,7 +126,7 @@ def _withhold_settings(plan: RestorePlan, source: Source, part: Part) -> Iterato
     history = source.history_of(BUCKETS, name)
     timeline = catalog_timeline(history, plan.at_us, source.target_at_us)
     # A bucket that was removed counts with its last settings.
-    trusted = _of_bucket(part, _read_states(source, _records_in(timeline.later)))[-1:]
+    trusted = _of_bucket(part, source.read_later_states(_records_in(timeline.later)))[-1:]
     trusted += [{}] if history.name in plan.lost_later else []
     untrusted = _of_bucket(part, _read_untrusted(source, timeline))
     if not (trusted or untrusted):
@@ -171,15 +175,6 @@ def _records_in(files: Sequence[File]) -> list[Record]:
 
 def _read_untrusted(source: Source, timeline: Timeline) -> list[State]:
     records = _records_in(timeline.untrusted)
-    is_too_much = sum(record.sent.size for record in records) > MAX_UNTRUSTED_BYTES
-    return [{}] if is_too_much else _read_states(source, records)
-
-
-def _read_states(source: Source, records: Sequence[Record]) -> list[State]:
-    """The state of a damaged record is empty."""
-    states = []
-    for result in source.read_records(records) if records else ():
-        if not isinstance(result, VersionDescription | Damaged):
-            raise result
-        states.append(result.state if isinstance(result, VersionDescription) else {})
-    return states
+    if sum(record.sent.size for record in records) > MAX_UNTRUSTED_BYTES:
+        return [{}]
+    return source.read_later_states(records)

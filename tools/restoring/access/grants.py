@@ -17,7 +17,7 @@ from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
 from tools.restoring.reading.history import History
 from tools.restoring.reading.key_versions import last_change_us
-from tools.restoring.reading.source import Damaged, Source
+from tools.restoring.reading.source import Source
 
 _NOUNS = {"user": "user", "key": "access key", "group": "group", "policy": "policy", "provider": "provider"}
 """The kinds of accounts, besides links, that can let somebody read a file."""
@@ -93,12 +93,7 @@ class LateGrants:
 
 def _state_at(source: Source, history: History, at_us: int | None) -> dict[str, Any]:
     """Read the state of an account or bucket at a time (None: the newest). It is empty if it is absent or damaged."""
-    for description in source.read_records(list(history.records_at(at_us))):
-        if isinstance(description, VersionDescription):
-            return description.state
-        if not isinstance(description, Damaged):
-            raise description
-    return {}
+    return next(iter(source.read_states(list(history.records_at(at_us)))), {})
 
 
 def _rows_at(source: Source, history: History, at_us: int | None) -> dict[str, Row]:

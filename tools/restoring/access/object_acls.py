@@ -6,10 +6,10 @@ state brings the file back without its public ACL.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from peer.services.backup.target.names import Record
-from peer.services.backup.target.records import VersionDescription
+from tools.clikit.progress import Steps
 from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
 from tools.restoring.reading.history import History
@@ -60,13 +60,14 @@ class RevokedAcls:
         if _keeps_acls(part):
             self._add(later_records(history, restored_us), self._plan.source)
 
-    def withhold(self, source: Source) -> FirstNames:
+    def withhold(self, source: Source, steps: Steps) -> FirstNames:
         """Remove the revoked ACLs from the plan, and return the names of their objects. `source` has the later files."""
         plan = self._plan
         if (target_at_us := source.target_at_us) is not None:
             for part in filter(_keeps_acls, plan.parts):
                 for history in plan.histories(part.scope, source):
                     self._add(untrusted_records(history, plan.at_us, target_at_us), source)
+                    steps.advance(1)
         self._compare_pending(source)
         return self._names
 
@@ -78,10 +79,10 @@ class RevokedAcls:
 
     def _compare_pending(self, source: Source) -> None:
         pairs, self._pending = self._pending, []
-        restored_acls = _read_public_acls(source, [restored for restored, _ in pairs])
+        restored_acls = map(_public_acl, source.read_states([restored for restored, _ in pairs]))
         # A later record needs to be read only if the restored one is public.
         public = [(*pair, acl) for pair, acl in zip(pairs, restored_acls, strict=True) if acl]
-        later_acls = _read_public_acls(source, [later for _, later, _ in public])
+        later_acls = map(_public_acl, source.read_later_states([later for _, later, _ in public]))
         for (restored, later, restored_acl), later_acl in zip(public, later_acls, strict=True):
             stayed_as_open = later_acl in (restored_acl, MOST_OPEN_ACL)
             if not stayed_as_open:
@@ -94,17 +95,13 @@ def _keeps_acls(part: Part) -> bool:
     return not part.scope.into and part.scope.new_name in ("", part.scope.name)
 
 
-def _read_public_acls(source: Source, records: list[Record]) -> list[str]:
-    return [_public_acl(description) for description in source.read_records(records)]
-
-
 def version_is_public(version: Version) -> bool:
     """Return whether the version's own ACL will let others read it, once it is restored."""
     loses_acl = version.entry["elsewhere"]  # for example, because it gets another bucket or key
-    return bool(_public_acl(version.description)) and not loses_acl
+    return bool(_public_acl(version.description.state)) and not loses_acl
 
 
-def _public_acl(description: object) -> str:
-    """Return the ACL from a record if it gives others access. Otherwise, or for an unreadable record, return ""."""
-    acl = description.state.get("acl", "") if isinstance(description, VersionDescription) else ""
+def _public_acl(state: Mapping[str, object]) -> str:
+    """Return the ACL from a record's state if it gives others access, and "" otherwise."""
+    acl = state.get("acl")
     return acl if isinstance(acl, str) and acl.startswith(("public-", "authenticated-")) else ""

@@ -16,7 +16,7 @@ from contextlib import closing, contextmanager, suppress
 from functools import cached_property
 from itertools import islice
 from pathlib import Path
-from typing import cast
+from typing import Any, cast
 
 from atoll.errors import AtollError, Corrupt, Denied, Invalid, NotFound, Unavailable
 from peer.services.backup.target import marks, records
@@ -390,8 +390,18 @@ class Source:
 
     def read_records(self, wanted: Sequence[Record]) -> list[VersionDescription | AtollError]:
         """Read records in parallel. For each, return its content, or the reason why it cannot be read."""
+        if not wanted:
+            return []
         store, names = cast(Store, self._kept), self.names
         return self._read_each(wanted, lambda record: records.read_record(store, self._cipher, record, names))
+
+    def read_states(self, wanted: Sequence[Record]) -> list[dict[str, Any]]:
+        """Return the `state` of each record. That of a damaged one is empty."""
+        return [_state_of(result, tolerated=Damaged) for result in self.read_records(wanted)]
+
+    def read_later_states(self, wanted: Sequence[Record]) -> list[dict[str, Any]]:
+        """The same for records that only withhold access. Only an outage raises, or a thief could stop the restore."""
+        return [_state_of(result, tolerated=AtollError) for result in self.read_records(wanted)]
 
     def read_contents(self, wanted: Sequence[tuple[Record, VersionDescription]]) -> list[bytes | AtollError]:
         """Like `read_records`, for the verified bytes of small versions. A `content` for each costs six thread switches."""
@@ -411,9 +421,9 @@ class Source:
                     return await read(item)
             except TargetError as error:
                 return _file_error(error)
-            except Invalid as error:  # a record of a newer format, with which a thief could stop the restore
+            except Invalid as error:  # a record of a newer format, which a thief may have forged
                 if self._has_later_files:
-                    return Damaged(str(error))
+                    return error
                 raise
 
         async def read_all() -> list[R | AtollError]:
@@ -485,6 +495,14 @@ def spool_folder() -> Path | None:
         return Path(tempfile.gettempdir())
     except FileNotFoundError:  # as in a read-only container
         return None
+
+
+def _state_of(result: VersionDescription | AtollError, tolerated: type[AtollError]) -> dict[str, Any]:
+    if isinstance(result, VersionDescription):
+        return result.state
+    if isinstance(result, Unavailable) or not isinstance(result, tolerated):
+        raise result
+    return {}
 
 
 def _files_of(wanted: Iterable[Record], *, contents: bool) -> Iterator[tuple[str, int]]:

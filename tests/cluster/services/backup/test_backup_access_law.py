@@ -136,7 +136,6 @@ def test_the_steps_change_every_right_of_a_bucket():
     assert rights <= {name for step in STEPS for name in step.settings}
 
 
-@pytest.mark.timeout(900)
 def test_no_change_of_any_kind_is_undone(tmp_path):
     later_files = play(tmp_path, 0, STEPS, mixed=4)
     for kind in KINDS:

@@ -206,7 +206,7 @@ def test_a_revocation_that_the_target_has_lost_still_counts(tmp_path: Path) -> N
 
 
 def forge_newest_records(target: Target, s3, then: datetime) -> None:
-    """A thief repeats each record of that time as the newest, and adds one of an unknown format to a webhook."""
+    """A thief repeats each record of that time as the newest, and adds unreadable ones to a webhook."""
     keys = json.loads((target.home / "target.json").read_text())
     cipher = for_identities((target.home / "identity.txt").read_text())
     with closing(open_source(target.address, keys, then)) as source:
@@ -218,6 +218,8 @@ def forge_newest_records(target: Target, s3, then: datetime) -> None:
             if "/target-" in record.folder:
                 data = cipher.seal(b'{"format": 99}')
                 forged = forged._replace(sent=_size_and_hash(data))
+                locked = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32}
+                s3.put_object(Bucket="atoll-copy", Key=forged._replace(time_us=1).name, Body=data, **locked)
             s3.put_object(Bucket="atoll-copy", Key=forged.name, Body=data)
 
 
