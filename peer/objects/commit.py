@@ -47,7 +47,8 @@ from peer.objects.notifications import COMPLETE, PUT
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.versions.history import GarbageSink, History, contended, decoded, report_replaced
 from peer.objects.versions.locks import with_default_retention
-from peer.replication.ballot import NONE
+from peer.objects.versions.replaced import with_replaced
+from peer.replication.ballot import NONE, counter_of
 from peer.replication.registers.coordinator import BUDGET_S, Assign, Current, Forgotten, Keep
 from peer.replication.replica import Replica
 
@@ -91,6 +92,8 @@ class HeadChange:
     gains: QuotaScope = "all"
     silent: bool = False
     """Whether it makes no event and gets no default retention, like a version from a backup."""
+    born_us: int = 0
+    """`Head.born_us` of the version that it renames or restores."""
     same_bytes: Callable[[Head], bool] | None = None
     """Tests whether a head from an earlier try has the same bytes as `head`. By default ETags are compared."""
     began: bytes = NONE
@@ -137,6 +140,8 @@ class Commit:
         """The step that must precede the next proposal, and the register's value that requires it."""
         self._proposed = False
         """Whether the last change proposed the head. If not, and the operation is done, an earlier request did it."""
+        self._recorded: dict[bytes | None, Head] = {}
+        """The heads that the last change proposed, by their payloads. They differ in what they replace (PAST-2)."""
         self._announcement: Announcement | None = None
         self._inherited = b""
         """The share id of the object that the last proposal would have replaced."""
@@ -172,7 +177,7 @@ class Commit:
                 above = max(above, await self._announcement.announce(head))
             result = await self._change(versions, known, head, kept, above)
             if result.done:
-                return await self._finish(versions, result, head, kept)
+                return await self._finish(versions, result, self._recorded.get(result.payload, head), kept)
             step, read = self._next_step
             steps += 1
             if steps > MIN_STEPS and self._replica.env.awake.now() > until_s:
@@ -205,7 +210,7 @@ class Commit:
     ) -> Current:
         """Propose the head once. Unless the result is `done`, `_next_step` says what to do before the next proposal."""
         change, announcement = self._head_change, self._announcement
-        self._proposed = False
+        self._proposed, self._recorded = False, {}
 
         def judge(current: Current) -> Any:
             verdict = self._judge(known, head, kept, current)
@@ -258,7 +263,14 @@ class Commit:
         if old is not None and not is_copied and _needs_keeping(old, head):
             self._next_step = KEEP, current
             return Keep
-        return wanted
+        return self._replacing(head, old, current)
+
+    def _replacing(self, head: Head, old: Head | None, current: Current) -> Assign:
+        change = self._head_change
+        head = with_replaced(head, old, emptied_us=counter_of(current.ballot), source_born_us=change.born_us)
+        payload = head.encode()
+        self._recorded[payload] = head
+        return Assign(payload, change.inline)
 
     def _must_inherit(self, share_id: bytes, current: Current) -> bool:
         """Whether the head must first take the replaced object's share id; if so, that is the next step. Each try asks

@@ -126,8 +126,9 @@ class Copies:
             attempt = attempts.enter_context(writes.replica.attempts.one())
             now_us = await writes.replica.env.clocks.stamp_us()
             head = self._new_head(source.head, changes, attempt)._replace(modified_us=now_us)
+            born_us = source.head.born_us if changes.by in By.RENAME | By.REWIND else 0
             if (source.bucket_id, source.key) == (known.id, key):  # a restored file is the same file
-                head = head.with_share_id(source.head.share_id)
+                head, born_us = head.with_share_id(source.head.share_id), source.head.born_us
                 if known.versioning != NEVER:
                     head = head._replace(more=fields.CONTINUES.into(head.more, source.head.place))
             old, new, side = KeyId(source.bucket_id, head.key_number), KeyId.of(known), source.inline
@@ -145,7 +146,7 @@ class Copies:
             try:
                 if head.kind != INLINE and old.matches(new):
                     await self._reporting_loss(source, writes.refer(head, attempt, back))
-                change = HeadChange(head, side, conditions, operation, how=COPY, gains=gains)
+                change = HeadChange(head, side, conditions, operation, how=COPY, gains=gains, born_us=born_us)
                 if last is not None:
                     change = await last(change)
                 done = await writes.commit(bucket, key, change, attempts, known)

@@ -131,6 +131,8 @@ ASIDE = TupleField[tuple[bytes, str]]("aside", By.NONE)
 """On the temporary copy that a program makes while it saves over WebDAV: the original's key and version."""
 PAIRED = TupleField[tuple[int, str, bytes]]("paired", By.NONE)
 """On a rewind's write outside its range (REWIND-4): its `modified_us`, and the related bucket and key in the range."""
+REPLACED = TupleField[tuple[int, list[int], int | None, int, int]]("replaced", By.NONE)
+"""On a version or delete marker in a bucket with versions: its `modified_us`, and a `heads.Replaced` (PAST-2)."""
 FOREIGN = TupleField[tuple[int, str]]("foreign", By.SAME_BYTES)
 """On a restored head whose ETag was made with another chunk size: that size, and its CUT or ""."""
 RESTORED = Field[int]("restored", By.SAME_BYTES)

@@ -27,6 +27,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+import zlib
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, NamedTuple
@@ -111,6 +112,19 @@ class Destination(NamedTuple):
     version: str
     left: str
     left_us: int
+
+
+class Replaced(NamedTuple):
+    """What a key held before a version or delete marker. It outlives the old versions that it describes (PAST-2)."""
+
+    times_us: list[int]
+    """When the key's last few objects were stored, the latest first. The list ends where the key was absent."""
+    absent_us: int | None
+    """About when the key had been deleted before those; 0 if there was no trace of that. None if the list is cut."""
+    born_us: int
+    """When the file was first stored, before its changes, renames and restores; 0 if this is its first version."""
+    checksum: int
+    """On a delete marker, the `content_checksum` of the object that it hides."""
 
 
 class Attributes(msgspec.Struct, frozen=True):
@@ -229,6 +243,23 @@ class Head(NamedTuple):
         """If a rewind wrote this version outside its range, the related bucket and key in the range."""
         field = fields.PAIRED.of(self.more)
         return None if field is None or field[0] != self.modified_us else (field[1], field[2])
+
+    @property
+    def replaced(self) -> Replaced | None:
+        """None if the writer recorded nothing. A peer of 0.36.0 passes the field on to copies, which have another time."""
+        field = fields.REPLACED.of(self.more)
+        return None if field is None or field[0] != self.modified_us else Replaced(*field[1:5])
+
+    @property
+    def born_us(self) -> int:
+        """The earliest time at which this file is known to have existed, with any content and under any name."""
+        replaced = self.replaced
+        return (replaced and replaced.born_us) or self.stored_us
+
+    @property
+    def content_checksum(self) -> int:
+        """Equal for copies of an object; 0 if it is empty."""
+        return zlib.crc32(self.etag.encode()) if self.size else 0
 
     @property
     def described(self) -> tuple[object, ...]:

@@ -13,11 +13,16 @@ from typing import Final, NamedTuple
 from peer.base.times import DAY_US, iso_time
 from peer.objects.heads import SUSPENDED, Bucket, Destination, Head, version_at
 from peer.objects.lifecycle.rules import Lifecycle
+from peer.objects.versions.replaced import confirms
 
 MAX_LATER, MAX_EARLIER = 64, 4
 """How many rename-related versions a timeline keeps from after its time, and from before."""
 UNKEPT: Final = (
     "Some objects were stored since then while no versions were kept. Anything that they replaced is lost."
+)
+UNRECORDED: Final = (
+    "Some objects were changed since then by an earlier release of Atoll. If their old versions were removed for good,"
+    " they look older than they were then, or as if they had not existed."
 )
 
 
@@ -67,6 +72,13 @@ class Timeline:
     """Whether a null version has been stored since, which may have replaced the state."""
     is_cut: bool = False
     """Whether there were too many versions to tell."""
+    last_before: Head | None = None
+    first_after: Head | None = None
+    """The versions or markers on both sides of `at_us`, unless the state is a renamed version."""
+    deleted: set[int] = field(default_factory=set)
+    """The checksums of the contents that were deleted or moved away after `at_us`."""
+    was_moved: bool = False
+    """Whether an object has left since by a move, which does not record its new name."""
 
     def add(self, head: Head) -> None:
         """Take the next older version."""
@@ -76,10 +88,15 @@ class Timeline:
         if self.is_known or head.modified_us <= self.at_us:
             if not self.is_known:
                 self.then, self.is_known = None if head.is_marker else head, True
+                self.last_before = head
             if of_rename and len(self.earlier) < MAX_EARLIER:
                 self.earlier.append(head)
             return
         self.has_gap |= head.is_null
+        self.first_after = head
+        self.was_moved |= head.has_moved and destination is None
+        if head.is_marker and (replaced := head.replaced) and len(self.deleted) < MAX_LATER:
+            self.deleted.add(replaced.checksum)
         if of_rename or head.paired is not None:
             self.later.append(head)
             if len(self.later) > MAX_LATER:  # the oldest are those that lead back to the time
@@ -88,7 +105,20 @@ class Timeline:
         else:
             self.was_written = True
         if destination is not None and destination.left_us <= self.at_us:
-            self.then, self.is_known = destination, True
+            self.then, self.is_known, self.first_after = destination, True, None
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether versions are missing, so that `then` may not be the state (PAST-2)."""
+        record = self.first_after and self.first_after.replaced
+        return bool(record and not self.is_cut and not confirms(record, self.last_before, self.at_us))
+
+    @property
+    def doubt(self) -> str:
+        """A warning if nothing could show that the state is lost."""
+        if self.has_gap:
+            return UNKEPT
+        return UNRECORDED if self.first_after is not None and self.first_after.replaced is None else ""
 
     @property
     def now(self) -> Head | None:
@@ -134,7 +164,8 @@ def doubts(bucket: Bucket, lifecycle: Lifecycle, prefix: bytes, at_us: int, now_
         )
     if any(rule.old_days is not None and rule.old_days <= days for rule in rules):
         warnings.append(
-            "Lifecycle rules may have removed versions of that time. Such objects look as if they had not existed then."
+            "Lifecycle rules may have removed versions of that time."
+            " Objects that were deleted since may look as if they had not existed then."
         )
     elif all(rule.old_days is None for rule in rules) and any(
         rule.markers or (rule.days is not None and rule.days <= days) for rule in rules

@@ -16,7 +16,7 @@ from peer.objects.heads import NEVER, NULL, Bucket, Destination, Head
 from peer.objects.lifecycle import rules as lifecycle
 from peer.objects.pages import MAX_LIMIT, PageBuilder
 from peer.objects.versions.listing import VersionLister, VersionsPage
-from peer.objects.versions.past import UNKEPT, Located, Name, Stop, Timeline, doubts
+from peer.objects.versions.past import Located, Name, Stop, Timeline, doubts
 from peer.replication.replica import Replica
 
 PAGE_S: Final = 3.0
@@ -52,6 +52,10 @@ class Request(Facts, Protocol):
     ) -> Awaitable[Permit]: ...  # fmt: skip
 
 
+def past_unknown(why: str) -> Conflict:
+    return Conflict(why, code="PastUnknown")
+
+
 class Past:
     """The objects at one time, for one request."""
 
@@ -75,7 +79,7 @@ class Past:
         return self._env.now() >= self._until_s
 
     def warn(self, sentence: str) -> None:
-        if sentence not in self.warnings:
+        if sentence and sentence not in self.warnings:
             self.warnings.append(sentence)
 
     async def open(self, bucket: str, params: Params) -> tuple[Permit, Bucket]:
@@ -157,8 +161,11 @@ class Past:
         """The version that a key had at the time; None if it was absent."""
         if line.is_cut:
             raise Invalid("it has got too many versions since then to look through", code="TooManyVersions")
-        if line.has_gap:
-            self.warn(UNKEPT)
+        self.warn(line.doubt)
+        if line.is_lost:
+            raise past_unknown(
+                "its versions of that time were removed for good, so it is not known what it was"
+            )
         if isinstance(line.then, Destination):
             return await self.follow(line.name, line.then)
         return None if line.then is None else Located(line.name, line.then)
@@ -265,9 +272,9 @@ class Past:
         while True:
             lines, last = await self.timelines(permit, prefix, start, versions)
             for line in lines:
-                if line.has_gap:
-                    self.warn(UNKEPT)
-                if (line.then is not None or line.is_cut) and not page.add(line.name.key, line):
+                self.warn(line.doubt)
+                may_have_existed = line.then is not None or line.is_cut or line.is_lost
+                if may_have_existed and not page.add(line.name.key, line):
                     return page.next[0] if page.next else None
             if last is None:
                 return None

@@ -7,7 +7,6 @@ REWIND-6  A rewind adds before it removes. A first pass changes nothing, and mea
 
 from __future__ import annotations
 
-import zlib
 from typing import Final, Literal
 
 from msgspec import Struct, field
@@ -34,7 +33,7 @@ class Progress(Struct):
     failed: bool = False
     """Whether an addition has failed."""
     unrestored: set[int] = field(default_factory=set)
-    """Checksums of the ETags of the contents that could not be restored."""
+    """What could not be restored: contents by `Head.content_checksum`, and files whose state is lost by `Head.born_us`."""
 
     def due(self, *, acts: bool) -> list[Kind]:
         """The kinds of change that this pass handles. A preview reports all kinds in its second pass."""
@@ -55,14 +54,14 @@ class Progress(Struct):
                 size, objects = sums.get(bucket, (0, 0))
                 sums[bucket] = size + head.size, objects + 1
 
-    def miss(self, then: Head) -> None:
-        """Record a content that could not be restored."""
-        if then.size and len(self.unrestored) < MAX_UNRESTORED:
-            self.unrestored.add(zlib.crc32(then.etag.encode()))
+    def miss(self, mark: int) -> None:
+        if mark and len(self.unrestored) < MAX_UNRESTORED:
+            self.unrestored.add(mark)
 
     def keeps(self, now: Head, then: Head | None) -> bool:
         """Whether `now` must stay current, and not be replaced by `then` or deleted."""
         if self.measuring or (then is not None and then.etag == now.etag):
             return False
-        is_missed = len(self.unrestored) >= MAX_UNRESTORED or zlib.crc32(now.etag.encode()) in self.unrestored
+        marks = now.content_checksum, now.born_us
+        is_missed = len(self.unrestored) >= MAX_UNRESTORED or not self.unrestored.isdisjoint(marks)
         return is_missed or (then is None and self.failed)

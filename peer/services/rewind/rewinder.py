@@ -7,7 +7,8 @@ REWIND-3  If a file was renamed since that time, its new name is deleted only af
 REWIND-4  A name outside the range is written only if its only changes since then are renames that passed through the range,
     and rewinds of those. The written version records its key in the range (`fields.PAIRED`), so that a rewind of the same
     range can undo it.
-REWIND-5  A key is not deleted if it has received a null version since, which may have replaced the one of that time.
+REWIND-5  A key whose state is lost (PAST-2) stays as it is, and so does a file that may have come from such a key. Nor is
+    a key deleted if it has received a null version since, which may have replaced the one of that time.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from peer.objects.conditions import Conditions, undecided
 from peer.objects.encryption.customer import STORED
 from peer.objects.heads import NEVER, Head
 from peer.objects.versions.past import Located, Name, Stop, Timeline, is_same
-from peer.services.rewind.past import Past
+from peer.services.rewind.past import MAX_RENAMES, Past, past_unknown
 from peer.services.rewind.progress import KINDS, Kind, Progress
 
 _IF_ABSENT: Final = Conditions(if_none_match=frozenset("*"))
@@ -205,6 +206,37 @@ class Rewinder:
                     return line
         raise _not_undone("which is no longer known, or which you may not list")
 
+    async def _is_accounted_for(self, line: Timeline) -> bool:
+        """Whether the versions tell where a key's file was at the time, if it is that old (REWIND-5)."""
+        if line.now is None or line.now.born_us > line.at_us:
+            return True
+        lines, unread = {line.name: line}, [line]
+        while unread and len(lines) <= MAX_RENAMES:
+            reading = unread.pop()
+            for head in reading.later:
+                if (former := await self._former_lines(reading, head)) is None:
+                    return False
+                unread += [one for one in former if one.name not in lines]
+                lines |= {one.name: one for one in former}
+        return any(one.is_known for one in lines.values()) and not any(one.is_lost for one in lines.values())
+
+    async def _former_lines(self, line: Timeline, head: Head) -> list[Timeline] | None:
+        """The timelines of the names that a version has had since the time; None if one has no trace of it."""
+        stops, here = await self._name_history(line, head), line.stop_of(head)
+        if line.held(here) or here not in stops:
+            return []
+        lines: list[Timeline] = []
+        for stop in stops[stops.index(here) + 1 :]:
+            try:
+                lines.append(former := await self._timeline(stop.name))
+            except Denied, NotFound:
+                return None
+            if former.held(stop):
+                break
+            if stop not in map(former.stop_of, former.later):
+                return None
+        return lines
+
     # --- one name
 
     async def _settle(self, line: Timeline, key: Name) -> Change | None:
@@ -233,12 +265,15 @@ class Rewinder:
                 return replace(change, error=_kept())
             paired = None if self._covers(line.name) else key
             if then is None and line.has_gap:
-                raise Conflict(
-                    "it stays, because it was stored while no versions were kept, and may have existed then",
-                    code="PastUnknown",
+                raise past_unknown(
+                    "it stays, because it was stored while no versions were kept, and may have existed then"
                 )
             if then is None:
                 await self._restore_old_names(line, key)
+                if not await self._is_accounted_for(line):
+                    raise past_unknown(
+                        "it stays, because it is older than that time, and its versions of then are gone"
+                    )
                 await self._delete(line, paired)
             else:
                 await self._restore(line, then, paired)
@@ -249,10 +284,19 @@ class Rewinder:
                 return None
             change.error = _changed() if lost_race else error
             if then is not None:
-                self._progress.miss(then.head)
-            # A client's write would have replaced the addition anyway.
-            self._progress.failed |= change.kind != "goes" and not lost_race
+                self._progress.miss(then.head.content_checksum)
+            if line.is_lost:
+                self._keep_copies_of(line)
+            elif change.kind != "goes" and not lost_race:  # a client's write would have replaced the addition
+                self._progress.failed = True
         return change
+
+    def _keep_copies_of(self, lost: Timeline) -> None:
+        """The file may live on under another name: S3 clients move by a copy and a deletion. Other deletions go on."""
+        assert lost.first_after is not None
+        for mark in (lost.first_after.born_us, *lost.deleted):
+            self._progress.miss(mark)
+        self._progress.failed |= lost.was_moved
 
     def _check_replaceable(self, line: Timeline, then: Head | None) -> None:
         if line.now is not None and self._progress.keeps(line.now, then):
@@ -318,7 +362,7 @@ def _change(line: Timeline, then: Located | None) -> Change:
     """`then` is None if the key was absent, and also if its past was not found."""
     kind: Kind = "returns" if line.now is None else "changes"
     head: Head | None = then and then.head
-    if line.then is None and not line.is_cut and line.now is not None:
+    if line.then is None and not (line.is_cut or line.is_lost) and line.now is not None:
         kind, head = "goes", line.now
     return Change(line.name, kind, 0 if head is None else head.size)
 

@@ -244,3 +244,18 @@ def test_a_killed_rewind_is_finished_by_the_next(
     assert _held(api, bucket) == {key: key.encode() for key in keys}
     assert len(list(api.versions(bucket))) == 3 * len(keys)
     assert _follow(atoll, said, "to undo").code == 0 and not _held(api, bucket)
+
+
+def test_a_file_whose_old_version_is_gone_is_named_and_stays(
+    atoll: Atoll, api: Client, bucket: str, then: str
+) -> None:
+    _, old = api.versions(bucket, "2026/edited")
+    api.delete(bucket, old.key, version=old.version)
+    for command in (
+        ("ls", f"{bucket}/2026/", "--at", then),
+        ("rewind", f"{bucket}/2026", "--to", then, "-y"),
+    ):
+        ran = atoll(*command)
+        assert ran.code == 7 and "2026/edited: its versions of that time were removed" in ran.err
+        assert "again" not in ran.err
+    assert _held(api, bucket) == REWOUND | {"2026/edited": b"second"}

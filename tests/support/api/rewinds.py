@@ -44,6 +44,16 @@ class Drive:
     def delete(self, key: str) -> None:
         self.ok("DELETE", f"/objects/{quote(key, safe='')}")
 
+    def remove(self, key: str, version: str) -> None:
+        self.ok("DELETE", f"/objects/{quote(key, safe='')}?version={version}")
+
+    def forget(self, key: str, *ages: int) -> None:
+        """Remove these versions or markers of a key for good; 0 is the newest."""
+        entries = self.ok("GET", f"/versions?{urlencode({'prefix': key})}")["versions"]
+        for age in ages:
+            assert entries[age]["key"] == key
+            self.remove(key, entries[age]["version"])
+
     def rename(self, key: str, to_key: str, to_bucket: str | None = None) -> Any:
         return self.ok(
             "POST", "/move", {"key": key, "to_key": to_key, "to_bucket": to_bucket, "rename": True}

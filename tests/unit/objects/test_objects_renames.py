@@ -13,6 +13,7 @@ import pytest
 
 from atoll.errors import AtollError, Conflict, NotFound, UnknownOutcome
 from peer.base.times import DAY_US
+from peer.objects import fields
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Moved
 from peer.objects.heads import ENABLED, NEVER, SUSPENDED, Destination, FormerName, Head, Origin
@@ -540,7 +541,7 @@ def test_the_time_of_a_file_is_kept_and_a_copy_has_no_origin(
         head = (await it.rename(b"b", b"c")).head
         assert (head.metadata or {}).get("mtime") == mtime and head.stored_us == first.modified_us
         copy = await it.a.copies.copy(await it.a.find("bucket", b"c"), "bucket", b"d")
-        assert copy.more is None
+        assert fields.without(copy.more, fields.REPLACED) is None
 
     simulate(scenario)
 

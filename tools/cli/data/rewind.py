@@ -33,6 +33,8 @@ MAX_NAMED = 5
 """How many keys of each kind are listed before the confirmation."""
 KINDS = {"returns": "come back", "changes": "change", "goes": "go"}
 STAYS = "cannot be rewound"
+FINAL_CODES = ("ChangedMeanwhile", "PastUnknown")
+"""The errors that another run cannot solve."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +96,7 @@ class Summary:
 
     def add(self, change: Change) -> None:
         kind = _kind(change)
-        if change.error and change.change != "goes" and change.error.code != "ChangedMeanwhile":
+        if change.error and change.change != "goes" and change.error.code not in FINAL_CODES:
             self.addition_failed = True
         self._counts[kind] += 1
         self._bytes[kind] += change.size

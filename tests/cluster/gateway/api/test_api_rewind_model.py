@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from peer.objects.renames import MAX_FORMER_NAMES
+from peer.services.rewind.progress import KINDS
 from tests.support.api.rewinds import Drive, now, told
 from tests.support.cluster.world import ClusterWorld
 from tests.support.effort import few
@@ -104,6 +105,84 @@ class Story:
             assert self.files == before, (scope, changes)
 
 
+class ForgetfulStory(Story):
+    """Old versions are also removed for good. A file keeps its number through overwrites, renames and rewinds."""
+
+    def __init__(self, drive: Drive, seed: int) -> None:
+        super().__init__(drive, seed)
+        self.numbers: dict[str, set[int]] = {}
+        """By ETag. A file that is stored over another one continues it."""
+        self.refusals = Counter[str]()
+
+    def step(self) -> None:
+        dice, there = self.random.random(), sorted(self.files)
+        key = self.random.choice(KEYS[:5])
+        if dice < 0.4 or len(there) < 2:
+            earlier = self.numbers.get(self.files.get(key, ""), set())
+            self.files[key] = self.drive.put(key, self.random.randbytes(8))
+            self.numbers[self.files[key]] = earlier | {len(self.numbers)}
+        elif dice < 0.48:
+            self.drive.delete(key)
+            self.files.pop(key, None)
+        elif dice < 0.62:
+            self.rename(self.random.choice([one for one in there if one != key]), key)
+        elif dice < 0.8:
+            self.forget()
+        else:
+            self.check_rewind()
+        self.note()
+
+    def forget(self) -> None:
+        """Remove some old versions, as a user does, or all that is older than some entry, as a lifecycle rule does."""
+        entries = self.drive.ok("GET", "/versions")["versions"]
+        key = self.random.choice(entries)["key"]
+        history = [one for one in entries if one["key"] == key]
+        if self.random.random() < 0.5:
+            gone = [one for one in history[1:] if not one["marker"] and self.random.random() < 0.6]
+        else:
+            gone = history[self.random.randint(not history[0]["marker"], len(history)) :]
+        for one in reversed(gone):
+            self.drive.remove(key, one["version"])
+        assert self.drive.etags() == self.files
+
+    def check_rewind(self) -> None:
+        drive, (time, then) = self.drive, self.random.choice(self.states[-25:])
+        before, listed = self.files, drive.etags(at=time)
+        as_of, preview = drive.run(time)
+        changes = told(drive.run(time, as_of=as_of)[1])
+        self.files = after = drive.etags()
+        self.refusals.update(changes.values())
+        assert all(then.get(key) == etag for key, etag in listed.items()), "a listing shows a wrong version"
+        for key, etag in before.items():
+            assert after.get(key) in (etag, then.get(key), None), "a key has got a wrong version"
+            assert changes.get(key) == told(preview).get(key) or changes[key] == "AdditionFailed"
+            homes = [old for old in then if self.numbers[then[old]] <= self.numbers[etag]]
+            if homes and key not in after:
+                assert any(after.get(old) == then[old] for old in homes), (
+                    key,
+                    homes,
+                    changes,
+                    print(
+                        time,
+                        *[
+                            (
+                                v["key"],
+                                v["modified"][17:],
+                                (v["etag"] or "")[:4],
+                                v["moved_to"] and v["moved_to"]["key"],
+                                [m["key"] for m in v["moved_from"]],
+                                v.get("batch"),
+                            )
+                            for v in drive.ok("GET", "/versions")["versions"]
+                        ],
+                        then,
+                        sep="\n",
+                    ),
+                )
+            if key in homes and after.get(key) != then[key]:
+                assert changes[key] not in KINDS, "a file that did not go back is not named"
+
+
 def covers(scope: dict[str, Any], key: str) -> bool:
     return key == scope["key"] if "key" in scope else key.startswith(scope["prefix"])
 
@@ -117,3 +196,14 @@ def test_a_rewind_makes_its_range_what_the_model_had(cluster: ClusterWorld, buck
     story = Story(Drive.versioned(cluster, bucket), seed)
     for _ in range(100 if seed else 60):
         story.step()
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(one, marks=pytest.mark.slow) for one in range(1, few(5, 17)))]
+)
+def test_a_rewind_removes_no_file_that_existed_then(cluster: ClusterWorld, bucket: str, seed: int) -> None:
+    """Goal: whichever old versions are gone, a file of that time is set back, or stays and is named (PAST-2, REWIND-5)."""
+    story = ForgetfulStory(Drive.versioned(cluster, bucket), seed)
+    for _ in range(200 if seed else 100):
+        story.step()
+    assert story.refusals["PastUnknown"] and story.refusals["changes"]

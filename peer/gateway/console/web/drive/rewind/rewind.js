@@ -35,6 +35,7 @@ const UPGRADE = "This server would remove files even if others fail to come back
 const REASONS = {
   ChangedMeanwhile: "It was changed after the preview.",
   AdditionFailed: "It stays, because another file cannot come back.",
+  PastUnknown: "Its version of that time is no longer kept, so it stays as it is.",
   QuotaExceeded: "There is no room for it. Ask an operator for more.",
 };
 const ICONS = /** @type {const} */ ({ renamed: "edit", returns: "plus", changes: "undo", goes: "bin" });
