@@ -321,6 +321,11 @@ class VersionInfo:
     modified: datetime
     moved_to: tuple[str, str] | None = None
     """The bucket and key to which the object went, if a rename has left this delete marker."""
+    moved: bool = False
+    """Whether a move or a rename has left this delete marker."""
+    passed: bool = False
+    """Whether this delete marker's object had been renamed to this key, and has left it again. The older versions then
+    belong to the object that had the key before. Without `moved`, the next older one is still the renamed object."""
 
     @classmethod
     def from_json(cls, bucket: str, entry: Mapping[str, Any]) -> VersionInfo:
@@ -335,6 +340,8 @@ class VersionInfo:
             etag=unquoted(str(entry.get("etag") or "")),
             modified=parse_time(entry.get("modified")),
             moved_to=name_in(entry.get("moved_to")),
+            moved=bool(entry.get("moved")),
+            passed=bool(entry.get("passed")),
         )
 
     def to_json(self) -> dict[str, Any]:
@@ -349,6 +356,7 @@ class VersionInfo:
             "etag": self.etag or None,
             "modified": format_time(self.modified),
             **went,
+            **({"passed": True} if self.passed else {}),
         }
 
 

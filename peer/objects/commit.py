@@ -85,6 +85,8 @@ class HeadChange:
     """A label for the delete marker."""
     went: Destination | None = None
     """For the delete marker of a rename."""
+    passed: bool = False
+    """`fields.PASSED` of the delete marker."""
     paired: tuple[str, bytes] | None = None
     """For the delete marker of a rewind."""
     with_id: bool = False
@@ -307,9 +309,9 @@ class Commit:
             return None
         now_us = await self._replica.env.clocks.stamp_us()
         attempt = attempts.enter_context(self._replica.attempts.one())
-        more = fields.BATCH.into(None, change.batch)
+        more = fields.PASSED.into(fields.BATCH.into(None, change.batch), change.passed)
         if change.moves:
-            more = fields.WENT.into(fields.MOVED.into(None, True), change.went)
+            more = fields.WENT.into(fields.MOVED.into(more, True), change.went)
         if change.paired is not None:
             more = fields.PAIRED.into(more, (now_us, *change.paired))
         return Head(0, "", now_us, "", None, attempt, INLINE, b"", flags=DELETE_MARKER | null, more=more)

@@ -125,6 +125,8 @@ MOVED = Field[bool]("moved", By.NONE)
 """On a delete marker: the object was moved to another name."""
 WENT = TupleField[tuple[str, bytes, str, str, int]]("went", By.NONE)
 """On the delete marker of a rename: a `heads.Destination`."""
+PASSED = Field[bool]("passed", By.NONE)
+"""On the delete marker of a rename, or of a rewind that undoes one: the file only passed through (RENAME-6)."""
 ORIGIN = TupleField[tuple[int, int, bytes, bytes, Sequence[list[Any]]]]("origin", By.NONE)
 """On a renamed version: a `heads.Origin`."""
 ASIDE = TupleField[tuple[bytes, str]]("aside", By.NONE)

@@ -81,7 +81,7 @@ class FormerName(NamedTuple):
     version: str
     """The version's place under that name, encoded as a version id even for a null version."""
     has_older: bool
-    """Whether older versions stayed there."""
+    """Whether older versions of this file stayed there."""
 
 
 class Origin(NamedTuple):
@@ -225,6 +225,10 @@ class Head(NamedTuple):
     @property
     def has_moved(self) -> bool:
         return self.is_marker and bool(fields.MOVED.of(self.more))
+
+    @property
+    def has_passed(self) -> bool:
+        return self.is_marker and bool(fields.PASSED.of(self.more))
 
     @property
     def destination(self) -> Destination | None:

@@ -18,6 +18,8 @@ RENAME-4  An intent outlives its request until the version is gone. The repeated
     the copy is missing, or deleted while the version is still current.
 RENAME-5  Steps 3 and 4 were allowed with step 2, and are not judged again. So a client cannot keep both versions by
     giving up a right. It could by a lock, so a rename out of a bucket with locks needs room, as a copy does.
+RENAME-6  The versions under the old name stay the renamed file's history, unless the file has only **passed** through that
+    name: its version came by a rename, too, which was no step of a save. They are then a deleted or replaced file.
 
     row key      table SYSTEM, space RENAMES | the version's attempt 20
     payload      the fields of `Intent`
@@ -54,6 +56,7 @@ from peer.objects.heads import (
     version_at,
 )
 from peer.objects.metadata import split, with_user_metadata
+from peer.objects.names import sets_aside
 from peer.objects.notifications import DELETE, PUT, TAGGED
 from peer.objects.versions.history import TRIES, contended
 from peer.objects.versions.listing import VersionLister
@@ -140,7 +143,7 @@ class Renames:
         gains: QuotaScope = (
             "all" if Default.of(known) is not None else "none" if bucket == source.bucket else "bucket"
         )
-        former = await self._former_names(known, source)
+        former = await self._former_names(known, source, _has_passed(head, source.key, bucket, key))
         own_id = operation or self._replica.env.rng.getrandbits(64).to_bytes(8, "big")
         claimed: list[Intent] = []
 
@@ -217,12 +220,15 @@ class Renames:
             raise try_again("the object was replaced meanwhile, so nothing changed; try again")
         self._check_lock(current)
 
-    async def _former_names(self, known: Bucket, source: Found) -> list[FormerName]:
+    async def _former_names(self, known: Bucket, source: Found, passed: bool) -> list[FormerName]:
         """Return the copy's former names, always including the latest. Over the limits, names without older versions
         are dropped first, then the oldest."""
         head, left = source.head, version_at(source.head.place)
-        older = [] if known.versioning == NEVER else await self._versions(known, source.key, left, 1, head)
-        names = [FormerName(source.bucket, source.key, left, bool(older) and not older[0].has_moved)]
+        has_older = False
+        if known.versioning != NEVER and not passed:
+            older = await self._versions(known, source.key, left, 1, head)
+            has_older = any(old.has_passed or not old.has_moved for old in older)
+        names = [FormerName(source.bucket, source.key, left, has_older)]
         names += head.origin.former if head.origin else ()
         while len(names) > MAX_FORMER_NAMES or sum(len(name.key) for name in names) > MAX_FORMER_BYTES:
             del names[max(range(1, len(names)), key=lambda at: (not names[at].has_older, at))]
@@ -306,7 +312,8 @@ class Renames:
         went = Destination(
             intent.to_bucket, intent.to_key, copy.version, version_at(head.place), head.modified_us
         )
-        change = HeadChange(None, None, same, moves=True, went=went, with_id=True)
+        passed = _has_passed(head, intent.key, intent.to_bucket, intent.to_key)
+        change = HeadChange(None, None, same, moves=True, went=went, passed=passed, with_id=True)
         with contextlib.ExitStack() as attempts:
             return (await self._writes.commit(intent.bucket, intent.key, change, attempts)).head
 
@@ -422,6 +429,14 @@ class Renames:
 def metadata_with_time(head: Head) -> dict[str, str]:
     own = split(head.metadata)[1]
     return with_user_metadata(head.metadata, with_time(own, modified_ns(own, head.stored_us * 1000))) or {}
+
+
+def _has_passed(head: Head, key: bytes, to_bucket: str, to_key: bytes) -> bool:
+    """Whether a version that leaves `key` has only passed through it (RENAME-6). A save that is taken back has."""
+    if head.origin is None:
+        return False
+    came_from = head.origin.former[0]
+    return (came_from.bucket, came_from.key) == (to_bucket, to_key) or not sets_aside(key, came_from.key)
 
 
 def _busy() -> Conflict:

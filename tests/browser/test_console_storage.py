@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -12,6 +13,7 @@ from urllib.parse import quote
 import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
+from tests.support.api.rewinds import now
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import drop, page_of, until, violations
 from tests.support.console.steps import Owner, choose, upload
@@ -40,6 +42,9 @@ class Keeper(Owner):
 
     def delete(self, *keys: str) -> None:
         self.do("POST", "/delete", {"objects": [{"key": key} for key in keys]})
+
+    def rename(self, key: str, to_key: str) -> None:
+        self.do("POST", "/move", {"key": key, "to_key": to_key, "rename": True})
 
     def begin(self, key: str, size_kb: int) -> None:
         path = f"/uploads/{quote(key, safe='')}"
@@ -384,3 +389,79 @@ def test_a_file_that_is_purged_during_its_restore_is_named(cluster: ClusterWorld
         zoe.page.route("**/delete", purge_first, times=1)
         zoe.click("Restore: “a”")
         assert "there again" not in until(zoe.page, "It was deleted or moved meanwhile", "body")
+
+
+@pytest.mark.parametrize("undo", ["rename", "rewind"])
+def test_a_deleted_file_stays_in_deleted_after_another_has_passed_through_its_name(
+    cluster: ClusterWorld, browser: Browser, undo: str
+) -> None:
+    with keeper(cluster, browser, f"tidy-{undo}") as ann:
+        names = {"draft.txt": "report.txt", "New/": "Old/", "New/a.txt": "Old/a.txt"}
+        for new, old in names.items():
+            ann.put(old, 0 if old.endswith("/") else 2)
+            ann.put(new, 0 if new.endswith("/") else 5)
+        ann.delete(*names.values())
+        before = now()
+        for new, old in names.items():
+            ann.rename(new, old)
+        between = now()
+        if undo == "rewind":
+            ann.do("POST", "/rewind", {"prefix": "", "to": before, "as_of": now()})
+        else:
+            for new, old in names.items():
+                ann.rename(old, new)
+        ann.go("~deleted", "2 files, 4.0 KiB")
+        for name in ("report.txt", "Old"):
+            ann.click(f"Restore “{name}”")
+            until(ann.page, f"“{name}” is there again", ".toasts")
+        sizes = {one["key"]: one["size"] // KIB for one in ann.do("GET", "/objects")["objects"]}
+        assert sizes == {
+            "New/": 0,
+            "New/a.txt": 5,
+            "Old/": 0,
+            "Old/a.txt": 2,
+            "draft.txt": 5,
+            "report.txt": 2,
+        }
+        then = ann.do("GET", f"/objects?at={between}")["objects"]
+        assert [one["size"] // KIB for one in then] == [0, 5, 5]
+
+
+def test_deleting_forever_takes_the_history_under_former_names_and_no_other(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with keeper(cluster, browser, "tidy-former") as ann:
+        ann.put("A/first.txt", 11, 12)
+        ann.rename("A/first.txt", "kept.txt")
+        ann.put("report.txt", 13)
+        ann.delete("report.txt")
+        ann.put("A/first.txt", 1, 2)
+        for old, new in pairwise(("A/first.txt", "report.txt", "second.txt")):
+            ann.rename(old, new)
+        ann.put("second.txt", 3, 4)
+        ann.rename("second.txt", "third.txt")
+        ann.put("A/first.txt", 14)
+        ann.delete("third.txt")
+        ann.go("~deleted", "2 files, 17 KiB")
+        ann.click("Delete forever “third.txt”")
+        ann.sure("This cannot be undone")
+        until(ann.page, "10 KiB freed", ".toasts")
+        assert ann.versions() == [
+            ("A/first.txt", 14), ("A/first.txt", None), ("A/first.txt", 11), ("kept.txt", 12),
+            ("report.txt", None), ("report.txt", 13),
+        ]  # fmt: skip
+
+
+def test_emptying_deleted_spares_the_history_of_a_file_whose_rename_was_rewound(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with keeper(cluster, browser, "tidy-rewound") as ann:
+        ann.put("a.txt", 1, 2)
+        before = now()
+        ann.rename("a.txt", "b.txt")
+        ann.do("POST", "/rewind", {"prefix": "", "to": before, "as_of": now()})
+        ann.go("~deleted", "1 file, 2.0 KiB")
+        ann.click("Empty")
+        ann.sure("This cannot be undone")
+        until(ann.page, "2.0 KiB freed", ".toasts")
+        assert ann.versions() == [("a.txt", 2), ("a.txt", None), ("a.txt", 1)]

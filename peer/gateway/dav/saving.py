@@ -8,9 +8,7 @@ DAVTREE-4  The copy of a file that was set aside is removed from history only wh
 
 from __future__ import annotations
 
-import re
 from contextlib import suppress
-from posixpath import splitext
 from typing import Final
 
 from atoll.errors import AtollError, Conflict
@@ -24,25 +22,12 @@ from peer.objects import fields
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Changes
 from peer.objects.heads import ENABLED, Found, Head
+from peer.objects.names import sets_aside
 from peer.objects.renames import metadata_with_time
 from peer.services.moves.files import FileMove
 
 ASIDE_S: Final = 3600
 """A copy that was kept for longer is a file in its own right."""
-_TEMPORARY: Final = re.compile(
-    rb"""(^|/) ([.~][^/]* | [0-9A-F]{8}) $      # gedit, Word, Excel
-    | (~ | \.(te?mp|bak|old)) (\.[^/.]*)? $     # editors, KeePass
-    | \.sb-\w{8}-\w{6} | \.TemporaryItems/      # macOS""",
-    re.VERBOSE | re.IGNORECASE,
-)
-
-
-def sets_aside(key: bytes, to_key: bytes) -> bool:
-    """Whether a move looks like a step of a save. No client says so."""
-    has_suffix = to_key.startswith(key) and splitext(key)[1] not in (b"", splitext(to_key)[1])
-    return (
-        has_suffix or to_key == key + b"~" or bool(_TEMPORARY.search(to_key) and not _TEMPORARY.search(key))
-    )
 
 
 def new_type(key: bytes, to_key: bytes) -> str | None:

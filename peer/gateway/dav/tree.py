@@ -26,6 +26,7 @@ from peer.objects.conditions import Conditions
 from peer.objects.copies import Changes
 from peer.objects.encryption.customer import STORED
 from peer.objects.heads import Head
+from peer.objects.names import sets_aside
 from peer.services.moves.files import FileMove
 from peer.services.moves.records import shared_name
 
@@ -170,7 +171,7 @@ async def _carry_file(
     await guard.recheck_locks()
     if call.method == "MOVE":
         allowed = await FileMove.open(call, source.bucket, source.key, target.bucket, target.key)
-        aside = source.bucket == target.bucket and saving.sets_aside(source.key, target.key)
+        aside = source.bucket == target.bucket and sets_aside(source.key, target.key)
         if aside:
             guard.check_unchanged(source, found.head, wanted)
         async with leaving(call, source, found.head, None if aside else target):

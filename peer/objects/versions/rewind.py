@@ -39,9 +39,16 @@ class Rewinding:
         )
 
     async def hide(
-        self, bucket: str, key: bytes, conditions: Conditions, batch: str, paired: tuple[str, bytes] | None
+        self,
+        bucket: str,
+        key: bytes,
+        conditions: Conditions,
+        batch: str,
+        paired: tuple[str, bytes] | None,
+        *,
+        passed: bool,
     ) -> None:
         """Add a delete marker. The bucket must be versioned."""
-        change = HeadChange(None, None, conditions, batch=batch, paired=paired, with_id=True)
+        change = HeadChange(None, None, conditions, batch=batch, passed=passed, paired=paired, with_id=True)
         with contextlib.ExitStack() as attempts:
             await self._writes.commit(bucket, key, change, attempts)

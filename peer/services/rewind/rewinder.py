@@ -334,7 +334,8 @@ class Rewinder:
         self._check_replaceable(line, None)
         if self._writes:
             batch = f"rewind-{self._as_of_us}"
-            await permit.objects.rewinding.hide(*line.name, Conditions(judged=line.now), batch, paired)
+            same = Conditions(judged=line.now)
+            await permit.objects.rewinding.hide(*line.name, same, batch, paired, passed=_uncovers(line))
             self._log_change((*line.name, None), 204)
 
     async def _restore(self, line: Timeline, then: Located, paired: Name | None) -> None:
@@ -365,6 +366,14 @@ def _change(line: Timeline, then: Located | None) -> Change:
     if line.then is None and not (line.is_cut or line.is_lost) and line.now is not None:
         kind, head = "goes", line.now
     return Change(line.name, kind, 0 if head is None else head.size)
+
+
+def _uncovers(line: Timeline) -> bool:
+    """Whether the key's deletion undoes a rename onto the name of a file that was deleted before the time (RENAME-6)."""
+    now, before = line.now, line.last_before
+    assert now is not None
+    is_renamed = now.origin is not None and now.stored_us <= line.at_us
+    return is_renamed and before is not None and (before.has_passed or not before.has_moved)
 
 
 def _not_undone(why: str) -> Conflict:

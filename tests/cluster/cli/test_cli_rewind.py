@@ -259,3 +259,37 @@ def test_a_file_whose_old_version_is_gone_is_named_and_stays(
         assert ran.code == 7 and "2026/edited: its versions of that time were removed" in ran.err
         assert "again" not in ran.err
     assert _held(api, bucket) == REWOUND | {"2026/edited": b"second"}
+
+
+@pytest.mark.parametrize("then_to", ["draft", "final", "rewind"])
+def test_a_deleted_file_is_restored_after_another_has_passed_through_its_name(
+    atoll: Atoll, api: Client, bucket: str, then_to: str
+) -> None:
+    for name in "ab":
+        api.put(bucket, f"report/{name}", b"report")
+        api.delete(bucket, f"report/{name}")
+        api.put(bucket, f"draft/{name}", b"draft")
+    before = _now()
+    for name in "ab":
+        api.move(bucket, f"draft/{name}", bucket, f"report/{name}", rename=True)
+        if then_to != "rewind":
+            api.move(bucket, f"report/{name}", bucket, f"{then_to}/{name}", rename=True)
+    if then_to == "rewind":
+        assert atoll("rewind", bucket, "--to", before, "-y").code == 0
+    assert atoll("restore", f"{bucket}/report/a").code == 0
+    assert atoll("restore", "-r", bucket).code == 0
+    home = "final" if then_to == "final" else "draft"
+    assert _held(api, bucket) == {
+        f"{folder}/{name}": body
+        for name in "ab"
+        for folder, body in (("report", b"report"), (home, b"draft"))
+    }
+
+
+def test_the_versions_of_a_saved_file_follow_its_rename(atoll: Atoll, api: Client, bucket: str) -> None:
+    api.put(bucket, "a.txt", b"first")
+    api.put(bucket, ".a.txt.tmp", b"second")
+    api.delete(bucket, "a.txt")
+    api.move(bucket, ".a.txt.tmp", bucket, "a.txt", rename=True)
+    api.move(bucket, "a.txt", bucket, "b.txt", rename=True)
+    assert "was renamed" in atoll("restore", f"{bucket}/a.txt").err

@@ -50,6 +50,7 @@ DECIDED: dict[Field[Any], tuple[object, tuple[bool, bool], bool]] = {
     fields.SHARE_ID: (b"share id", SAME_NAME, False),
     fields.IMPLIED: (True, ANYWHERE, False),
     fields.CONTINUES: (b"place", SAME_NAME, False),
+    fields.PASSED: (True, ANYWHERE, False),
     fields.REPLACED: ((7, [6, 5], 0, 5, 0), ANYWHERE, False),
 }
 RELEASED_FIELDS = list(DECIDED)[:20]

@@ -131,12 +131,12 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
                 raise Conflict(
                     f"{target} is not deleted; give the --version to restore: `atoll versions {target}` lists them"
                 )
-            if newest.moved_to:
+            version = _newest_restorable([newest, *older])
+            if version is None and newest.moved_to:
                 raise Conflict(
                     f"{target} is not deleted, but was renamed to {'/'.join(newest.moved_to)}; move it back, or give the"
                     " --version of an older one"
                 )
-            version = _newest_restorable(older)
             if version is None:
                 raise NotFound(
                     f"{target}: no version is left{_backup_advice(client, bucket, key)}", code="NoSuchVersion"
@@ -190,9 +190,15 @@ def _null_question(why: str, bucket: str, objects: str) -> str:
 
 
 def _newest_restorable(versions: Iterable[VersionInfo]) -> str | None:
-    """Skip delete markers, but stop at a rename. `versions` must be newest first."""
-    since = takewhile(lambda info: not info.moved_to, versions)
-    return next((info.version for info in since if not info.marker), None)
+    """Skip delete markers and files that only passed through, but stop at a rename. `versions` must be newest first."""
+    is_passing = False
+    for info in versions:
+        if info.moved_to and not info.passed:
+            break
+        if not (info.marker or is_passing):
+            return info.version
+        is_passing = info.passed and not info.moved
+    return None
 
 
 def _need_versions(client: Client, place: Below) -> None:

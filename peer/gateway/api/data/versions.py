@@ -28,6 +28,8 @@ class OtherName(Struct):
     key: str
     version: str
     """The id of the version under that name. For a former name, send it as `after_version` to list the older versions."""
+    has_older: bool | UnsetType = UNSET
+    """For a former name: whether the older versions there belong to this object."""
 
 
 class Version(Struct):
@@ -51,6 +53,10 @@ class Version(Struct):
     out."""
     batch: str | UnsetType = UNSET
     """The label that a delete marker was given when its object was deleted with others."""
+    passed: bool | UnsetType = UNSET
+    """True on a delete marker if the object had been renamed to this name, and has left it again. The older versions then
+    belong to the deleted or replaced object that had the name before. Without `moved`, a rewind has undone the rename, and
+    the next older version is still the renamed object."""
 
 
 class Versions(Struct):
@@ -86,15 +92,16 @@ async def list_versions(
     return Versions(versions, prefixes, None if key is None else text_of(key), version or None)
 
 
+def _other_name(name: FormerName | Destination) -> OtherName:
+    has_older = name.has_older if isinstance(name, FormerName) else UNSET
+    return OtherName(name.bucket, text_of(name.key), name.version, has_older)
+
+
 async def _version(listed: Listed, visibility: Visibility) -> Version:
     head = listed.head
 
     async def visible(names: Iterable[FormerName | Destination]) -> list[OtherName]:
-        return [
-            OtherName(name.bucket, text_of(name.key), name.version)
-            for name in names
-            if await visibility.has(name.bucket, name.key)
-        ]
+        return [_other_name(name) for name in names if await visibility.has(name.bucket, name.key)]
 
     destination, origin = head.destination, head.origin
     moved_to = await visible([destination]) if destination else []
@@ -102,5 +109,5 @@ async def _version(listed: Listed, visibility: Visibility) -> Version:
     return Version(
         text_of(listed.key), head.version, listed.latest, head.is_marker, head.has_moved, head.size, etag,
         iso_time(head.modified_us), content_type, moved_to[0] if moved_to else None,
-        await visible(origin.former) if origin else [], fields.BATCH.of(head.more) or UNSET,
+        await visible(origin.former) if origin else [], fields.BATCH.of(head.more) or UNSET, head.has_passed or UNSET,
     )  # fmt: skip

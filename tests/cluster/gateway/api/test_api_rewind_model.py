@@ -158,27 +158,7 @@ class ForgetfulStory(Story):
             assert changes.get(key) == told(preview).get(key) or changes[key] == "AdditionFailed"
             homes = [old for old in then if self.numbers[then[old]] <= self.numbers[etag]]
             if homes and key not in after:
-                assert any(after.get(old) == then[old] for old in homes), (
-                    key,
-                    homes,
-                    changes,
-                    print(
-                        time,
-                        *[
-                            (
-                                v["key"],
-                                v["modified"][17:],
-                                (v["etag"] or "")[:4],
-                                v["moved_to"] and v["moved_to"]["key"],
-                                [m["key"] for m in v["moved_from"]],
-                                v.get("batch"),
-                            )
-                            for v in drive.ok("GET", "/versions")["versions"]
-                        ],
-                        then,
-                        sep="\n",
-                    ),
-                )
+                assert any(after.get(old) == then[old] for old in homes), (key, homes, changes)
             if key in homes and after.get(key) != then[key]:
                 assert changes[key] not in KINDS, "a file that did not go back is not named"
 

@@ -9,7 +9,7 @@ from contextlib import closing
 
 import pytest
 
-from peer.gateway.dav import failures, folders, saving
+from peer.gateway.dav import failures, folders
 from peer.gateway.dav.guard import Guard
 from peer.gateway.http.headers import http_time
 from peer.identity.access.gate import Permit
@@ -20,6 +20,7 @@ from peer.identity.accounts.users import NewUser
 from peer.objects import fields
 from peer.objects.callers import as_system
 from peer.objects.heads import ENABLED
+from peer.objects.names import sets_aside
 from peer.objects.versions.locks import LOCK, Default, Lock
 from peer.services.moves import runner
 from tests.support.dav.inside import InsideDav
@@ -216,9 +217,9 @@ def test_a_copy_that_was_set_aside_stays_if_it_has_tags_that_the_original_lacks(
 
 def test_which_moves_set_a_file_aside():
     for move in (b".rc .rc~", b"a.kdbx a.old.kdbx", b"a.py a.py___jb_old___", b"a .a.sb-12345678-abcdef/a"):
-        assert saving.sets_aside(*move.split()), move
+        assert sets_aside(*move.split()), move
     for move in (b"a.mp4 b.mp4", b"a ab", b"a a.txt", b"a.txt x/a.txt", b".rc.tmp .rc", b"a.part a"):
-        assert not saving.sets_aside(*move.split()), move
+        assert not sets_aside(*move.split()), move
 
 
 @pytest.mark.parametrize(

@@ -3,15 +3,16 @@ import { Deletions, holds, isFolder } from "./deletions.js";
 import { Pasts } from "../versions/pasts.js";
 import { Tally } from "../storage/tally.js";
 
-/** Versions, the newest first: `f` is a file of 10 bytes, `d` a marker, `m` a move's marker; then its second, and after a
- * colon its batch. @param {Record<string, string>} keys */
+/** Versions, the newest first: `f` is a file of 10 bytes, `d` a marker, `m` a move's marker; `p` and `r` those of a file
+ * that passed through, and left by a rename or a rewind; then its second, and after a colon its batch. @param {Record<string, string>} keys */
 const versions = (keys) =>
   Object.entries(keys).flatMap(([key, all]) =>
     all.split(" ").map((version) => ({
       key,
       version,
       marker: version[0] !== "f",
-      moved: version[0] === "m",
+      moved: /^[mp]/.test(version),
+      passed: /^[pr]/.test(version),
       batch: version.split(":")[1],
       size: version[0] === "f" ? 10 : 0,
       modified: new Date(1000 * parseInt(version.slice(1))).toISOString(),
@@ -53,6 +54,21 @@ Deno.test("a version is the file, a deleted file, or old; what a moved file has 
       ["gone: d4,d2 1 @4000", "new under a former name: d4 1 @4000", "twice: d3,d2 2 @2000"],
     );
   }
+});
+
+Deno.test("a file that has passed through a name leaves the earlier one deleted, and keeps its marker", () => {
+  const keys = { a: "p4 d2 f1", b: "p4 f1", c: "r4 f3 d2 f1", d: "p4 m2 f1", e: "d6 f5 p4 f1", f: "p4" };
+  same(
+    pastsOf(keys).map((one) => `${one.last?.version} ${one.old.count} [${one.markers}] ${one.covered}`),
+    [
+      "f1 0 [d2] true",
+      "f1 0 [] true",
+      "f1 1 [d2] true",
+      "undefined 1 [] true",
+      "f5 0 [d6] false",
+      "undefined 0 [] true",
+    ],
+  );
 });
 
 Deno.test("a folder that the page deleted is one entry, however long that took, without earlier deletions", () => {

@@ -1,7 +1,7 @@
 /** Lists the versions of a bucket. */
 
 import { within } from "../drives/drives.js";
-import { ask, at, query } from "../../link/api.js";
+import { ask, at, Problem, query } from "../../link/api.js";
 
 const PAGE = 1_000;
 
@@ -16,5 +16,16 @@ export async function* versionPages(bucket, below, ended) {
       [from, last] = [{ after: page.next, after_version: page.next_version ?? "" }, !page.next];
       yield { versions: page.versions, last: last && prefix === prefixes.at(-1) };
     }
+  }
+}
+
+/** A drive that is gone, or that the user may not read, has no versions to show. @type {import("../versions/earlier.js").List} */
+export async function versionsFrom({ bucket, key, version }, limit) {
+  const from = version ? { after: key, after_version: version } : {};
+  try {
+    return (await ask(at(bucket, "versions") + query({ prefix: key, limit, ...from }))).versions;
+  } catch (error) {
+    if (error instanceof Problem && [403, 404].includes(error.status)) return [];
+    throw error;
   }
 }

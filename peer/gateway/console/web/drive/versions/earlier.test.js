@@ -34,6 +34,14 @@ Deno.test("versions are followed through several names, and not into a file that
   await expect(rows, "a", "");
 });
 
+Deno.test("a file does not take the versions of a name that it has passed through", async () => {
+  const moved_from = [{ ...from(["b", 4]).moved_from[0], has_older: false }, ...from(["a", 3]).moved_from];
+  const rows = [row("a", 7, { latest: true, moved_from }), row("a", 5, MOVED), row("a", 2)];
+  rows.push(row("b", 9, { latest: true }), row("b", 8, { ...MOVED, passed: true }), row("b", 1));
+  await expect(rows, "a", "a2");
+  await expect(rows, "b", "b1");
+});
+
 Deno.test("a file that was renamed there and back has each of its versions once", async () => {
   const rows = [row("a", 5, { latest: true, ...from(["b", 3], ["a", 2]) }), row("a", 4, MOVED), row("a", 1)];
   await expect(rows, "a", "a1");

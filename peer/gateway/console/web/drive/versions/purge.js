@@ -5,17 +5,20 @@
 
 import { h } from "../../core/dom.js";
 import { count, counted, size } from "../../core/format.js";
-import { ask, at } from "../../link/api.js";
-import { versionPages } from "../listing/version-pages.js";
+import { ask, at, Problem } from "../../link/api.js";
+import { versionPages, versionsFrom } from "../listing/version-pages.js";
 import { sentence } from "../../link/words.js";
 import { dialog } from "../../ui/dialog.js";
 import { progress } from "../../ui/progress.js";
 import { toast } from "../../ui/toast.js";
+import { each } from "../move-copy-delete/carry.js";
+import { leftBehind, needlessMarker } from "./earlier.js";
 import { Pasts } from "./pasts.js";
 import { askUsage } from "../drives/usage.js";
 
 /** @typedef {import("./pasts.js").Past} Past */
 /** @typedef {{key: string, version: string, size?: number, marker?: boolean}} Unwanted */
+/** @typedef {Awaited<ReturnType<typeof leftBehind>>[0]} Left */
 /** What an action concerns. `single`: only the key `prefix` itself.
  * @typedef {{bucket: string, prefix: string, single?: boolean}} Scope */
 
@@ -71,11 +74,11 @@ export class Removal {
 
   /** Returns the keys of which something stays, each with whether it is a file that exists.
    * @param {string} bucket @param {Unwanted[]} all */
-  async #remove(bucket, all) {
+  async #remove(bucket, all, stoppable = true) {
     /** @type {Map<string, boolean>} */
     const staying = new Map();
     for (let start = 0; start < all.length; start += PAGE) {
-      this.goOn();
+      if (stoppable) this.goOn();
       const some = all.slice(start, start + PAGE);
       const results = await removeVersions(bucket, some);
       for (const [index, { key, size }] of some.entries()) {
@@ -102,14 +105,16 @@ export class Removal {
     }
   }
 
-  /** Removes deleted files. @param {Scope} scope @param {(past: Past) => boolean} wanted */
+  /** Removes deleted files, also under their former names. @param {Scope} scope @param {(past: Past) => boolean} wanted */
   deleted(scope, wanted) {
     return this.#through(scope, "deleted", async (page) => {
       const versions = (/** @type {Past[]} */ pasts, /** @type {number} */ from, to = Infinity) =>
         pasts.flatMap(({ key, deleted }) => deleted.some.slice(from, to).map((one) => ({ key, ...one })));
-      const all = page.filter((one) => one.markers.length && wanted(one));
+      const all = page.filter((one) => (one.markers.length || one.deleted.count) && wanted(one));
+      const left = await this.#leftBehind(all);
       // The newest version goes first: if it is the file again, its old versions stay, too.
       const first = await this.#remove(scope.bucket, versions(all, 0, 1));
+      const emptied = await this.#removeLeft(all.flatMap(({ key }) => (first.has(key) ? [] : left.get(key) ?? [])));
       const rest = await this.#remove(scope.bucket, versions(all.filter(({ key }) => !first.get(key)), 1));
       const empty = all.filter(({ key, deleted }) =>
         !first.has(key) && !rest.has(key) && deleted.count === deleted.some.length
@@ -118,7 +123,47 @@ export class Removal {
         scope.bucket,
         empty.flatMap(({ key, markers }) => markers.map((version) => ({ key, version }))),
       );
+      await this.#removeMarkers(emptied);
     });
+  }
+
+  /** By key, what deleted files have left under their former names. @param {Past[]} pasts */
+  async #leftBehind(pasts) {
+    /** @type {Map<string, Left[]>} */
+    const left = new Map();
+    await each(pasts.filter((one) => one.former.length), async ({ key, former }) => {
+      this.goOn();
+      left.set(key, await leftBehind(former, versionsFrom));
+    });
+    return left;
+  }
+
+  /** Cannot be stopped, as the versions that lead to these may be gone already. Returns the names that are now empty.
+   * @param {Left[]} names */
+  async #removeLeft(names) {
+    const emptied = [];
+    for (const [bucket, here] of Map.groupBy(names, (one) => one.bucket)) {
+      const entries = here.flatMap((one) => one.entries);
+      const staying = await this.#remove(bucket, entries.filter((one) => !one.marker), false);
+      const markers = entries.filter((one) => one.marker && !staying.has(one.key));
+      await this.#remove(bucket, markers.map(({ key, version }) => ({ key, version })), false);
+      emptied.push(...here.filter((one) => !staying.has(one.key)));
+    }
+    return emptied;
+  }
+
+  /** A rewind would take a move's marker for a file that it cannot bring back. @param {Left[]} names */
+  async #removeMarkers(names) {
+    for (const [bucket, here] of Map.groupBy(names, (one) => one.bucket)) {
+      /** @type {Unwanted[]} */
+      const markers = [];
+      await each(here, async (name) => {
+        this.goOn();
+        const version = await needlessMarker(name, versionsFrom);
+        if (version) markers.push({ key: name.key, version });
+      });
+      await this.#remove(bucket, markers);
+    }
   }
 
   /** Removes the versions that were old by the time `until`. @param {Scope} scope @param {number} until */
@@ -134,11 +179,30 @@ export class Removal {
       markers.slice(0, hiding).map((version) => ({ key, version, size: 0, marker: true }));
     const due = new Set();
     for await (const page of pastsOf(scope, this.#ended)) {
-      const staying = await this.#remove(scope.bucket, page.filter(wanted).flatMap(markers));
-      for (const { key, last } of page.filter(wanted)) if (last && !staying.has(key)) due.add(key);
+      const { hidden = [], covered = [] } = Object.groupBy(
+        page.filter(wanted),
+        (one) => one.covered ? "covered" : "hidden",
+      );
+      const staying = await this.#remove(scope.bucket, hidden.flatMap(markers));
+      for (const { key, last } of hidden) if (last && !staying.has(key)) due.add(key);
+      await each(covered, (past) => this.#copyBack(scope.bucket, past));
     }
     for await (const page of pastsOf(scope, this.#ended)) for (const past of page) due.delete(past.current?.key);
     for (const key of due) this.refuse(key, "It was deleted or moved meanwhile.");
+  }
+
+  /** Restores a file that lies beneath another file's marker, which rewinds need. @param {string} bucket @param {Past} past */
+  async #copyBack(bucket, { key, last }) {
+    this.goOn();
+    const json = { key, version: last?.version, to_key: key };
+    try {
+      await ask(at(bucket, "copy"), { method: "POST", json, headers: { "If-None-Match": "*" } });
+      this.count(0);
+    } catch (error) {
+      if (!(error instanceof Problem) || error.status >= 500) throw error;
+      if (error.code === "PreconditionFailed") this.spared += 1;
+      else this.refuse(key, error.message);
+    }
   }
 }
 

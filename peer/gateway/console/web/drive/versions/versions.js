@@ -3,7 +3,7 @@
 import { h, show } from "../../core/dom.js";
 import { exactly, size, when } from "../../core/format.js";
 import { signal } from "../../core/signal.js";
-import { ask, at, Problem, query } from "../../link/api.js";
+import { ask, at } from "../../link/api.js";
 import { sentence } from "../../link/words.js";
 import { dialog } from "../../ui/dialog.js";
 import { menuButton } from "../../ui/menu.js";
@@ -11,6 +11,7 @@ import { fail, toast } from "../../ui/toast.js";
 import { download } from "../download/download.js";
 import { olderVersions } from "./earlier.js";
 import { beforeStoring } from "../sharing/following.js";
+import { versionsFrom } from "../listing/version-pages.js";
 import { removeVersions } from "./purge.js";
 import { isForeign } from "../drives/received.js";
 
@@ -20,17 +21,6 @@ import { isForeign } from "../drives/received.js";
 
 const SHOWN = 50;
 const SHOWN_MOST = 950;
-
-/** A drive that is gone, or that the user may not read, has no versions to show. @type {import("./earlier.js").List} */
-async function list({ bucket, key, version }, limit) {
-  const from = version ? { after: key, after_version: version } : {};
-  try {
-    return (await ask(at(bucket, "versions") + query({ prefix: key, limit, ...from }))).versions;
-  } catch (error) {
-    if (error instanceof Problem && [403, 404].includes(error.status)) return [];
-    throw error;
-  }
-}
 
 /** Makes an old version the current one by copying it, so no version is lost.
  * @param {Here} here @param {Entry} entry @param {Older} one */
@@ -65,7 +55,7 @@ export function versions(here, entry) {
   const trouble = signal("");
   let most = SHOWN;
   const load = () =>
-    olderVersions(here.bucket, entry.key, list, most).then(
+    olderVersions(here.bucket, entry.key, versionsFrom, most).then(
       (all) => ([found.value, trouble.value] = [all, ""]),
       (error) => (trouble.value = error.message),
     );
