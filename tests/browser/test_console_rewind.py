@@ -247,3 +247,19 @@ def test_undo_keeps_a_copy_whose_original_is_gone(cluster: ClusterWorld, browser
         page.keyboard.press("Control+z")
         until(page, "may be the only copy", ".toasts")
         assert list(files(owner)) == ["Trip (2)/a.txt"]
+
+
+def test_a_file_whose_old_version_is_gone_is_named_and_stays(cluster: ClusterWorld, browser: Browser) -> None:
+    with page_of(browser, cluster.api_url()) as page:
+        owner = Owner(cluster, page, "rewind-lost")
+        owner.store("Trip/plan.txt", body=b"then")
+        second = moment()
+        owner.store("Trip/plan.txt", "Trip/new.txt", body=b"today")
+        _, old = owner.call("GET", f"{HOME}/versions?prefix=Trip/plan.txt").json["versions"]
+        owner.call("DELETE", f"{HOME}/objects/Trip/plan.txt?version={old['version']}")
+        visit(page, owner, "Trip/", "new.txt")
+        told = preview(page, second, "1 file cannot go back")
+        assert "plan.txt" in told and "no longer kept" in told and "Remove 1 file" in told
+        confirm(page)
+        until(page, "except for 1 file", ".toasts")
+        assert files(owner) == {"Trip/plan.txt": b"today"}

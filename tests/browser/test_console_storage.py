@@ -412,7 +412,7 @@ def test_a_deleted_file_stays_in_deleted_after_another_has_passed_through_its_na
                 ann.rename(old, new)
         ann.go("~deleted", "2 files, 4.0 KiB")
         for name in ("report.txt", "Old"):
-            ann.click(f"Restore “{name}”")
+            ann.click(f"Restore: “{name}”")
             until(ann.page, f"“{name}” is there again", ".toasts")
         sizes = {one["key"]: one["size"] // KIB for one in ann.do("GET", "/objects")["objects"]}
         assert sizes == {
@@ -443,7 +443,7 @@ def test_deleting_forever_takes_the_history_under_former_names_and_no_other(
         ann.put("A/first.txt", 14)
         ann.delete("third.txt")
         ann.go("~deleted", "2 files, 17 KiB")
-        ann.click("Delete forever “third.txt”")
+        ann.click("Delete forever: “third.txt”")
         ann.sure("This cannot be undone")
         until(ann.page, "10 KiB freed", ".toasts")
         assert ann.versions() == [
