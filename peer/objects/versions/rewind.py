@@ -46,7 +46,7 @@ class Rewinding:
         batch: str,
         paired: tuple[str, bytes] | None,
         *,
-        passed: bool,
+        passed: bool = False,
     ) -> None:
         """Add a delete marker. The bucket must be versioned."""
         change = HeadChange(None, None, conditions, batch=batch, passed=passed, paired=paired, with_id=True)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import contextlib
 import random
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
 
+import msgpack
 import pytest
 from blake3 import blake3
 
@@ -316,7 +318,9 @@ def test_objects_under_keys_of_clients_go_out_and_in_without_the_key(encrypted: 
         await multipart.complete("bucket", b"parts", upload, stored)
         before = await it.backup()
         assert not any(one.content and one.content in contents.values() for one in before)
-        assert not any({"other", "sums"} & one.state.keys() for one in before)
+        for one in before:
+            assert "sums" not in one.state
+            assert msgpack.unpackb(base64.b64decode(one.state["other"])).keys() == {"replaced"}
         await it.purge()
         await it.restore(before)
         assert await it.backup() == before
