@@ -12,8 +12,6 @@ from typing import Any
 from peer.services.backup.target.names import key_of
 
 Row = dict[str, Any]
-LINK_PREFIX = b"4/"
-"""The keys of links and shares begin with this."""
 _GIVEN = b"given\0"
 _HARMLESS_FIELDS = frozenset(
     (

@@ -29,11 +29,15 @@ _ROLES = ("user", "viewer", "operator")
 _SIGN_IN_FIELDS = frozenset(("password", "email", "phone", "factors", "must reset"))
 _LINK_PLACE = frozenset(("bucket", "bucket_id", "key"))
 """A link follows its files when they are renamed."""
+_MAX_RECEIVED_FILES = 10_000
 _LEFT_OUT_KEY = {"secret": {"$hex": ""}, "until_us": 0, "more": {"revoked": True}}
-"""Turns a generated access key into a mark without a secret, which lets an operator give its id again."""
+"""Turns a generated access key into a revoked row without a secret, so that an operator can give its id again."""
 
 type Later = Sequence[Row | None]
-"""What a row has been since the restored time. None stands for a deletion, and {} for a state that cannot be read."""
+"""What a row has been since the restored time."""
+DELETED = None
+UNREADABLE: Row = {}
+"""It differs from any row in every field."""
 
 
 class Account(NamedTuple):
@@ -84,7 +88,7 @@ def _changes_in(accounts: Sequence[Account]) -> _Changes:
     for kind, then, later in sorted(accounts, key=lambda one: one.kind == "group"):  # groups name policies
         if kind == "proof" and _is_replaced(then, later):
             changes.second_factors |= {id_in(row.get("user")) for row in (then, *later) if row}
-        elif then and kind == "tenant" and None in later:
+        elif then and kind == "tenant" and DELETED in later:
             changes.deleted_tenants.add(id_in(then["id"]))
         elif then and kind in ("policy", "group"):
             own = [f"{kind} {then['name']}"] if _has_changed(then, later) else []
@@ -189,11 +193,11 @@ def _key(kind: str, then: Row, later: Later, changes: _Changes) -> Outcome:
     fields = fields_of(then)
     if fields.get("revoked"):  # it is no key, but says whether its id can be given
         return Outcome(then)
-    mark = None if has_given_id(then) else then | _LEFT_OUT_KEY
+    placeholder = None if has_given_id(then) else then | _LEFT_OUT_KEY
     if _has_changed(then, later, "label", "until_us") or _expires_sooner(then, later):
-        return Outcome(mark, [row_name(then)])
+        return Outcome(placeholder, [row_name(then)])
     if causes := changes.in_rules(fields.get("made in"), policy=fields.get("policies", ())):
-        return Outcome(mark, [f"{row_name(then)}, because {causes[0]} was changed"])
+        return Outcome(placeholder, [f"{row_name(then)}, because {causes[0]} was changed"])
     return Outcome(then)
 
 
@@ -213,7 +217,7 @@ def _link(kind: str, then: Row, later: Later, changes: _Changes) -> Outcome:
     if len(counters) < len(intakes):
         return ended
     size = _highest_count(size, [one[1] for one in counters], max_bytes)
-    files = _highest_count(files, [one[2] for one in counters], 1 << 31)
+    files = _highest_count(files, [one[2] for one in counters], _MAX_RECEIVED_FILES)
     return Outcome(with_optional(link, {"receive": [max_bytes, size, files, *rest]}))
 
 
@@ -236,7 +240,8 @@ def _lower_role(user: Row, later: Later, changes: _Changes) -> tuple[Row, str]:
     rows = [fields_of(row) for row in later if row]
     role = next(role for role in _ROLES if role == user["role"] or role in [row.get("role") for row in rows])
     lowered = user | {"role": role}
-    # If an operator has overruled a provider's rules, a note of what they gave keeps a sign-in from giving it back.
+    # `overruled` records the rights that a provider gave before an operator lowered them. Without it, the next sign-in
+    # would raise the role again.
     for tenant in (None, user["tenant"]):
         given = [tenant, user["role"], fields_of(user).get("policies", [])]
         if role != user["role"] and given in [row.get("overruled") for row in rows]:
@@ -271,7 +276,7 @@ def _end_sign_in(user: Row, later: Later, changes: _Changes) -> tuple[Row, str]:
     has_other_factors = "factors" in changed or id_in(user["id"]) in changes.second_factors
     if "sso" in fields_of(user) or not (changed & _SIGN_IN_FIELDS or has_other_factors):
         return user, ""
-    # A plain backup has no passwords. The factors stay, so that only an operator's decision leaves the user without any.
+    # A plain backup has no password field. `factors` stays, so the user needs a second factor until an operator resets it.
     cleared = {name: "" for name in ("password", *changed & {"email", "phone"}) if name in user}
     lost = [
         noun for name, noun in (("email", "e-mail address"), ("phone", "phone number")) if name in changed

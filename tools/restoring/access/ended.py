@@ -16,7 +16,7 @@ from peer.services.backup.target.names import ACCOUNTS, BUCKETS, Record, prefix_
 from peer.services.backup.target.records import VersionDescription
 from tools.clikit.progress import Steps
 from tools.restoring.access.account_rows import Row, kind_of
-from tools.restoring.access.account_rules import ACTIVE, Account, narrow_accounts
+from tools.restoring.access.account_rules import ACTIVE, DELETED, UNREADABLE, Account, narrow_accounts
 from tools.restoring.access.bucket_rules import State, is_well_formed, narrow_bucket
 from tools.restoring.access.object_acls import RevokedAcls
 from tools.restoring.parts import Part
@@ -29,7 +29,7 @@ MAX_UNTRUSTED_BYTES = 16 << 20
 """Of one account or bucket. If a thief has written more, its later state counts as unreadable."""
 
 type Rows = dict[str, Row]
-"""The rows of one key of the accounts, by their ids."""
+"""The rows of one key of the accounts, by their ids. They are empty only if they cannot be read."""
 
 
 def withhold_ended(plan: RestorePlan, acls: RevokedAcls) -> list[str]:
@@ -87,33 +87,33 @@ def _read_accounts(
         restored = [timeline.restored for _, timeline in batch if timeline.restored]
         states = dict(zip(restored, source.read_states(restored), strict=True))
         for directory, timeline in batch:
-            record = timeline.restored
-            then = (_rows_in(states[record]) if record else None) or {}
-            later = _later_rows(source, timeline) + ([None] if directory in plan.lost_later else [])
+            record, kind = timeline.restored, kind_of(directory)
+            then = _rows_in(states[record]) if record else {}
+            later, is_deleted = _later_rows(source, timeline)
+            later += [{}] if directory in plan.lost_later else []
+            accounts = {}
+            for id in dict.fromkeys(id for rows in (then, *later) for id in rows):
+                rows = [state.get(id, DELETED) if state else UNREADABLE for state in later]
+                accounts[id] = Account(kind, then.get(id), [*rows, DELETED] if is_deleted else rows)
             steps.advance(1)
-            ids = dict.fromkeys(id for rows in (then, *later) for id in rows or ())
-            yield record, {
-                id: Account(kind_of(directory), then.get(id), [{} if rows is None else rows.get(id) for rows in later])
-                for id in ids
-            }  # fmt: skip
+            yield record, accounts
 
 
-def _later_rows(source: Source, timeline: Timeline) -> list[Rows | None]:
-    """Return the later states of an account that count. None stands for one that cannot be read.
+def _later_rows(source: Source, timeline: Timeline) -> tuple[list[Rows], bool]:
+    """Return the later states of an account that count, and whether it was deleted.
 
     A deleted user counts with the last row, too, or enabling the user would revive a password that was changed before.
     Each untrusted state counts, because the newest may be a thief's copy of the restored one."""
-    is_deleted = bool(timeline.later) and not isinstance(timeline.later[-1], Record)
-    deletions = is_deleted or not all(isinstance(file, Record) for file in timeline.untrusted)
+    is_deleted = any(not isinstance(file, Record) for file in (*timeline.later[-1:], *timeline.untrusted))
     states = source.read_later_states(_records_in(timeline.later)[-1:]) + _read_untrusted(source, timeline)
-    return [_rows_in(state) for state in states] + ([{}] if deletions else [])
+    return [_rows_in(state) for state in states], is_deleted
 
 
-def _rows_in(state: State) -> Rows | None:
+def _rows_in(state: State) -> Rows:
     try:
         return msgspec.convert(state.get("rows"), dict[str, Row])
     except msgspec.ValidationError:
-        return None
+        return {}
 
 
 # --- buckets
@@ -143,7 +143,7 @@ def _withhold_settings(plan: RestorePlan, source: Source, part: Part) -> Iterato
         destination = part.scope.destination
         yield (
             f"all access of its tenant to bucket {destination}, because {part.tenant_doubt};"
-            f" hand it on with `atoll bucket set {shlex.quote(destination)} --tenant NAME`"
+            f" give it to a tenant with `atoll bucket set {shlex.quote(destination)} --tenant NAME`"
         )
 
 

@@ -67,7 +67,9 @@ class LateGrants:
             return []
         before = _rows_at(self._source, history, self._plan.covered_us)
         now = _rows_at(self._source, history, None)
-        if not now and "/group-" in history.name:  # a deleted group may have denied something to its members
+        if (
+            not now and kind_of(history.name) == "group"
+        ):  # a deleted group may have denied something to its members
             return list(before.values())
         return [row for id, row in now.items() if changed_fields(before.get(id, {}), row) - _NO_GRANTS]
 

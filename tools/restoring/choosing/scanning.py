@@ -17,13 +17,12 @@ from peer.services.backup.target.folders import summand_of
 from peer.services.backup.target.marks import Marks
 from peer.services.backup.target.names import ACCOUNTS, BUCKETS, TRIPWIRES, VISIBLE, key_of, prefix_of
 from tools.clikit.progress import Steps
-from tools.restoring.access.account_rows import LINK_PREFIX
+from tools.restoring.access.account_rows import kind_of
 from tools.restoring.choosing.candidates import Aspect, Candidate, Subject, Summary
 from tools.restoring.reading.deletions import newest_content
 from tools.restoring.reading.history import History
 from tools.restoring.reading.source import DAY_US, Source
 
-_LINKS = f"{ACCOUNTS}/{LINK_PREFIX.decode()}"
 MAX_CONTENTS = 100_000
 """For `--undelete`, backups are also compared file by file, including deleted files, but only for this many: the newest."""
 
@@ -94,7 +93,7 @@ def _summarize(source: Source, selection: Selection, began_us: int | None) -> di
             # The folders of one key differ between backups that hide their names.
             key_hash = (source.names if subject.aspect is Aspect.FILES else VISIBLE).key_hash(history.name)
             key_summary = _summarize_key(history, key_hash, selection, began_us)
-            if subject.aspect is Aspect.ACCOUNTS and history.name.startswith(_LINKS):
+            if subject.aspect is Aspect.ACCOUNTS and kind_of(history.name) == "link":
                 # A backup has only the share links to its own buckets, so links add nothing to the checksum.
                 key_summary = key_summary._replace(digest=0)
             summaries[subject] = _merge(summaries.get(subject, Summary()), key_summary)

@@ -96,7 +96,7 @@ class GetCommand(OfflineCommand):
             raise self._only_old_versions(scope, root, from_options)
         self._refuse_path_in_backup(root)
         self._is_backup_below_root = bool(folder := self._source.address.folder) and _lies_in(folder, root)
-        amount, is_damaged = self._plan.parts[0].amount, False
+        amount, is_damaged = part.amount, False
         with LocalTree(root) as tree, Transfers("fetched", counted=True) as progress:
             tree.make()
             progress.expect(amount.objects, amount.current_size)
@@ -131,15 +131,15 @@ class GetCommand(OfflineCommand):
         print_notes(self._warnings())
         deletions = (last_deletion(history, self._plan.at_us) for history in self._plan.histories(scope))
         records = [deletion.record for deletion in islice(filter(None, deletions), MAX_COMMANDS + 1)]
-        for description in self._source.read_records(records[:MAX_COMMANDS]):
-            with suppress(AtollError, Unmappable):  # the listing shows these
-                key = _or_raise(description).key.decode()
-                path = root.joinpath(*parts_of(key.removeprefix(scope.name)))
-                version = _or_raise(description).version
-                command = ["atoll", "backup", "get", f"{scope.bucket}/{key}", str(path), "--version", version]
-                print_notes([f"  {shlex.join([*command, *from_options])}"])
         if not records:
             return NotFound(f"the backup has no file in {scope}, of any time that it keeps")
+        for result in self._source.read_records(records[:MAX_COMMANDS]):
+            with suppress(AtollError):  # it is damaged, or no file can have its name
+                description = _or_raise(result)
+                key, version = description.key.decode(), description.version
+                path = root.joinpath(*parts_of(key.removeprefix(scope.name)))
+                command = ["atoll", "backup", "get", f"{scope.bucket}/{key}", str(path), "--version", version]
+                print_notes([f"  {shlex.join([*command, *from_options])}"])
         listing = shlex.join(["atoll", "backup", "ls", "-r", str(scope), "-o", "jsonl", *from_options])
         more = f", and `{listing}` shows the versions of all" if len(records) > MAX_COMMANDS else ""
         return NotFound(

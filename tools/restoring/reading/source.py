@@ -400,7 +400,8 @@ class Source:
         return [_state_of(result, tolerated=Damaged) for result in self.read_records(wanted)]
 
     def read_later_states(self, wanted: Sequence[Record]) -> list[dict[str, Any]]:
-        """The same for records that only withhold access. Only an outage raises, or a thief could stop the restore."""
+        """The same for records that only withhold access. One that the store refuses to serve is empty, too, or a thief
+        could stop the restore."""
         return [_state_of(result, tolerated=AtollError) for result in self.read_records(wanted)]
 
     def read_contents(self, wanted: Sequence[tuple[Record, VersionDescription]]) -> list[bytes | AtollError]:

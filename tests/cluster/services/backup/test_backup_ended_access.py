@@ -256,7 +256,7 @@ def test_a_thief_at_the_store_can_only_withhold(tmp_path: Path) -> None:
             partly = new.atoll(*restore, "docs", "--into", "copy")
             assert partly.returncode and "Deny statements" in partly.stderr and "--yes" in partly.stderr
 
-            (command,) = printed_commands(said, "hand it on")
+            (command,) = printed_commands(said, "give it to a tenant")
             succeed(new, *command[:-1], "ann")
             assert [ann.send("GET", "docs/site/a", signed=signed).status for signed in (True, False)] == [
                 200,
