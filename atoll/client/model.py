@@ -356,6 +356,7 @@ class VersionInfo:
             "etag": self.etag or None,
             "modified": format_time(self.modified),
             **went,
+            **({"moved": True} if self.moved else {}),
             **({"passed": True} if self.passed else {}),
         }
 

@@ -19,6 +19,7 @@
     allowance    checks a write against quotas
     copies       copies and moves objects, usually without moving bytes
     renames      renames a version without leaving a copy in history
+    saves        recognises the moves with which editors save a file
     damage       decides whether the bytes of a version are lost; the list of such versions
     damage_search   the worker that finds them, and reviews the list
     deletions    deletes many objects in one call

@@ -234,7 +234,6 @@ class Commit:
 
     def _judge(self, known: Bucket, head: Head | None, kept: Current | None, current: Current) -> Any:
         """`kept`: the head that this commit has already copied into history."""
-        wanted = Assign(None if head is None else head.encode(), self._head_change.inline)
         conditions, versioned = self._head_change.conditions, known.versioning != NEVER
         if self._head_change.began and current.floor >= self._head_change.began:
             return Forgotten("this change may have been made already, and deleted since; read the key")
@@ -242,7 +241,7 @@ class Commit:
             return Cancelled()
         if not versioned and conditions is None and (current.payload or b"").startswith(PLAIN_HEAD):
             # A head of format 1 is a null version without a share id, so it need not be decoded.
-            return Keep if self._must_inherit(b"", current) else wanted
+            return Keep if self._must_inherit(b"", current) else self._assigning(head)
         try:
             old = decoded(current)
         except Corrupt as error:
@@ -256,7 +255,7 @@ class Commit:
         if self._must_inherit(existing.share_id if existing else b"", current):
             return Keep
         if not versioned:
-            return wanted
+            return self._assigning(head)
         assert head is not None
         if not _is_newer(head, current):
             self._next_step = RENEW, current
@@ -266,6 +265,9 @@ class Commit:
             self._next_step = KEEP, current
             return Keep
         return self._replacing(head, old, current)
+
+    def _assigning(self, head: Head | None) -> Assign:
+        return Assign(None if head is None else head.encode(), self._head_change.inline)
 
     def _replacing(self, head: Head, old: Head | None, current: Current) -> Assign:
         change = self._head_change

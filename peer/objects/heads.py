@@ -227,6 +227,11 @@ class Head(NamedTuple):
         return self.is_marker and bool(fields.MOVED.of(self.more))
 
     @property
+    def ends_history(self) -> bool:
+        """Whether this is the marker of a move that took the versions before it along."""
+        return self.has_moved and not self.has_passed
+
+    @property
     def has_passed(self) -> bool:
         return self.is_marker and bool(fields.PASSED.of(self.more))
 

@@ -1,9 +1,8 @@
-"""Rules for names: S3's for buckets, 1 to 1,024 bytes of UTF-8 for keys, and which keys look temporary."""
+"""Validates names: S3's rules for buckets, and 1 to 1,024 bytes of UTF-8 for keys."""
 
 from __future__ import annotations
 
 import re
-from posixpath import splitext
 
 from atoll.errors import Invalid, invalid_argument
 
@@ -12,12 +11,6 @@ _BUCKET = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 _ADDRESS = re.compile(r"[0-9]+(\.[0-9]+){3}")
 _RESERVED_PREFIXES = ("xn--", "sthree-", "amzn-s3-demo-")
 _RESERVED_SUFFIXES = ("-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3")
-_TEMPORARY = re.compile(
-    rb"""(^|/) ([.~][^/]* | [0-9A-F]{8}) $      # gedit, Word, Excel
-    | (~ | \.(te?mp|bak|old)) (\.[^/.]*)? $     # editors, KeePass
-    | \.sb-\w{8}-\w{6} | \.TemporaryItems/      # macOS""",
-    re.VERBOSE | re.IGNORECASE,
-)
 
 
 def check_bucket_name(name: str) -> str:
@@ -52,11 +45,3 @@ def check_key(raw: bytes) -> bytes:
     except UnicodeDecodeError as error:
         raise invalid_argument(f"the key is not UTF-8 (byte {error.start}); encode it as UTF-8") from None
     return raw
-
-
-def sets_aside(key: bytes, to_key: bytes) -> bool:
-    """Whether a move looks like a step of a save. No client says so."""
-    has_suffix = to_key.startswith(key) and splitext(key)[1] not in (b"", splitext(to_key)[1])
-    return (
-        has_suffix or to_key == key + b"~" or bool(_TEMPORARY.search(to_key) and not _TEMPORARY.search(key))
-    )

@@ -56,8 +56,8 @@ from peer.objects.heads import (
     version_at,
 )
 from peer.objects.metadata import split, with_user_metadata
-from peer.objects.names import sets_aside
 from peer.objects.notifications import DELETE, PUT, TAGGED
+from peer.objects.saves import sets_aside
 from peer.objects.versions.history import TRIES, contended
 from peer.objects.versions.listing import VersionLister
 from peer.objects.versions.locks import LOCKED, Default, Lock
@@ -227,7 +227,7 @@ class Renames:
         has_older = False
         if known.versioning != NEVER and not passed:
             older = await self._versions(known, source.key, left, 1, head)
-            has_older = any(old.has_passed or not old.has_moved for old in older)
+            has_older = not all(old.ends_history for old in older)
         names = [FormerName(source.bucket, source.key, left, has_older)]
         names += head.origin.former if head.origin else ()
         while len(names) > MAX_FORMER_NAMES or sum(len(name.key) for name in names) > MAX_FORMER_BYTES:
@@ -432,7 +432,7 @@ def metadata_with_time(head: Head) -> dict[str, str]:
 
 
 def _has_passed(head: Head, key: bytes, to_bucket: str, to_key: bytes) -> bool:
-    """Whether a version that leaves `key` has only passed through it (RENAME-6). A save that is taken back has."""
+    """Whether a version that leaves `key` has only passed through it (RENAME-6), or returns to where it came from."""
     if head.origin is None:
         return False
     came_from = head.origin.former[0]

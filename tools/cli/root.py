@@ -136,7 +136,7 @@ class LazyGroup(click.Group):
         name, command, rest = super().resolve_command(ctx, args)
         if type(command) is click.Group:
             _refuse_unknown(command, ctx, args[:1], rest)
-        return name, command and _with_spare_flags(command), rest
+        return name, command and _with_common_behaviour(command), rest
 
 
 class Root(LazyGroup):
@@ -181,7 +181,7 @@ def _refuse_unknown(group: click.Group, context: click.Context, path: list[str],
         context.fail(unknown_command(path, words, known))
 
 
-def _with_spare_flags(command: click.Command) -> click.Command:
+def _with_common_behaviour(command: click.Command) -> click.Command:
     """A copy of the command that takes -o, --yes and --no-input, as do its subcommands. Scripts give them to every
     command. The help leaves out those that the command does not declare. The copy also checks the variables."""
     command = copy.copy(command)
@@ -196,7 +196,7 @@ def _with_spare_flags(command: click.Command) -> click.Command:
         option.hidden = True
     command.params = [*command.params, *(option for option in spare if taken.isdisjoint(option.opts))]
     if isinstance(command, click.Group):
-        command.commands = {name: _with_spare_flags(child) for name, child in command.commands.items()}
+        command.commands = {name: _with_common_behaviour(child) for name, child in command.commands.items()}
     return command
 
 

@@ -64,7 +64,7 @@ def _mistake(entry: re.Match[str]) -> str:
     else:
         is_dropped = name == "Environment" or not re.fullmatch("[A-Za-z_][A-Za-z0-9_]*", name)
     if is_dropped:
-        return "systemd sets no variable of this line; write it as NAME=VALUE, or begin it with #"
+        return "systemd ignores this line; write it as NAME=VALUE, or begin it with #"
     if not quoted and plain.startswith(("'", '"')):
         return "the quote is not closed; close it"
     if re.search(rf"[\r\n][ \t]*{_ASSIGNMENT}", entry[0]):
@@ -76,11 +76,9 @@ def _misreading(quoted: str, plain: str) -> str:
     """Why systemd would give the variable another value than a shell does, or ""."""
     keep = "If it is part of the value, put the whole value in single quotes"
     if re.search(r"[ \t]#", plain):
-        return f"systemd takes a comment for a part of the value; move it to a line of its own. {keep}"
+        return f"systemd reads a comment as part of the value; move it to a line of its own. {keep}"
     if re.search(rf"[ \t]{_ASSIGNMENT}", plain):
-        return (
-            f"systemd takes a second variable for a part of the value; move it to a line of its own. {keep}"
-        )
+        return f"systemd reads a second variable as part of the value; move it to a line of its own. {keep}"
     if quoted and plain.strip():
         return "there is text after the closing quote; put the whole value in one pair of quotes"
     if re.match(r'"?\$[({]', quoted or plain):

@@ -22,8 +22,8 @@ from peer.objects import fields
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Changes
 from peer.objects.heads import ENABLED, Found, Head
-from peer.objects.names import sets_aside
 from peer.objects.renames import metadata_with_time
+from peer.objects.saves import sets_aside
 from peer.services.moves.files import FileMove
 
 ASIDE_S: Final = 3600

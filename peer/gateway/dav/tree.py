@@ -26,7 +26,7 @@ from peer.objects.conditions import Conditions
 from peer.objects.copies import Changes
 from peer.objects.encryption.customer import STORED
 from peer.objects.heads import Head
-from peer.objects.names import sets_aside
+from peer.objects.saves import sets_aside
 from peer.services.moves.files import FileMove
 from peer.services.moves.records import shared_name
 

@@ -115,7 +115,7 @@ class Alerts:
 
     def _stored_id(self, receiver_id: str) -> str:
         """Keyed, because the plain id on a sealed disk would confirm a guess of a secret address."""
-        return self._sealer.mark(receiver_id, RECORDS_KEY, self._sealer.first_marking)[:8].hex()
+        return self._sealer.lasting_mark(receiver_id, RECORDS_KEY)[:8].hex()
 
     @property
     def _notifiers(self) -> dict[str, Notifier]:

@@ -20,7 +20,7 @@ explanation  simulates a request for `Gate.explain`
 folders      the folders that a sender may list if it may not list the whole bucket
 following    updates links and shares after a rename or deletion
 share_ids    ties links and shares to their files
-shared_folders  the sweep's look at the markers of shared folders
+shared_folders  deletes and restores the markers of shared folders
 rules        reads a bucket's rights
 public       summarises a bucket's public access, for display
 places       compares what policies allow at two locations

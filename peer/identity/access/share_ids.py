@@ -201,7 +201,7 @@ class ShareIds:
         continued = fields.CONTINUES.of(head.more)
         if (counter_of(continued) if continued else head.modified_us) <= ending.since_us:
             return True
-        # Stored files may have the id of a folder around them, which they got regardless of what had the name before.
+        # 0.36 also gave a folder's id to files in it, regardless of what had their names before.
         markers = [await self.head_at(link.bucket, folder) for folder in folders_above(link.key)]
         return not any(marker and marker.share_id == link.share_id for marker in markers)
 

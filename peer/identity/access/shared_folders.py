@@ -41,7 +41,7 @@ log = logging.getLogger(__name__)
 EMPTY_S: Final = 900.0
 QUIET_S: Final = 60.0
 LOOK_EVERY_S: Final = 30.0
-"""At most. A resting sweep asks once a minute."""
+"""The shortest time between two rounds. An idle sweep starts one only once a minute."""
 MAX_NOTED: Final = 2000
 FOLDERS_PER_STEP: Final = 32
 
@@ -148,8 +148,10 @@ class SharedFolders:
                     del self._noted[folder]
             elif note.waits_since_s is None:
                 note.waits_since_s = self._env.now()
-            elif self._noted[folder].waits_since_s == note.waits_since_s <= self._env.now() - mending.after_s:
-                await mending.job()
+            else:
+                is_unchanged = self._noted[folder].waits_since_s == note.waits_since_s
+                if is_unchanged and self._env.now() >= note.waits_since_s + mending.after_s:
+                    await mending.job()
 
     async def _what_to_mend(self, bucket: Bucket, key: bytes, links: list[Link]) -> Mending | None:
         """Also records which of the links have ended or work again, before other files can confuse that."""

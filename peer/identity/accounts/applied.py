@@ -51,7 +51,7 @@ class AppliedFiles:
 
     def _mark(self, text: str) -> bytes:
         """Use an HMAC: a digest covers secrets, so guesses must not be testable against what is stored."""
-        return self._sealer.mark(text, ROW, self._sealer.first_marking)[:MARK_BYTES]
+        return self._sealer.lasting_mark(text, ROW)[:MARK_BYTES]
 
 
 def _notes_of(applied: Applied) -> dict[bytes, tuple[bytes, int]]:

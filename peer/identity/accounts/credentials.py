@@ -282,7 +282,7 @@ class Credentials:
 
     def _stored_mark(self, secret: str) -> bytes:
         """Keyed, so that a sealed disk confirms no guess of the secret."""
-        return self._sealer.mark(secret, b"credential", self._sealer.first_marking)[:MARK_BYTES]
+        return self._sealer.lasting_mark(secret, b"credential")[:MARK_BYTES]
 
     async def _of_key_or_root(self, access_key: str) -> Holder | None:
         return await self.of_key(access_key) if access_key else Holder(ROOT, self.root_secret)

@@ -79,7 +79,7 @@ class NamedRecords[R: (Policy, Group)](ABC):
         """For an operator who has named no tenant: raise Invalid if another tenant has a record of this name.
 
         It does not matter whether `own` has one, too. A change of that would look like a success, and leave the users of
-        the other tenant with their rights.
+        the other tenant with their rights. This reads the records of all tenants, since a limit would miss the mistake.
         """
         name = unicodedata.normalize("NFC", name)
         others: list[str] = []

@@ -284,7 +284,7 @@ class Group(Struct):
     new: bool | UnsetType = UNSET
     """Whether the group was created. Only in the answer to PUT."""
     warning: str | UnsetType = UNSET
-    """A warning about the group, if there is one. Only in the answer to PUT."""
+    """Never set by this version."""
 
 
 class GroupToSet(Struct):

@@ -63,6 +63,10 @@ class Sealer:
         HMAC key of another cluster or an earlier cluster key. Without it, a key rotation invalidates the mark."""
         return hmac.digest(marking or self.marking, about + b"\0" + code.encode(), "sha256")
 
+    def lasting_mark(self, text: str, about: bytes) -> bytes:
+        """A `mark` that stays the same when the cluster key is replaced."""
+        return self.mark(text, about, self.first_marking)
+
     def open(self, sealed: bytes, about: bytes) -> bytes:
         """Decrypt a stored secret with the current or a former key (CKEY-2). Raises Corrupt if authentication fails."""
         return _decrypt(self._ciphers, sealed, about)

@@ -75,7 +75,7 @@ class Timeline:
     last_before: Head | None = None
     first_after: Head | None = None
     """The versions or markers on both sides of `at_us`, unless the state is a renamed version."""
-    deleted: set[int] = field(default_factory=set)
+    deleted_checksums: set[int] = field(default_factory=set)
     """The checksums of the contents that were deleted or moved away after `at_us`."""
     was_moved: bool = False
     """Whether an object has left since by a move, which does not record its new name."""
@@ -95,8 +95,8 @@ class Timeline:
         self.has_gap |= head.is_null
         self.first_after = head
         self.was_moved |= head.has_moved and destination is None
-        if head.is_marker and (replaced := head.replaced) and len(self.deleted) < MAX_LATER:
-            self.deleted.add(replaced.checksum)
+        if head.is_marker and (replaced := head.replaced) and len(self.deleted_checksums) < MAX_LATER:
+            self.deleted_checksums.add(replaced.checksum)
         if of_rename or head.paired is not None:
             self.later.append(head)
             if len(self.later) > MAX_LATER:  # the oldest are those that lead back to the time

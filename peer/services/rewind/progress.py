@@ -55,6 +55,7 @@ class Progress(Struct):
                 sums[bucket] = size + head.size, objects + 1
 
     def miss(self, mark: int) -> None:
+        """Add to `unrestored`. A checksum has 32 bits and a time has more, so the two kinds cannot be confused."""
         if mark and len(self.unrestored) < MAX_UNRESTORED:
             self.unrestored.add(mark)
 

@@ -294,7 +294,7 @@ class Rewinder:
     def _keep_copies_of(self, lost: Timeline) -> None:
         """The file may live on under another name: S3 clients move by a copy and a deletion. Other deletions go on."""
         assert lost.first_after is not None
-        for mark in (lost.first_after.born_us, *lost.deleted):
+        for mark in (lost.first_after.born_us, *lost.deleted_checksums):
             self._progress.miss(mark)
         self._progress.failed |= lost.was_moved
 
@@ -373,7 +373,7 @@ def _uncovers(line: Timeline) -> bool:
     now, before = line.now, line.last_before
     assert now is not None
     is_renamed = now.origin is not None and now.stored_us <= line.at_us
-    return is_renamed and before is not None and (before.has_passed or not before.has_moved)
+    return is_renamed and before is not None and not before.ends_history
 
 
 def _not_undone(why: str) -> Conflict:

@@ -130,7 +130,7 @@ def test_scripts_still_read_from_stdout_what_they_read_there(
 ) -> None:
     """Goal: up to 0.15.0 these printed a sentence, as with a pid, whatever `-o` said."""
     monkeypatch.setattr(root.shared, "command_name", lambda: line)
-    command = root._with_spare_flags(click.Command("one", callback=lambda: click.echo("pid 7")))
+    command = root._with_common_behaviour(click.Command("one", callback=lambda: click.echo("pid 7")))
     command.main(["-o", "json"], standalone_mode=False)
     assert capsys.readouterr().out == "pid 7\n"
 

@@ -30,7 +30,7 @@ InTenant = Annotated[
 Sought = Annotated[
     str | None,
     about(
-        "The name that you are looking for. It does not shorten the list, but `tenant` can become required."
+        "Refuse the request if another tenant has this name, and `tenant` is missing. The list is not filtered."
     ),
 ]
 
@@ -75,7 +75,7 @@ async def list_policies(call: Call, *, tenant: InTenant = None, name: Sought = N
     if not call.principal.operator:
         call.principal.need_account()
     policies = call.context.accounts.policies
-    owner = await (_tenant_of(call, policies, name, tenant) if name else _tenant(call, tenant))
+    owner = await _tenant_of(call, policies, name, tenant)
     built_in = [Policy(called, owner.name, text, True, None) for called, text in BUILT_IN.items()]
     return Policies(built_in + [_policy(policy, owner) for policy in await policies.of(owner.id)])
 
@@ -109,7 +109,7 @@ async def delete_tenant_policy(call: Call, name: Name, *, tenant: InTenant = Non
 async def list_groups(call: Call, *, tenant: InTenant = None, name: Sought = None) -> Groups:
     """List the groups of a tenant, with their members."""
     groups = call.context.accounts.groups
-    owner = await (_tenant_of(call, groups, name, tenant) if name else _tenant(call, tenant))
+    owner = await _tenant_of(call, groups, name, tenant)
     listed = await groups.of(owner.id)
     members: dict[str, list[str]] = {group.name: [] for group in listed}
     if listed:
@@ -158,10 +158,12 @@ async def _tenant(call: Call, name: str | None) -> records.Tenant:
     return await tenants.find(name)
 
 
-async def _tenant_of(call: Call, table: NamedRecords[R], name: str, tenant: str | None) -> records.Tenant:
+async def _tenant_of(
+    call: Call, table: NamedRecords[R], name: str | None, tenant: str | None
+) -> records.Tenant:
     """The tenant whose policy or group `name` is meant. Only operators learn of other tenants."""
     owner = await _tenant(call, tenant)
-    if tenant is None and call.principal.operator:
+    if name and tenant is None and call.principal.operator:
         await table.refuse_ambiguous(owner, name)
     return owner
 

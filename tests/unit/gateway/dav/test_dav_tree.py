@@ -20,7 +20,7 @@ from peer.identity.accounts.users import NewUser
 from peer.objects import fields
 from peer.objects.callers import as_system
 from peer.objects.heads import ENABLED
-from peer.objects.names import sets_aside
+from peer.objects.saves import sets_aside
 from peer.objects.versions.locks import LOCK, Default, Lock
 from peer.services.moves import runner
 from tests.support.dav.inside import InsideDav

@@ -17,7 +17,7 @@
  * unless that has only passed through this name.
  * @property {Name[]} former The names that the deleted file had before it was renamed.
  * @property {boolean} covered Whether another file has passed through the name since the deletion. Its marker must stay.
- * @property {Version} [last] The newest of them.
+ * @property {Version} [last] The newest version in `deleted`.
  * @property {Kept} old
  * @property {string[]} markers The delete markers of the deleted file, the newest first.
  * @property {number} hiding How many of `markers` must go to restore it.
