@@ -179,6 +179,15 @@ def succeed(world: ClusterWorld, *arguments: str, peer: int = 0) -> str:
     return done.stdout + done.stderr
 
 
+def sign_in(world: ClusterWorld, user: str, password: str = PASSWORD, code: str = "") -> str:
+    with Client(world.api_url()) as client:
+        return client.sign_in(user, password, lambda _: code)
+
+
+def post(world: ClusterWorld, path: str, token: str, **body: str) -> Any:
+    return world.call("POST", path, json.dumps(body).encode(), {"Authorization": f"Bearer {token}"}).json
+
+
 def claim_of(world: ClusterWorld, peer: int = 0) -> datetime | None:
     """The time up to which the cluster calls its backup complete."""
     answer = world.call("GET", "/v1/backups", peer=peer)

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import email
-import email.policy
 import json
 import re
 import socket
@@ -18,7 +16,6 @@ from unittest.mock import Mock
 
 import pytest
 from aiohttp import web
-from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword, Session
 
 from atoll.errors import Conflict, Invalid, Unavailable
@@ -31,41 +28,14 @@ from peer.identity.accounts.names import check_email
 from peer.identity.accounts.records import USER, User
 from peer.runtime.mail import carrier_of
 from peer.runtime.settings import PeerConfig
+from tests.support.accounts.mail_server import Receiver, serving
 from tests.support.api.steps import PASSWORD, get, post
 from tests.support.cluster.world import Answer, ClusterWorld
 from tests.support.network.certificates import new_authority, put_pair
-from tests.support.ports import free_port
 from tests.support.replication.world import error_of
 from tests.support.waiting import wait_until
 
 UTF8 = Mail("123456 – Ihr Code für Böhm", "Grüße\n\n123456\n")
-
-
-class Receiver:
-    """Keeps the mails that a server receives."""
-
-    def __init__(self) -> None:
-        self.mails: list[tuple[str, str, str]] = []
-        """Receiver, subject, text."""
-        self.senders: list[tuple[str, str, str]] = []
-        """The name in the greeting, the sender of the envelope, the From header."""
-
-    async def handle_DATA(self, server: SMTP, session: Session, envelope: Envelope) -> str:  # noqa: N802
-        message = email.message_from_bytes(envelope.content or b"", policy=email.policy.default)
-        assert len(envelope.rcpt_tos) == 1
-        self.senders.append((str(session.host_name), str(envelope.mail_from), str(message["From"])))
-        part = message.get_body()  # type: ignore[attr-defined]
-        self.mails.append(
-            (envelope.rcpt_tos[0], str(message["Subject"]), part.get_content().replace("\r\n", "\n"))
-        )
-        return "250 OK"
-
-
-def serving(receiver: Receiver, **options: object) -> Controller:
-    """Start a mail server on a free local port."""
-    controller = Controller(receiver, "127.0.0.1", free_port(), **options)
-    controller.start()
-    return controller
 
 
 @pytest.fixture

@@ -6,25 +6,22 @@ import gzip
 import json
 import time
 from pathlib import Path
-from typing import Any
 
 import pyotp
 import pytest
 
-from atoll.client.sync import Client
 from atoll.errors import AtollError
-from tests.support.backup.drills import PASSWORD, Target, claimed_at_target, s3_of, site, succeed
-from tests.support.cluster.world import ClusterWorld
+from tests.support.backup.drills import (
+    PASSWORD,
+    Target,
+    claimed_at_target,
+    post,
+    s3_of,
+    sign_in,
+    site,
+    succeed,
+)
 from tests.support.s3.comparison import Account
-
-
-def sign_in(world: ClusterWorld, user: str, password: str = PASSWORD, code: str = "") -> str:
-    with Client(world.api_url()) as client:
-        return client.sign_in(user, password, lambda _: code)
-
-
-def post(world: ClusterWorld, path: str, token: str, **body: str) -> Any:
-    return world.call("POST", path, json.dumps(body).encode(), {"Authorization": f"Bearer {token}"}).json
 
 
 def test_factors_policies_and_links_work_after_the_first_operator_has_restored(tmp_path: Path) -> None:

@@ -17,9 +17,18 @@ from atoll.errors import Denied
 from peer.services.backup.target.ciphers import for_identities
 from peer.services.backup.target.names import ACCOUNTS, LAST_US
 from peer.services.backup.target.records import _size_and_hash, seal_record
-from tests.cluster.identity.accounts.test_mail import Receiver, serving
-from tests.cluster.services.backup.test_backup_accounts import post, sign_in
-from tests.support.backup.drills import PASSWORD, Target, backed_up, s3_of, site, succeed, versioned_store
+from tests.support.accounts.mail_server import Receiver, serving
+from tests.support.backup.drills import (
+    PASSWORD,
+    Target,
+    backed_up,
+    post,
+    s3_of,
+    sign_in,
+    site,
+    succeed,
+    versioned_store,
+)
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
 from tools.cli.backup.restore import open_source
