@@ -19,10 +19,11 @@ LOOKALIKES = frozenset(
     for name in (
         "CLIENTS", "CLIENT_ID", "EMAIL", "MAIL", "LIMIT", "LIMITS", "NO_DEFAULT", "PLAIN", "PLAN", "READ", "READY",
         "READONLY", "READ_ONLY", "SEEDS", "USER", "USERS", "VERSION", "VERSIONS", "ZONE", "ZONES",
+        "KEY", "REMOTE", "SECRET",
     )
 )  # fmt: skip
 """Variables of some commands that resemble an option of others. Importing all commands to find them would be slow, so a
-test keeps this list complete."""
+test keeps this list complete. The last line has usual names in scripts, which resemble an unrelated option."""
 _GUARDS = {"DRY": "DRY_RUN", "EXCLUD": "EXCLUDE"}
 """Options that keep a command from deleting, by the start of a word. Any name with that word means the option."""
 _SERVICE_LINK = r"\w+_(SERVICE_(HOST|PORT\w*)|PORT_\d+_\w+)=.*|\w+_PORT=\w+://.*"

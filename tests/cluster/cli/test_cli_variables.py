@@ -106,6 +106,9 @@ def test_no_command_refuses_a_variable_of_another_command_or_of_a_deployment() -
         "ATOLL_ACCESS_KEY_ID",
         "ATOLL_BUCKET",
         "ATOLL_URL",
+        "ATOLL_KEY",
+        "ATOLL_SECRET",
+        "ATOLL_REMOTE",
         "DRYRUN",
         "AWS_PROFILE",
     }
