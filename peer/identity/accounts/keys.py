@@ -200,8 +200,8 @@ class AccessKeys:
         number = GIVEN + given.id.encode()
         row, sealed = given.user + number, self._sealer.seal(given.secret.encode(), given.user + number)
         new = AccessKey(given.user, number, sealed, "", self._env.wall_us(), latest_us)
-        new = updated(new, {MADE_WITH: given.sender})
         new_mark = secrets.token_bytes(MARK_BYTES)
+        new = updated(new, {MADE_WITH: given.sender, SECRET_MARK: new_mark})
 
         def update(current: AccessKey | None) -> AccessKey | AtollError:
             if current is not None and current.is_revoked:

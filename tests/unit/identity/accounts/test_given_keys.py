@@ -80,6 +80,21 @@ def test_stored_marks_confirm_no_guess_of_a_chosen_secret_and_end_with_it() -> N
     simulate(scenario)
 
 
+def test_an_id_that_is_given_anew_revives_nothing_that_its_former_key_has_made() -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        here = accounts_of(a)
+        ann = await here.users.create(NewUser("ann"))
+        key = (await here.keys.give(Given("loki", ann.id, SECRET, policies=("readwrite",)))).key
+        made = (await here.keys.create(ann.id, narrowing=Narrowing(makers=(here.keys.as_maker(key),)))).key
+        assert await here.credentials.of_key(made.id)
+        await here.tables.keys.delete(key.user + key.number)  # as after a restore that has left it out
+        assert (await here.keys.give(Given("loki", ann.id, "another secret", policies=("readwrite",)))).is_new
+        await a.env.sleep(TTL_S)
+        assert await here.credentials.of_key(made.id) is None
+
+    simulate(scenario)
+
+
 def test_marks_that_the_last_release_has_stored_stay_valid() -> None:
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         here = accounts_of(a)
