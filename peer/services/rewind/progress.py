@@ -17,6 +17,8 @@ Kind = Literal["returns", "changes", "goes"]
 KINDS: Final[tuple[Kind, ...]] = ("returns", "changes", "goes")
 MAX_UNRESTORED: Final = 1000
 """Once this many contents could not be restored, every content is assumed to be one of them."""
+MAX_LOST: Final = MAX_UNRESTORED // 2
+"""Lost files take no more of that room. No second run brings them back, so they must not stop every change."""
 
 
 class Progress(Struct):
@@ -58,6 +60,13 @@ class Progress(Struct):
         """Add to `unrestored`. A checksum has 32 bits and a time has more, so the two kinds cannot be confused."""
         if mark and len(self.unrestored) < MAX_UNRESTORED:
             self.unrestored.add(mark)
+
+    def lose(self, mark: int) -> None:
+        """Like `miss`, for a file whose state is lost. If there are too many, nothing is deleted."""
+        if len(self.unrestored) < MAX_LOST:
+            self.miss(mark)
+        elif mark and mark not in self.unrestored:
+            self.failed = True
 
     def keeps(self, now: Head, then: Head | None) -> bool:
         """Whether `now` must stay current, and not be replaced by `then` or deleted."""

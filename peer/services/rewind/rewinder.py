@@ -294,8 +294,10 @@ class Rewinder:
     def _keep_copies_of(self, lost: Timeline) -> None:
         """The file may live on under another name: S3 clients move by a copy and a deletion. Other deletions go on."""
         assert lost.first_after is not None
-        for mark in (lost.first_after.born_us, *lost.deleted_checksums):
-            self._progress.miss(mark)
+        born_us, deleted = lost.first_after.born_us, lost.deleted_checksums
+        is_still_here = lost.now is not None and lost.now.born_us == born_us and not deleted
+        for mark in () if is_still_here else (born_us, *deleted):
+            self._progress.lose(mark)
         self._progress.failed |= lost.was_moved
 
     def _check_replaceable(self, line: Timeline, then: Head | None) -> None:
