@@ -15,6 +15,7 @@ from botocore.exceptions import ClientError
 from atoll.client import Client, Grant
 from atoll.errors import AtollError
 from tests.support.backup.drills import (
+    PASSWORD,
     Target,
     Writer,
     assert_equal,
@@ -131,12 +132,15 @@ def test_the_root_key_cannot_destroy_what_was_backed_up(target: Target, brisk: b
     with site(tmp_path / "new", brisk=brisk) as new:
         assert "not restored: empty, odd, photos, sealed" in succeed(new, *target.restore, "--dry-run")
         succeed(new, *target.restore, "--at", good.isoformat(), "--yes")
-        # The attacker's deletions of access look like revocations, so the operator gives that access again.
+        # The attacker's changes of access look like revocations, so the operator gives that access again.
         with new.client() as client:
             assert not client.access_keys(everybody=True) and not client.bucket("photos").public
             for name in ("ann", "bob"):
-                assert client.user(name).state == "disabled"
+                assert client.user(name).state == "disabled" and not client.user(name).password
                 client.change_user(name, state="active")
+                client.set_user_password(name, PASSWORD)
+            assert client.bucket("photos").tenant.startswith("unassigned-")
+            client.change_bucket("photos", tenant="acme")
             client.give_access_key(*known.ann, user="ann", label="laptop")
             client.give_access_key(*known.reader, user="ann", grants=[Grant("photos", "2026/", read=True)])
         s3_of(new, known.ann).put_bucket_policy(Bucket="photos", Policy=policy)
