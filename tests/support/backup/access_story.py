@@ -214,7 +214,7 @@ class Home:
             ("GET", objects),
             ("PUT", f"{objects}/probe"),
         ]
-        asks += [("GET", "/v1/users?limit=1"), ("GET", "/v1/ring")]
+        asks += [("GET", "/v1/users?limit=1"), ("GET", "/v1/cluster/epochs")]
         yield "sign in"
         yield from (" ".join(ask) for ask in asks if works(*ask))
         if ":" in token:
