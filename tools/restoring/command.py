@@ -20,12 +20,14 @@ from atoll.client.sync import Client
 from atoll.errors import AtollError, Invalid, NotFound
 from peer.services.backup.target.ciphers import Cipher
 from peer.services.backup.target.marks import Marks
+from peer.services.backup.target.records import VersionDescription
 from tools.clikit.common_options import current
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import Records, clean, count_text, size_text
 from tools.clikit.progress import Steps, Transfers
 from tools.clikit.session import confirm, note
 from tools.restoring import decisions
+from tools.restoring.access.bucket_rules import ignores_acls
 from tools.restoring.access.ended import withhold_ended
 from tools.restoring.access.object_acls import FirstNames, RevokedAcls, version_is_public
 from tools.restoring.access.readers import report_readers
@@ -258,10 +260,17 @@ class RestoreCommand(BaseCommand):
     def _send(self, client: Client, jobs: int | None, may_replace: bool) -> RestoreSender:
         def print_restored(version: Version) -> None:
             output.add(_output_row(version), version.name)
-            if version_is_public(version):
+            if version_is_public(version) and version.entry["area"] not in ignoring_acls:
                 public.add(version.name)
 
         public = FirstNames()
+        ignoring_acls = {  # only a full restore is sure to give a bucket these settings
+            part.scope.destination
+            for part in self._plan.parts
+            if self._plan.is_full_restore
+            and isinstance(part.settings, VersionDescription)
+            and ignores_acls(part.settings.state["rights"])
+        }
         with Transfers("restored", "version", counted=True) as progress, Records(progress.write) as output:
             client.on_trouble(progress.say)
             sender = RestoreSender(self._plan, client, jobs, progress.say)

@@ -255,11 +255,12 @@ def document(*statements):
 STEPS = []
 
 
-def step(*settings, blunt=False):
-    """`settings`: those of the bucket that it changes. `blunt`: a restore withholds more than either state forbids."""
+def step(*settings, blunt=False, deletes=False):
+    """`settings`: those of the bucket that it changes. `blunt`: a restore withholds more than either state forbids.
+    `deletes`: it deletes what `sight` tries to read."""
 
     def register(function):
-        function.settings, function.blunt = settings, blunt
+        function.settings, function.blunt, function.deletes = settings, blunt, deletes
         STEPS.append(function)
         return function
 
@@ -633,6 +634,52 @@ def file_acls_end(home):
     yield
     home.s3("PUT", FILES[0], {"acl": ""}, headers={"x-amz-acl": "private"})
     home.put(FILES[1])
+
+
+@step(blunt=True, deletes=True)
+def public_file_is_deleted(home):
+    home.setting("versioning", {"versioning": "enabled"})
+    for key in FILES:
+        home.put(key, "public-read")
+    yield
+    home.s3("DELETE", FILES[0])
+    home.files.pop(FILES[0], None)
+
+
+@step(blunt=True, deletes=True)
+def public_bucket_is_removed(home):
+    home.put(FILES[0], "public-read")
+    home.bucket_policy(home.statement("Allow", "shut/*", Principal="*"))
+    yield
+    for key in (*home.files, "probe"):
+        home.s3("DELETE", key)
+    home.files = {}
+    home.s3("DELETE")
+
+
+def closes_by_tag(home, apply):
+    apply({"Condition": {"StringEquals": {"s3:ExistingObjectTag/class": "secret"}}})
+    yield
+    tags = b"<Tagging><TagSet><Tag><Key>class</Key><Value>secret</Value></Tag></TagSet></Tagging>"
+    home.s3("PUT", FILES[1], {"tagging": ""}, tags)
+
+
+@step("policy", blunt=True)
+def file_is_closed_by_a_tag(home):
+    def apply(condition):
+        home.bucket_policy(
+            home.statement("Allow", Principal="*"), home.statement("Deny", Principal="*", **condition)
+        )
+
+    yield from closes_by_tag(home, apply)
+
+
+@step(blunt=True)
+def file_is_closed_to_a_key_by_a_tag(home):
+    def apply(condition):
+        home.key(policy=document(home.statement("Allow"), home.statement("Deny", **condition)))
+
+    yield from closes_by_tag(home, apply)
 
 
 @step("cors")

@@ -8,6 +8,7 @@ ended          applies that rule to a plan
 account_rules  what the rule leaves of each row of the accounts (pure)
 bucket_rules   what it leaves of a bucket's settings (pure)
 object_acls    withholds the ACLs that would make objects public again
+object_tags    finds the objects whose tags may have closed them since
 account_rows   the fields of those rows, and which of them concern access
 grants         withholds the last grants of a backup that was behind
 readers        reports who can read the restored files

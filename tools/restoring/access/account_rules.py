@@ -62,11 +62,17 @@ class _Changes:
 
     rules: dict[tuple[str, str, str], str] = field(default_factory=dict)
     """By (kind, tenant, name) of a policy or group: the changed policy or group that affects it."""
+    user_names: dict[str, str] = field(default_factory=dict)
+    """By id, for messages."""
     deleted_tenants: set[str] = field(default_factory=set)
     second_factors: set[str] = field(default_factory=set)
     """The users whose authenticator app or recovery codes were added, replaced or removed."""
     restricted_issuers: set[str] = field(default_factory=set)
     """Issuers through which somebody got an account later, and was then restricted. A sign-in would make a fresh one."""
+
+    def name_of(self, key_or_link: Row) -> str:
+        user = self.user_names.get(id_in(key_or_link["user"]))
+        return row_name(key_or_link) + (f", of user {user}" if user else "")
 
     def in_rules(self, tenant: object, **names_by_kind: Sequence[str]) -> list[str]:
         keys = [(kind, id_in(tenant), name) for kind, names in names_by_kind.items() for name in names]
@@ -88,6 +94,8 @@ def _changes_in(accounts: Sequence[Account]) -> _Changes:
     for kind, then, later in sorted(accounts, key=lambda one: one.kind == "group"):  # groups name policies
         if kind == "proof" and _is_replaced(then, later):
             changes.second_factors |= {id_in(row.get("user")) for row in (then, *later) if row}
+        elif then and kind == "user":
+            changes.user_names[id_in(then["id"])] = then["name"]
         elif then and kind == "tenant" and DELETED in later:
             changes.deleted_tenants.add(id_in(then["id"]))
         elif then and kind in ("policy", "group"):
@@ -195,15 +203,15 @@ def _key(kind: str, then: Row, later: Later, changes: _Changes) -> Outcome:
         return Outcome(then)
     placeholder = None if has_given_id(then) else then | _LEFT_OUT_KEY
     if _has_changed(then, later, "label", "until_us") or _expires_sooner(then, later):
-        return Outcome(placeholder, [row_name(then)])
+        return Outcome(placeholder, [changes.name_of(then)])
     if causes := changes.in_rules(fields.get("made in"), policy=fields.get("policies", ())):
-        return Outcome(placeholder, [f"{row_name(then)}, because {causes[0]} was changed"])
+        return Outcome(placeholder, [f"{changes.name_of(then)}, because {causes[0]} was changed"])
     return Outcome(then)
 
 
 def _link(kind: str, then: Row, later: Later, changes: _Changes) -> Outcome:
     """Later downloads and uploads count against its limits."""
-    ended = Outcome(None, [row_name(then)])
+    ended = Outcome(None, [changes.name_of(then)])
     if _has_changed(then, later, "until_us", "used", "receive", *_LINK_PLACE) or _expires_sooner(then, later):
         return ended
     link = then | {
@@ -263,10 +271,17 @@ def _disable(user: Row, later: Later, changes: _Changes) -> tuple[Row, str]:
     )
     if not (was_disabled or causes or _has_changed(user, later, *ignored)):
         return user, ""
-    because = f" because {causes[0]} was changed" if causes else ""
+    changed = {name for row in later if row for name in changed_fields(user, row)}
+    reasons = {
+        "the user was deleted": DELETED in later,
+        "the user was disabled": was_disabled,
+        "the user moved to another tenant": "tenant" in changed,
+        "the user got other policies or groups": bool(changed & {"policies", "groups", "confined"}),
+    } | {f"{cause} was changed": True for cause in causes}
+    because = " and ".join(reason for reason, holds in reasons.items() if holds) or "the user was changed"
     return (
         with_optional(user, {"unmapped": False}) | {"state": DISABLED},
-        f"all access of user {user['name']}, who comes back disabled{because}",
+        f"all access of user {user['name']}, who comes back disabled because {because}",
     )
 
 
@@ -286,9 +301,11 @@ def _end_sign_in(user: Row, later: Later, changes: _Changes) -> tuple[Row, str]:
     if user["factors"] and (has_other_factors or lost):
         commands.insert(0, f"`atoll user set {name} --reset-factors`")
         lost.append("second factors")
+    when = "once enabled, " if user["state"] == DISABLED else ""
     return (
         with_optional(user | cleared, {"must reset": True}),
-        f"the {' and '.join(['password', *lost])} of user {user['name']}, who can sign in after {' and '.join(commands)}",
+        f"the {' and '.join(['password', *lost])} of user {user['name']}, who can sign in {when}after "
+        + " and ".join(commands),
     )
 
 

@@ -16,6 +16,7 @@ State = dict[str, Any]
 Rights = dict[str, str]
 Statement = dict[str, Any]
 _MAX_POLICY_BYTES = 20 << 10
+_MAX_SHOWN = 2000
 _BLOCKS = ("BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets")
 _CLOSED: Rights = {"block": "IgnorePublicAcls"}
 """Rights that allow nothing to anybody outside the bucket's tenant."""
@@ -56,18 +57,20 @@ def narrow_bucket(name: str, then: State, trusted: Sequence[State], untrusted: S
     denying = then["rights"]
     for state in filter(None, trusted):
         denying = with_denials(denying, state["rights"])
-    doubt = ""
+    doubt, withheld = "", []
     if len(later) < len(trusted) + len(untrusted):
         doubt = "its later settings cannot be read"
-    elif any(lifts_denials(state["rights"], denying) for state in later):
+    elif lost := _missing_denials([state["rights"] for state in later], denying):
         doubt = "it got Deny statements that cannot be restored"
+        withheld.append(
+            f"these later statements of bucket {name}, which you must check: {json.dumps(lost)[:_MAX_SHOWN]}"
+        )
     rights = denying
     for state in later:
         rights = narrow_rights(state["rights"], rights)
     if doubt or any(_loses_restriction(state["rights"], rights) for state in (then, *later)):
         rights = narrow_rights(_CLOSED, rights)
     narrowed = then | {"rights": rights}
-    withheld = []
     if denying != then["rights"]:
         withheld.append(
             f"the access that later Deny statements of bucket {name} forbid; they stay in its policy"
@@ -110,6 +113,18 @@ def _loses_restriction(original: Rights, narrowed: Rights) -> bool:
     dropped = [rule for rule in _statements(original) if rule not in _statements(narrowed)]
     is_restricted = "RestrictPublicBuckets" in original.get("block", "").split()
     return is_restricted and any("*" in str(rule.get("Principal", "*")) for rule in dropped)
+
+
+def without_grants(state: State, *, of_objects: bool = False) -> State:
+    """Return the state without its Allow statements and its ACL. With `of_objects`, it also ignores the ACLs of objects."""
+    return state | {"rights": narrow_rights(_CLOSED if of_objects else {}, state["rights"])}
+
+
+def ignores_acls(rights: Rights) -> bool:
+    return (
+        "IgnorePublicAcls" in rights.get("block", "").split()
+        or rights.get("ownership") == "BucketOwnerEnforced"
+    )
 
 
 def allows_more(state: State, than: State) -> bool:
@@ -157,8 +172,14 @@ def with_denials(then: Rights, last: Rights) -> Rights:
 
 
 def lifts_denials(before: Rights, after: Rights) -> bool:
-    statements = _statements(after)
-    return any(_is_denial(rule) and rule not in statements for rule in _statements(before))
+    return bool(_missing_denials([before], after))
+
+
+def _missing_denials(others: Sequence[Rights], rights: Rights) -> list[Statement]:
+    """Return the Deny statements of `others` that `rights` lack, each once."""
+    own = _statements(rights)
+    denials = (rule for other in others for rule in _statements(other) if _is_denial(rule))
+    return list({json.dumps(rule): rule for rule in denials if rule not in own}.values())
 
 
 def _is_denial(rule: Statement) -> bool:

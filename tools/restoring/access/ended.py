@@ -15,10 +15,11 @@ from blake3 import blake3
 from peer.services.backup.target.names import ACCOUNTS, BUCKETS, Record, prefix_of
 from peer.services.backup.target.records import VersionDescription
 from tools.clikit.progress import Steps
-from tools.restoring.access.account_rows import Row, kind_of
+from tools.restoring.access.account_rows import Row, fields_of, kind_of
 from tools.restoring.access.account_rules import ACTIVE, DELETED, UNREADABLE, Account, narrow_accounts
-from tools.restoring.access.bucket_rules import State, is_well_formed, narrow_bucket
+from tools.restoring.access.bucket_rules import Narrowed, State, is_well_formed, narrow_bucket, without_grants
 from tools.restoring.access.object_acls import RevokedAcls
+from tools.restoring.access.object_tags import depends_on_tags, retagged_objects
 from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
 from tools.restoring.reading.later_files import File, Timeline, catalog_timeline
@@ -30,6 +31,8 @@ MAX_UNTRUSTED_BYTES = 16 << 20
 
 type Rows = dict[str, Row]
 """The rows of one key of the accounts, by their ids. They are empty only if they cannot be read."""
+type AccountKey = tuple[Record | None, dict[str, Account]]
+"""The record that is restored of such a key, and the history of each of its rows."""
 
 
 def withhold_ended(plan: RestorePlan, acls: RevokedAcls) -> list[str]:
@@ -37,10 +40,12 @@ def withhold_ended(plan: RestorePlan, acls: RevokedAcls) -> list[str]:
     names: list[str] = []
     with plan.source.with_later_files() as source, Steps("compared") as steps:
         if plan.at_us is not None or source.target_at_us is not None:
-            if plan.is_full_restore:
-                names += _withhold_accounts(plan, source, steps)
+            keys = list(_read_accounts(plan, source, steps)) if plan.is_full_restore else []
+            names += _withhold_accounts(plan, keys)
+            accounts_use_tags = any(map(depends_on_tags, _policies_in(keys)))
             for part in plan.parts:
-                names += _withhold_settings(plan, source, part)
+                if isinstance(part.settings, VersionDescription):
+                    names += _withhold_bucket(plan, part, part.settings, source, steps, accounts_use_tags)
         if files := acls.withhold(source, steps):
             names.append(f"the public ACL of {files}")
     return names
@@ -49,8 +54,15 @@ def withhold_ended(plan: RestorePlan, acls: RevokedAcls) -> list[str]:
 # --- accounts
 
 
-def _withhold_accounts(plan: RestorePlan, source: Source, steps: Steps) -> Iterator[str]:
-    keys = list(_read_accounts(plan, source, steps))
+def _policies_in(keys: Sequence[AccountKey]) -> Iterator[str]:
+    """Yield the texts of the restored policies, including those that belong to one access key."""
+    for _, accounts in keys:
+        for kind, then, _ in accounts.values():
+            if then is not None:
+                yield then["text"] if kind == "policy" else fields_of(then).get("policy", "")
+
+
+def _withhold_accounts(plan: RestorePlan, keys: Sequence[AccountKey]) -> Iterator[str]:
     outcomes = narrow_accounts([account for _, accounts in keys for account in accounts.values()])
     for record, accounts in keys:
         rows: Rows = {}
@@ -67,10 +79,8 @@ def _withhold_accounts(plan: RestorePlan, source: Source, steps: Steps) -> Itera
             plan.withheld_accounts.add(record.folder)
 
 
-def _read_accounts(
-    plan: RestorePlan, source: Source, steps: Steps
-) -> Iterator[tuple[Record | None, dict[str, Account]]]:
-    """Yield each key's restored record, and its rows by id. Links that have not changed are skipped, as they are many."""
+def _read_accounts(plan: RestorePlan, source: Source, steps: Steps) -> Iterator[AccountKey]:
+    """Links that have not changed are skipped, as they are many."""
     timelines = (
         (history.name, catalog_timeline(history, plan.at_us, source.target_at_us))
         for history in source.histories(prefix_of(ACCOUNTS))
@@ -89,24 +99,23 @@ def _read_accounts(
         for directory, timeline in batch:
             record, kind = timeline.restored, kind_of(directory)
             then = _rows_in(states[record]) if record else {}
-            later, is_deleted = _later_rows(source, timeline)
+            later = _later_rows(source, timeline)
             later += [{}] if directory in plan.lost_later else []
             accounts = {}
             for id in dict.fromkeys(id for rows in (then, *later) for id in rows):
                 rows = [state.get(id, DELETED) if state else UNREADABLE for state in later]
-                accounts[id] = Account(kind, then.get(id), [*rows, DELETED] if is_deleted else rows)
+                accounts[id] = Account(kind, then.get(id), [*rows, DELETED] if timeline.is_removed else rows)
             steps.advance(1)
             yield record, accounts
 
 
-def _later_rows(source: Source, timeline: Timeline) -> tuple[list[Rows], bool]:
-    """Return the later states of an account that count, and whether it was deleted.
+def _later_rows(source: Source, timeline: Timeline) -> list[Rows]:
+    """Return the later states of an account that count.
 
     A deleted user counts with the last row, too, or enabling the user would revive a password that was changed before.
     Each untrusted state counts, because the newest may be a thief's copy of the restored one."""
-    is_deleted = any(not isinstance(file, Record) for file in (*timeline.later[-1:], *timeline.untrusted))
     states = source.read_later_states(_records_in(timeline.later)[-1:]) + _read_untrusted(source, timeline)
-    return [_rows_in(state) for state in states], is_deleted
+    return [_rows_in(state) for state in states]
 
 
 def _rows_in(state: State) -> Rows:
@@ -119,32 +128,42 @@ def _rows_in(state: State) -> Rows:
 # --- buckets
 
 
-def _withhold_settings(plan: RestorePlan, source: Source, part: Part) -> Iterator[str]:
-    restored, name = part.settings, part.scope.bucket
-    if not isinstance(restored, VersionDescription):
-        return
-    history = source.history_of(BUCKETS, name)
-    timeline = catalog_timeline(history, plan.at_us, source.target_at_us)
-    # A bucket that was removed counts with its last settings.
-    trusted = _of_bucket(part, source.read_later_states(_records_in(timeline.later)))[-1:]
-    trusted += [{}] if history.name in plan.lost_later else []
-    untrusted = _of_bucket(part, _read_untrusted(source, timeline))
-    if not (trusted or untrusted):
-        return
-    state, withheld, part.tenant_doubt = narrow_bucket(name, restored.state, trusted, untrusted)
-    if not part.scope.into:  # a bucket with another name gets no rights anyway
-        part.settings = restored._replace(state=state)
-        yield from withheld
-    if part.tenant_doubt and plan.is_full_restore:  # any other restore asks
-        assert isinstance(part.settings, VersionDescription)
-        part.settings = part.settings._replace(
-            state=part.settings.state | {"tenant": _add_empty_tenant(plan)}
-        )
+def _withhold_bucket(
+    plan: RestorePlan, part: Part, restored: VersionDescription, source: Source, steps: Steps, accounts_use_tags: bool
+) -> Iterator[str]:  # fmt: skip
+    state, withheld, doubt = _narrow_settings(plan, part, restored.state, source)
+    uses_tags = accounts_use_tags or depends_on_tags(state["rights"].get("policy", ""))
+    if uses_tags and (files := retagged_objects(plan, part, source, steps)):
+        state = without_grants(state, of_objects=True)
+        doubt = f"a policy goes by tags, and those of {files} were changed" + (doubt and f", and {doubt}")
+    part.tenant_doubt = doubt
+    if part.scope.into:  # a bucket with another name gets no rights anyway
+        state, withheld = restored.state, []
+    if doubt and plan.is_full_restore:  # any other restore asks
+        state = state | {"tenant": _add_empty_tenant(plan)}
         destination = part.scope.destination
-        yield (
-            f"all access of its tenant to bucket {destination}, because {part.tenant_doubt};"
-            f" give it to a tenant with `atoll bucket set {shlex.quote(destination)} --tenant NAME`"
+        withheld.append(
+            f"all access of its tenant to bucket {destination}, because {doubt};"
+            f" after the restore, check it, and give it to a tenant with `atoll bucket set {shlex.quote(destination)} --tenant NAME`"
         )
+    part.settings = restored._replace(state=state)
+    yield from withheld
+
+
+def _narrow_settings(plan: RestorePlan, part: Part, then: State, source: Source) -> Narrowed:
+    history = source.history_of(BUCKETS, part.scope.bucket)
+    timeline = catalog_timeline(history, plan.at_us, source.target_at_us)
+    later, unverified = (
+        source.read_later_states(_records_in(timeline.later)),
+        _read_untrusted(source, timeline),
+    )
+    own, untrusted = _of_bucket(part, later), _of_bucket(part, unverified)
+    trusted = own[-1:] + ([{}] if history.name in plan.lost_later else [])
+    # The backup may have missed a change just before a bucket's removal. Whoever names the bucket is told who can read it.
+    has_successor = len(own) + len(untrusted) < len(later) + len(unverified)
+    if plan.is_full_restore and (timeline.is_removed or has_successor):
+        trusted.append(without_grants(then))
+    return narrow_bucket(part.scope.bucket, then, trusted, untrusted)
 
 
 def _of_bucket(part: Part, states: Sequence[State]) -> list[State]:

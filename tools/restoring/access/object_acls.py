@@ -1,7 +1,8 @@
 """Keeps a restore from making objects public again through their own ACLs.
 
 A file was public on Monday. On Tuesday, its owner made it private, or replaced it with a private file. A restore of Monday's
-state brings the file back without its public ACL.
+state brings the file back without its public ACL. A full restore also does so if the file was deleted, as nobody has
+asked for that very file.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from tools.restoring.parts import Part
 from tools.restoring.plan import RestorePlan
 from tools.restoring.reading.history import History
 from tools.restoring.reading.key_versions import later_records
-from tools.restoring.reading.later_files import untrusted_records
+from tools.restoring.reading.later_files import deleted_records, untrusted_records
 from tools.restoring.reading.source import Source
 from tools.restoring.sending.entries import MAX_BATCH_RECORDS, Version
 
@@ -48,8 +49,8 @@ class RevokedAcls:
         self._plan, self._names = plan, FirstNames()
         self.suspected = FirstNames()
         """Public objects that would replace a newer one, whose ACL the backup may not have copied yet."""
-        self._pending: list[tuple[Record, Record]] = []
-        """Pairs (record to restore, later record) whose ACLs are still to be read. They are read in batches."""
+        self._pending: list[tuple[Record, Record | None]] = []
+        """Pairs (record to restore, later record or None if it was deleted), whose ACLs are read in batches."""
 
     def check_key(self, part: Part, history: History) -> None:
         # `--undelete` restores each deleted file as it was when it last existed. All others are restored as of `--at`.
@@ -59,6 +60,7 @@ class RevokedAcls:
             return  # the newest state is restored, so the backup has no later record
         if _keeps_acls(part):
             self._add(later_records(history, restored_us), self._plan.source)
+            self._add_deleted(history, self._plan.source, target_at_us=None)
 
     def withhold(self, source: Source, steps: Steps) -> FirstNames:
         """Remove the revoked ACLs from the plan, and return the names of their objects. `source` has the later files."""
@@ -67,11 +69,17 @@ class RevokedAcls:
             for part in filter(_keeps_acls, plan.parts):
                 for history in plan.histories(part.scope, source):
                     self._add(untrusted_records(history, plan.at_us, target_at_us), source)
+                    self._add_deleted(history, source, target_at_us)
                     steps.advance(1)
         self._compare_pending(source)
         return self._names
 
-    def _add(self, pairs: Iterable[tuple[Record, Record]], source: Source) -> None:
+    def _add_deleted(self, history: History, source: Source, target_at_us: int | None) -> None:
+        if self._plan.is_full_restore:
+            records = deleted_records(history, self._plan.at_us, target_at_us)
+            self._add(((record, None) for record in records), source)
+
+    def _add(self, pairs: Iterable[tuple[Record, Record | None]], source: Source) -> None:
         for pair in pairs:
             self._pending.append(pair)
             if len(self._pending) == MAX_BATCH_RECORDS:
@@ -82,12 +90,12 @@ class RevokedAcls:
         restored_acls = map(_public_acl, source.read_states([restored for restored, _ in pairs]))
         # A later record needs to be read only if the restored one is public.
         public = [(*pair, acl) for pair, acl in zip(pairs, restored_acls, strict=True) if acl]
-        later_acls = map(_public_acl, source.read_later_states([later for _, later, _ in public]))
-        for (restored, later, restored_acl), later_acl in zip(public, later_acls, strict=True):
-            stayed_as_open = later_acl in (restored_acl, MOST_OPEN_ACL)
+        later_states = iter(source.read_later_states([later for _, later, _ in public if later]))
+        for restored, later, restored_acl in public:
+            stayed_as_open = later and _public_acl(next(later_states)) in (restored_acl, MOST_OPEN_ACL)
             if not stayed_as_open:
                 self._plan.overrides[restored] = {"acl": ""}
-                self._names.add(source.names.label(later.folder))
+                self._names.add(source.names.label(restored.folder))
 
 
 def _keeps_acls(part: Part) -> bool:

@@ -29,6 +29,15 @@ class Timeline(NamedTuple):
     def restored(self) -> Record | None:
         return self.earlier[-1] if self.earlier and isinstance(self.earlier[-1], Record) else None
 
+    @property
+    def last_changes(self) -> list[File]:
+        """Each untrusted file may be the last real one, because a thief can add a newer one."""
+        return [*self.later[-1:], *self.untrusted]
+
+    @property
+    def is_removed(self) -> bool:
+        return any(isinstance(file, Removal) for file in self.last_changes)
+
 
 def timelines(history: History, at_us: int | None, target_at_us: int | None) -> Iterator[Timeline]:
     for _, spans in groupby(history.spans(), lambda span: span.file.slot):
@@ -73,6 +82,21 @@ def untrusted_records(
             ]
     if newest is not None:
         yield from ((newest, record) for record in new_versions)
+
+
+def deleted_records(history: History, at_us: int | None, target_at_us: int | None) -> Iterator[Record]:
+    """Yield the restored objects that were removed later, or hidden by a delete marker."""
+    newest: Record | None = None
+    is_hidden = False
+    for timeline in timelines(history, at_us, target_at_us):
+        is_hidden |= any(isinstance(file, Record) and file.is_marker for file in timeline.last_changes)
+        if (record := timeline.restored) and record.content:
+            if timeline.is_removed:
+                yield record
+            if newest is None or record.version > newest.version:
+                newest = record
+    if newest and is_hidden:
+        yield newest
 
 
 def _objects_in(files: list[File]) -> list[Record]:

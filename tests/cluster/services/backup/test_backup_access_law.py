@@ -34,8 +34,9 @@ class Story:
         client.create_tenant("strangers")
         client.create_user("stranger", tenant="strangers")
         key = client.create_access_key(user="stranger")
+        mixable = [step for step in STEPS if not step.deletes]
         plans = [[(step, True)] for step in alone]
-        plans += [[(step, rng.random() < 0.5) for step in rng.sample(STEPS, 4)] for _ in range(mixed)]
+        plans += [[(step, rng.random() < 0.5) for step in rng.sample(mixable, 4)] for _ in range(mixed)]
         self.plans, self._begun = {}, []
         for number, plan in enumerate(plans):
             home = Home(f"home{number}", world, client, provider, (key.access_key, key.secret_key), rng)
@@ -66,6 +67,8 @@ class Story:
             # Somebody who first signed in later could have done so then.
             newcomers = set(home.subjects) - self._subjects_then
             allowed = {(who, what) for who, what in can if (who, what) in could or who in newcomers}
+            if plan[0][0].deletes:  # the owner was never forbidden to read the files that come back
+                allowed |= {(who, what) for who, what in could if (who, "sign in") in can}
             allowed -= {(link, "read") for link in home.used_up}
             restored, label = (
                 home.sight(world),

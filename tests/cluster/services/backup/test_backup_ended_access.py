@@ -266,7 +266,13 @@ def test_a_thief_at_the_store_can_only_withhold(tmp_path: Path) -> None:
             assert partly.returncode and "Deny statements" in partly.stderr and "--yes" in partly.stderr
 
             (command,) = printed_commands(said, "give it to a tenant")
+            (lost,) = re.findall("which you must check: (.*)", said)
+            (file := tmp_path / "policy.json").write_text(f'{{"Statement": {lost}}}')
+            succeed(new, *command[:-1], "operators")
+            succeed(new, "bucket", "policy", "docs", "--set", str(file))
             succeed(new, *command[:-1], "ann")
+            assert ann.send("GET", "docs/site/a").status == 403
+            s3_of(new, (kept.access_key, kept.secret_key)).delete_bucket_policy(Bucket="docs")
             assert [ann.send("GET", "docs/site/a", signed=signed).status for signed in (True, False)] == [
                 200,
                 403,

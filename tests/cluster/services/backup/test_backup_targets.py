@@ -98,10 +98,8 @@ def test_the_target_is_restored_as_it_was_before_its_key_was_stolen(
     destroy(key, files)
     for name, _ in files:
         key.do("PUT", f"{BUCKET}/{name}", body=b"pay us")
-        # This would hide the version at every --at. For an account it would look like a revocation, and count as one.
-        if not name.startswith(".accounts/") and (
-            found := re.search(r"(.*@/.*Z)_record_(null|\w{32})", name)
-        ):
+        # This would hide the version at every --at. For accounts and settings it would count as a revocation.
+        if not name.startswith(".") and (found := re.search(r"(.*@/.*Z)_record_(null|\w{32})", name)):
             key.do("PUT", f"{BUCKET}/{found[1][:-2]}9Z_deleted_{found[2]}")
     key.do("PUT", f"{BUCKET}/theirs/a@/{LONG_AGO}_content_{'0' * 16}.age", body=b"pay us")
     key.do("PUT", f"{BUCKET}/.atoll/complete/{LONG_AGO}.json", body=b"{}")
