@@ -143,8 +143,8 @@ def _withhold_bucket(
         state = state | {"tenant": _add_empty_tenant(plan)}
         destination = part.scope.destination
         withheld.append(
-            f"all access of its tenant to bucket {destination}, because {doubt};"
-            f" after the restore, check it, and give it to a tenant with `atoll bucket set {shlex.quote(destination)} --tenant NAME`"
+            f"all access of its tenant to bucket {destination}, because {doubt}; after the restore, check it,"
+            f" and give it to a tenant with `atoll bucket set {shlex.quote(destination)} --tenant NAME`"
         )
     part.settings = restored._replace(state=state)
     yield from withheld
