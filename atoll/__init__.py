@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from atoll.client import *  # noqa: F403
 
-__version__ = "0.36.0"
+__version__ = "0.37.0"
 
 
 def __getattr__(name: str) -> Any:
