@@ -148,8 +148,7 @@ function comparing({ comparison }) {
   return comparison.left_s === null ? done : `${done}, about ${duration(comparison.left_s)} left`;
 }
 
-const VISIBLE_NAMES =
-  "Visible at the target, as this backup has an older format. To hide them, add a new backup.";
+const VISIBLE_NAMES = "Visible at the target, as this backup has an older format. To hide them, add a new backup.";
 
 /** The lines of a backup's card. Empty ones are hidden. @type {[string, (one: Told) => string][]} */
 const FACTS = [
