@@ -239,7 +239,7 @@ def presigned(method: str, path: str, query: Iterable[tuple[str, str]], date: st
     pairs = sorted((_quoted(name), _quoted(value)) for name, value in (*query, *told.items()))
     listed = "&".join(f"{name}={value}" for name, value in pairs)
     canonical = f"{method}\n{path}\n{listed}\nhost:{HOST}\n\nhost\nUNSIGNED-PAYLOAD"
-    return f"{path}?{listed}&X-Amz-Signature={_signature(date, canonical, SECRET_KEY)}"
+    return f"{path}?{listed}&X-Amz-Signature={_signature(date, canonical)}"
 
 
 def signed(
@@ -278,7 +278,7 @@ def signed(
     return sent | {"Authorization": f"AWS4-HMAC-SHA256 {claim}"}
 
 
-def _signature(date: str, canonical: str, secret_key: str) -> str:
+def _signature(date: str, canonical: str, secret_key: str = SECRET_KEY) -> str:
     digest = hashlib.sha256(_bytes(canonical)).hexdigest()
     text = f"AWS4-HMAC-SHA256\n{date}\n{date[:8]}/us-east-1/s3/aws4_request\n{digest}"
     return hmac.new(signing_key(date, secret_key), _bytes(text), "sha256").hexdigest()
