@@ -32,7 +32,7 @@ from typing import Any
 
 import msgpack
 
-from atoll.errors import AtollError, Conflict, NotFound, Unavailable, invalid_argument
+from atoll.errors import AtollError, Conflict, Corrupt, NotFound, Unavailable, invalid_argument
 from peer.base.caches import remember
 from peer.base.tasks import paced
 from peer.objects import callers
@@ -525,7 +525,7 @@ class Buckets:
                 for key, payload in page.entries:
                     # An interrupted removal is finished first, as nothing may be left of the key afterwards.
                     unsettled = payload.startswith(REMOVING)
-                    if not unsettled and Head.decode(payload).is_implied:
+                    if not unsettled and _is_implied_marker(payload):
                         continue  # no client has stored it; upkeep deletes its rows
                     if not unsettled or await History(self._replica, known, key).current() is not None:
                         return False
@@ -577,3 +577,11 @@ def _not_empty(name: str) -> Conflict:
     return Conflict(
         f"bucket {name!r} is not empty; delete its objects first", code="BucketNotEmpty", status=409
     )
+
+
+def _is_implied_marker(payload: bytes) -> bool:
+    """A head that cannot be decoded counts as an object. An error would leave the bucket half deleted."""
+    try:
+        return Head.decode(payload).is_implied
+    except Corrupt:
+        return False
