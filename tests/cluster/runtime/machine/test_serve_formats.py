@@ -308,5 +308,7 @@ def test_a_disk_of_format_level_17_keeps_its_links_tied_to_their_files(tmp_path:
             client.put("kept", "a", b"new")
             assert ended() == {"b"}
             client.delete("kept", "d/a")
+            assert ended() == {"b"}, "an emptied folder stays shared for a while"
+            client.delete("kept", "d/")
             assert ended() == {"b", "d/"}
             assert [entry.key for entry in client.list("kept")] == ["a", "b"]
