@@ -130,7 +130,7 @@ HANDED_TO: dict[str, dict[str, Any]] = {
         ),
     },
     **{name: {
-        "tools.cli.backup.restore.open_source": SimpleNamespace(close=int), **IDENTITIES,
+        "tools.cli.backup.restore.open_source": SimpleNamespace(close=int, address="/disk"), **IDENTITIES,
         "tools.restoring.offline.browsing.ListCommand": SimpleNamespace(
             list_buckets=print, list_objects=lambda *given, **how: print(given, how)
         ),
