@@ -35,7 +35,6 @@ from peer.objects.heads import (
     KEPT,
     NEVER,
     NULL_VERSION,
-    PLAIN_HEAD,
     Bucket,
     Destination,
     Head,
@@ -45,7 +44,14 @@ from peer.objects.heads import (
 from peer.objects.layout import named_in
 from peer.objects.notifications import COMPLETE, PUT
 from peer.objects.pages import MAX_LIMIT
-from peer.objects.versions.history import GarbageSink, History, contended, decoded, report_replaced
+from peer.objects.versions.history import (
+    GarbageSink,
+    History,
+    contended,
+    decoded,
+    deletion_before,
+    report_replaced,
+)
 from peer.objects.versions.locks import with_default_retention
 from peer.objects.versions.replaced import with_replaced
 from peer.replication.ballot import NONE, counter_of
@@ -143,7 +149,7 @@ class Commit:
         self._proposed = False
         """Whether the last change proposed the head. If not, and the operation is done, an earlier request did it."""
         self._recorded: dict[bytes | None, Head] = {}
-        """The heads that the last change proposed, by their payloads. They differ in what they replace (PAST-2)."""
+        """The heads that the last change proposed, by their payloads. They differ in what they replace."""
         self._announcement: Announcement | None = None
         self._inherited = b""
         """The share id of the object that the last proposal would have replaced."""
@@ -239,9 +245,6 @@ class Commit:
             return Forgotten("this change may have been made already, and deleted since; read the key")
         if self._head_change.unless and current.names(self._head_change.unless):
             return Cancelled()
-        if not versioned and conditions is None and (current.payload or b"").startswith(PLAIN_HEAD):
-            # A head of format 1 is a null version without a share id, so it need not be decoded.
-            return Keep if self._must_inherit(b"", current) else self._assigning(head)
         try:
             old = decoded(current)
         except Corrupt as error:
@@ -254,9 +257,12 @@ class Commit:
             return refusal
         if self._must_inherit(existing.share_id if existing else b"", current):
             return Keep
+        if head is None:
+            return Assign(None)
+        if existing is not None and not head.is_marker:
+            head = head.overwriting(existing)
         if not versioned:
             return self._assigning(head)
-        assert head is not None
         if not _is_newer(head, current):
             self._next_step = RENEW, current
             return Keep
@@ -264,17 +270,13 @@ class Commit:
         if old is not None and not is_copied and _needs_keeping(old, head):
             self._next_step = KEEP, current
             return Keep
-        return self._replacing(head, old, current)
+        emptied_us, born_us = counter_of(current.ballot), self._head_change.born_us
+        return self._assigning(with_replaced(head, old, emptied_us=emptied_us, source_born_us=born_us))
 
-    def _assigning(self, head: Head | None) -> Assign:
-        return Assign(None if head is None else head.encode(), self._head_change.inline)
-
-    def _replacing(self, head: Head, old: Head | None, current: Current) -> Assign:
-        change = self._head_change
-        head = with_replaced(head, old, emptied_us=counter_of(current.ballot), source_born_us=change.born_us)
+    def _assigning(self, head: Head) -> Assign:
         payload = head.encode()
         self._recorded[payload] = head
-        return Assign(payload, change.inline)
+        return Assign(payload, self._head_change.inline)
 
     def _must_inherit(self, share_id: bytes, current: Current) -> bool:
         """Whether the head must first take the replaced object's share id; if so, that is the next step. Each try asks
@@ -369,17 +371,6 @@ class Commit:
         if (stored.size, stored.is_marker) != (head.size, head.is_marker):
             return False
         return stored.etag == head.etag if same_bytes is None else same_bytes(stored)
-
-
-def deletion_before(place: bytes, heads: list[Head]) -> bytes:
-    """Identify the file of the version at `place` by the delete marker that precedes its first version; NONE if there is
-    none. `heads`: the versions of its key, in any order."""
-    for head in sorted(heads, key=lambda head: head.place, reverse=True):
-        if head.place <= place:
-            if head.is_marker:
-                return head.place
-            place = fields.CONTINUES.of(head.more) or place
-    return NONE
 
 
 def _is_newer(head: Head, current: Current) -> bool:

@@ -207,6 +207,16 @@ class Head(NamedTuple):
         return max(self.modified_us, fields.RESTORED.of(self.more) or 0)
 
     @property
+    def named_us(self) -> int:
+        """Since when its key has had an object without a break. An overwrite by 0.36 counts as a break."""
+        field = fields.SINCE.of(self.more)
+        since_us = field[1] if field and field[0] == self.modified_us else self.modified_us
+        return max(since_us, fields.RESTORED.of(self.more) or 0)
+
+    def overwriting(self, old: Head) -> Head:
+        return self._replace(more=fields.SINCE.into(self.more, (self.modified_us, old.named_us)))
+
+    @property
     def is_implied(self) -> bool:
         """Whether this is a folder's marker that no client has stored (`fields.IMPLIED`)."""
         return bool(fields.IMPLIED.of(self.more))

@@ -5,31 +5,32 @@ A file gets a random id when it is first shared (`fields.SHARE_ID`), and the lin
 A folder's id is on its marker (`shared_folders`).
 
 GUEST-8  A link opens its name only while the object there has its id, or, if a folder has lost its marker, while one of
-    its files is older than the link. A link without an id takes that of the object which has the name at the link's next
-    use or sweep, or ends if there is none. Links to a whole bucket and to a version with an id need none, and GUEST-5
-    applies instead while a move is announced.
+    its files is as old as the link, or as a file that was seen beside the marker. An overwrite keeps a file's age. A link
+    without an id takes that of the object which has the name at the link's next use or sweep, or ends if there is none.
+    Links to a whole bucket and to a version with an id need none, and GUEST-5 applies instead while a move is announced.
 """
 
 from __future__ import annotations
 
 import math
 from contextlib import suppress
+from itertools import takewhile
 from typing import Final
 
 from atoll.errors import Conflict, Full, NotFound
 from peer.identity.accounts.links import Links
-from peer.identity.accounts.records import SHARE_ID, Link, Moving, updated
+from peer.identity.accounts.records import CONFIRMED, SHARE_ID, Link, Moving, updated
 from peer.identity.accounts.service import Accounts
 from peer.identity.accounts.sweep import Rule
 from peer.identity.accounts.tables import in_batches
 from peer.objects import fields
 from peer.objects.callers import as_system
-from peer.objects.commit import deletion_before
 from peer.objects.conditions import Conditions
 from peer.objects.heads import NULL, Attributes, Head
 from peer.objects.listing import list_objects
 from peer.objects.store import DeleteMarker, ObjectPut, Objects
 from peer.objects.upload import BytesBody
+from peer.objects.versions.history import deletion_before
 from peer.replication.ballot import counter_of
 from peer.replication.replica import Replica
 
@@ -60,6 +61,15 @@ def id_key_of(link: Link) -> bytes:
     return link.key if link.version in ("", NULL) else b""
 
 
+def _is_unconfirmed(link: Link) -> bool:
+    return not (link.is_prefix or link.confirmed_us)
+
+
+def _is_known_age(link: Link, file: Head) -> bool:
+    """Whether the file has had its name since a time at which the link's folder is known to have existed."""
+    return file.named_us < link.created_us or file.named_us <= link.confirmed_us
+
+
 class ShareIds:
     """Reads and marks objects regardless of the rights of a link's user. Only the sweep stores a link."""
 
@@ -81,6 +91,8 @@ class ShareIds:
             head = await self._head_of(link)  # first, because this refreshes the bucket's record
             if not await self._can_check(link, cached=True):
                 return link
+            if head is not None and head.share_id == link.share_id and _is_unconfirmed(link):
+                link = await self._confirmed_file(link, head)
             if head is None or head.share_id != link.share_id:
                 if link.is_prefix and not link.lost_files and await self._has_outlived_marker(link):
                     # Only the sweep stores a missing marker, because the files may be about to be deleted, too.
@@ -106,7 +118,8 @@ class ShareIds:
                     head = await self._objects.set_share_id(link.bucket, key, link.version or None, new_id)
                 except NotFound:
                     return self._ended(link, head)
-            return updated(link, {SHARE_ID: head.share_id})
+            confirmed_us = link.confirmed_us if link.is_prefix else head.named_us
+            return updated(link, {SHARE_ID: head.share_id, CONFIRMED: confirmed_us})
 
     async def still_opens(self, link: Link, head: Head | None) -> bool:
         """Whether what was just read through a settled link belongs to it. `head`: the object that was read, if any."""
@@ -143,16 +156,48 @@ class ShareIds:
         checked = await self.checked(link)
         return link if checked == link else await links.relocate(link, checked)
 
+    async def confirm_folder(self, link: Link, links: Links) -> None:
+        """If a folder's files are all newer than its link, record the age of one, so that it can outlive its marker."""
+        with as_system():
+            files = await self.files(link.bucket, id_key_of(link))
+            if not files or any(_is_known_age(link, file) for file in files):
+                return
+            marker = await self._head_of(link)  # after the files, which may otherwise be the next folder's
+        if marker is not None and marker.share_id == link.share_id:
+            await links.relocate(link, updated(link, {CONFIRMED: min(file.named_us for file in files)}))
+
     def sweep_rule(self, accounts: Accounts) -> Rule[Link]:
-        """Gives links their ids, before a new file can take the name."""
+        """Gives links their ids, before a new file can take the name, and confirms the ids that 0.36 has given."""
 
         def is_due(now_us: int, link: Link) -> bool:
-            return bool(id_key_of(link)) and not link.share_id and link.moving is None
+            is_unchecked = not link.share_id or _is_unconfirmed(link)
+            return bool(id_key_of(link)) and is_unchecked and link.moving is None
 
         async def check(link: Link) -> None:
             await self.settle(link, accounts.links)
 
         return Rule(table=accounts.tables.links, over=is_due, update=check)
+
+    async def _confirmed_file(self, link: Link, head: Head) -> Link:
+        """0.36 gave a folder's id to files in it, so an earlier file of this name may have had the same id. If that cannot
+        be ruled out, the link gets an id that no file has, and so ends for good."""
+        is_doubtful = await self._has_id_of_folder(link) and not await self._is_as_old_as(link, head)
+        share_id = self._objects.new_share_id() if is_doubtful else link.share_id
+        return updated(link, {SHARE_ID: share_id, CONFIRMED: head.named_us})
+
+    async def _has_id_of_folder(self, link: Link) -> bool:
+        markers = [await self.head_at(link.bucket, folder) for folder in folders_above(link.key)]
+        return any(marker and marker.share_id == link.share_id for marker in markers)
+
+    async def _is_as_old_as(self, link: Link, head: Head) -> bool:
+        """Whether the file's versions show that it has not been deleted since the link was made."""
+        versions = takewhile(lambda old: not old.is_marker, [head, *await self._newest_versions(link)])
+        # `named_us` is the later time only after a restore from a backup.
+        return any(min(old.named_us, old.modified_us) < link.created_us for old in versions)
+
+    async def _newest_versions(self, link: Link) -> list[Head]:
+        page = await self._objects.versions(link.bucket, prefix=link.key, limit=MAX_MARKED)
+        return [entry.head for entry in page.entries if entry.key == link.key]
 
     async def _mark_old_versions(self, link: Link) -> None:
         """Give the earlier versions of a newly shared file its id, so that it stays shared if one becomes current."""
@@ -162,8 +207,7 @@ class ShareIds:
                 await self._objects.set_share_id(link.bucket, link.key, head.version, link.share_id)
 
         with as_system(), suppress(NotFound):
-            page = await self._objects.versions(link.bucket, prefix=link.key, limit=MAX_MARKED)
-            heads = [entry.head for entry in page.entries if entry.key == link.key]
+            heads = await self._newest_versions(link)
             if heads and heads[0].share_id == link.share_id:
                 file = deletion_before(heads[0].place, heads)
                 unmarked = [head for head in heads if not (head.is_marker or head.share_id)]
@@ -191,7 +235,7 @@ class ShareIds:
     async def _has_outlived_marker(self, link: Link) -> bool:
         """Whether the shared folder is still there without its marker, which some programs delete when they sync."""
         files = await self.files(link.bucket, id_key_of(link), SAMPLE_SIZE)
-        return any(head.arrived_us < link.created_us for head in files)
+        return any(_is_known_age(link, head) for head in files)
 
     async def _is_back(self, link: Link, ending: Moving, head: Head) -> bool:
         """Whether an object with the id of an ended link is its restored file or folder."""
@@ -202,8 +246,7 @@ class ShareIds:
         if (counter_of(continued) if continued else head.modified_us) <= ending.since_us:
             return True
         # 0.36 also gave a folder's id to files in it, regardless of what had their names before.
-        markers = [await self.head_at(link.bucket, folder) for folder in folders_above(link.key)]
-        return not any(marker and marker.share_id == link.share_id for marker in markers)
+        return not await self._has_id_of_folder(link)
 
     async def _was_reused(self, link: Link, ending: Moving, marker: Head) -> bool:
         """Whether a restored folder also holds files that were stored under its name while it was deleted."""

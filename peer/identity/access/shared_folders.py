@@ -158,8 +158,10 @@ class SharedFolders:
         living = []
         for link in links:
             with suppress(NotFound):  # it was revoked
-                if not (link.is_partial or (await self._ids.settle(link, self._links)).lost_files):
+                if not (link.is_partial or (link := await self._ids.settle(link, self._links)).lost_files):
                     living.append(link)
+                    with suppress(Full):  # deleting the marker must go on
+                        await self._ids.confirm_folder(link, self._links)
         marker = await self._ids.head_at(bucket.name, key)
         if marker is None or marker.is_marker:
             return Mending(QUIET_S, partial(self._store_again, living[0])) if living else None

@@ -34,6 +34,7 @@ from peer.base.caches import remember
 from peer.base.times import SECOND_US
 from peer.identity.accounts.fresh import RecordCache
 from peer.identity.accounts.records import (
+    CONFIRMED,
     EDIT,
     RECEIVE,
     ROOT_USER,
@@ -278,7 +279,7 @@ class Links:
                 return current
             if link.lost_files and not to.lost_files:
                 current = current.revived()
-            current = updated(current.noting(to.moving), {SHARE_ID: to.share_id})
+            current = updated(current.noting(to.moving), {SHARE_ID: to.share_id, CONFIRMED: to.confirmed_us})
             if to.lost_files and not link.lost_files:
                 current = current.ended(self._env.wall_us())
             return current._replace(bucket=to.bucket, bucket_id=to.bucket_id, key=to.key)

@@ -34,6 +34,8 @@ MOVING: Final = "moving"
 """The optional field of a share link that holds a `Moving`."""
 SHARE_ID: Final = "shared"
 """The optional field of a share link with the id of its file or folder (`peer.identity.access.share_ids`)."""
+CONFIRMED: Final = "confirmed"
+"""The optional field of a share link with the `Head.named_us` of a file that is known to be its own."""
 TO, EDIT = "to", "edit"
 """The optional fields that make a `Link` a share with people: its `Recipient`, and whether that may change files."""
 RECEIVE: Final = "receive"
@@ -463,6 +465,10 @@ class Link(NamedTuple):
     @property
     def share_id(self) -> bytes:
         return bytes((self.more or {}).get(SHARE_ID, b""))
+
+    @property
+    def confirmed_us(self) -> int:
+        return int((self.more or {}).get(CONFIRMED, 0))
 
     @property
     def receives(self) -> bool:

@@ -41,6 +41,7 @@ from functools import partial
 from typing import Any, NamedTuple, Protocol
 
 from atoll.errors import AtollError, Conflict, Denied, Full, Unavailable
+from peer.objects import fields
 from peer.objects.conditions import Conditions
 from peer.objects.heads import (
     INLINE,
@@ -641,6 +642,17 @@ def report_replaced(garbage: GarbageSink | None, head: Head) -> None:
 
 def decoded(current: Current) -> Head | Unsettled | None:
     return None if current.payload is None else decode_head(current.payload)
+
+
+def deletion_before(place: bytes, heads: list[Head]) -> bytes:
+    """Identify the file of the version at `place` by the delete marker that precedes its first version; NONE if there is
+    none. `heads`: the versions of its key, in any order."""
+    for head in sorted(heads, key=lambda head: head.place, reverse=True):
+        if head.place <= place:
+            if head.is_marker:
+                return head.place
+            place = fields.CONTINUES.of(head.more) or place
+    return NONE
 
 
 def contended() -> Unavailable:

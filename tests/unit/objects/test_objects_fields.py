@@ -52,6 +52,7 @@ DECIDED: dict[Field[Any], tuple[object, tuple[bool, bool], bool]] = {
     fields.CONTINUES: (b"place", SAME_NAME, False),
     fields.PASSED: (True, ANYWHERE, False),
     fields.REPLACED: ((7, [6, 5], 0, 5, 0), ANYWHERE, False),
+    fields.SINCE: ((7, 5), ANYWHERE, False),
 }
 RELEASED_FIELDS = list(DECIDED)[:20]
 RELEASED_HEAD = bytes.fromhex(

@@ -17,7 +17,7 @@ _HARMLESS_FIELDS = frozenset(
     (
         *("limits", "seen", "generation", "level", "marking"),
         *("made by", "made for", "made with", "own tenant"),
-        *("moving", "shared"),  # they follow from what happens to a link's files
+        *("moving", "shared", "confirmed"),  # they follow from what happens to a link's files
         "lapse from",
     )
 )

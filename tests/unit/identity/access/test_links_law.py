@@ -49,7 +49,8 @@ class Version(NamedTuple):
     file: File | None
     """None for a delete marker."""
     content: bytes = b""
-    arrived: int = 0
+    named: int = 0
+    """Since which step its name has had a file."""
 
 
 @dataclass(eq=False)
@@ -95,8 +96,9 @@ class Story:
         return (self.current(link.name) or Version(None)).file is link.target
 
     def stored(self, key: str, content: bytes, file: File | None = None) -> None:
-        file = file or (self.current(key) or Version(File())).file
-        self.history[key].append(Version(file, content, self.number()))
+        old = self.current(key) or Version(File(), named=self.number())
+        file = file or old.file
+        self.history[key].append(Version(file, content, old.named))
         file.contents.add(content)
         if name := folder_of(key):
             folder = self.folders.setdefault(name, Folder())
@@ -274,10 +276,14 @@ class Story:
         await asyncio.sleep(self.rng.choice([0, STAYS_S + 1]))
 
     async def delete_marker(self, key: str, _: str) -> None:
+        """As `mc mirror --overwrite --remove` does, which may also overwrite every file."""
         folder = self.folders.get(name := folder_of(key))
         made = [link.made for link in self.links if link.target is folder]
-        if made and any(self.current(one).arrived < min(made) for one in self.files_in(name)):
-            await self.s3("DELETE", name)
+        if made and any(self.current(one).named < min(made) for one in self.files_in(name)):
+            contents = {one: self.content() for one in self.files_in(name) if self.rng.random() < 0.7}
+            await asyncio.gather(self.s3("DELETE", name), *(self.s3("PUT", *new) for new in contents.items()))
+            for new in contents.items():
+                self.stored(*new)
             await asyncio.sleep(240)
             folder.marker = "implied"
 

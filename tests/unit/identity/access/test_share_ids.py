@@ -13,10 +13,11 @@ from atoll.errors import Full
 from peer.base.times import iso_time
 from peer.identity.access import shared_folders
 from peer.identity.access.share_ids import ShareIds
-from peer.identity.accounts.records import Limits
+from peer.identity.accounts.records import CONFIRMED, Limits, updated
 from peer.objects import fields
 from peer.objects.callers import as_system
 from peer.objects.commit import Commit
+from peer.objects.heads import NEVER, Head
 from peer.objects.lifecycle.rules import Lifecycle
 from peer.objects.versions.locks import Lock
 from tests.support.accounts.links import ENDED, Box
@@ -116,6 +117,44 @@ def test_a_stored_file_with_the_id_of_its_folder_revives_only_its_own_links(vers
     assert box.opens(folder, "e/a") != ENDED
 
 
+@pytest.mark.parametrize("is_swept", [False, True])
+@pytest.mark.parametrize("history", ["unchanged", "overwritten", "namesake"])
+@pytest.mark.parametrize("is_witness", [False, True])
+def test_a_link_of_the_release_opens_only_a_file_that_is_surely_its_own(
+    box, is_witness, history, is_swept, monkeypatch
+):
+    """0.36.0 gave a folder's id to a file in it, and then to the next one. It recorded neither an age nor an end."""
+
+    def store(content: bytes) -> None:
+        box.put("d/e/a", content)
+        if is_witness:
+            share_id = box.run(box.objects.find("box", b"d/")).head.share_id
+            box.run(box.objects.set_share_id("box", b"d/e/a", None, share_id))
+
+    folder = box.share("d/")
+    with monkeypatch.context() as release:
+        release.setattr(Head, "overwriting", lambda new, old: new)
+        store(b"own")
+        link = box.share("d/e/a")
+        (row,) = [one for one in box.run(box.accounts.links.of(box.ann.id)) if not one.is_prefix]
+        box.run(box.accounts.links.relocate(row, updated(row, {CONFIRMED: 0})))
+        if history == "namesake":
+            box.delete("d/e/a")
+        if history != "unchanged":
+            store(b"own" if history == "overwritten" else b"secret")
+    box.wait(62 if is_swept else 0.5)
+    is_unprovable = history == "overwritten" and is_witness and box.box.versioning == NEVER
+    if history == "namesake" or is_unprovable:
+        assert is_swept or box.opens(link) == ENDED
+        box.delete("d/")
+        assert box.opens(link) == ENDED
+    else:
+        assert is_swept or box.opens(link) == b"own"
+        for method, name, body in [("PUT", "a", b"new"), ("DELETE", "a", b""), ("PUT", "a", b"saved")]:
+            assert box.ask(method, f"/dav/box/d/e/{name}", body).status < 300
+        assert box.opens(link) == box.opens(folder, "e/a") == b"saved"
+
+
 @pytest.mark.parametrize("is_used", [False, True])
 def test_an_emptied_folder_stays_shared_for_a_quarter_of_an_hour(box, is_used):
     box.put("d/sub/a")
@@ -196,6 +235,52 @@ def test_a_folder_stays_shared_if_a_sync_deletes_only_its_marker(box):
     box.wait(4)
     box.delete("d/a")
     assert box.opens(link, "b") == b"later"
+
+
+def test_a_folder_stays_shared_if_each_sync_deletes_its_marker_and_overwrites_every_file(box):
+    box.put("d/a")
+    link = box.share("d/")
+    for night in (b"first", b"second", b"third"):
+        box.delete("d/")
+        box.put("d/a", night)
+        assert box.opens(link, "a") == night
+        box.wait(4)
+    box.delete("d/", "d/a")
+    for _ in range(2):
+        box.put("d/a", b"secret")
+    assert box.opens(link, "a") == ENDED
+
+
+@pytest.mark.parametrize("by", ["mirror", "rename", "0.36"])
+def test_a_folder_whose_files_are_all_newer_than_its_link_outlives_its_marker(box, by, monkeypatch):
+    box.put("d/a")
+    link, folder = box.share("d/"), "d/"
+    if by == "mirror":
+        box.delete("d/a")
+        box.put("d/a")
+    elif by == "rename":
+        folder = "e/"
+        assert box.ask("MOVE", "/dav/box/d/", destination="/dav/box/e/").status == 201
+    else:
+        box.wait(3)
+        with monkeypatch.context() as release:
+            release.setattr(Head, "overwriting", lambda new, old: new)
+            box.put("d/a")
+        box.sweeps[0]._urgent = None
+        box.run(box.start_sweep(0))
+    box.wait(3)
+    box.delete(folder)
+    box.put(f"{folder}a", b"new")
+    assert box.opens(link, "a") == b"new"
+
+
+def test_a_copy_by_the_release_does_not_pass_for_an_old_file(box):
+    """It carries over the fields that it does not know."""
+    box.put("old")
+    box.put("old")
+    old = box.run(box.objects.find("box", b"old")).head
+    assert old.named_us < old.modified_us
+    assert old._replace(modified_us=old.modified_us + 1).named_us == old.modified_us + 1
 
 
 def test_a_use_during_the_deletion_of_a_folder_does_not_keep_it_shared(box):
