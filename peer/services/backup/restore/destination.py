@@ -76,11 +76,11 @@ async def check_tenant(tenants: Tenants, bucket: Bucket, named_tenant: str, *, i
         return
     owner = await tenants.get(bucket.tenant)
     alternative = (
-        f", or give --tenant {owner.name} to let the users of that tenant read the files" if owner else ""
+        f", or with --tenant {owner.name} to let the users of that tenant read the files" if owner else ""
     )
     raise Conflict(
         f"bucket {bucket.name!r} belongs to another tenant than {named_tenant or 'the one in the backup'};"
-        f" restore with --into ANOTHER-BUCKET{alternative}",
+        f" restore this bucket alone, with --into ANOTHER-BUCKET{alternative}",
         code="BucketAlreadyExists",
         status=409,
     )
