@@ -326,6 +326,11 @@ class VersionInfo:
     passed: bool = False
     """Whether this delete marker's object had been renamed to this key, and has left it again. The older versions then
     belong to the object that had the key before. Without `moved`, the next older one is still the renamed object."""
+    batch: str = ""
+    """The label of a delete marker that was made together with others. A rewind's label begins with `rewind-`."""
+    older_at: tuple[tuple[str, str, str], ...] = ()
+    """For a renamed version: the former names under which older versions of the object have stayed. Each is a bucket, a
+    key, and the id that the object's last version had there."""
 
     @classmethod
     def from_json(cls, bucket: str, entry: Mapping[str, Any]) -> VersionInfo:
@@ -342,6 +347,12 @@ class VersionInfo:
             moved_to=name_in(entry.get("moved_to")),
             moved=bool(entry.get("moved")),
             passed=bool(entry.get("passed")),
+            batch=str(entry.get("batch") or ""),
+            older_at=tuple(
+                (str(name["bucket"]), str(name["key"]), str(name["version"]))
+                for name in entry.get("moved_from") or ()
+                if name.get("has_older")
+            ),
         )
 
     def to_json(self) -> dict[str, Any]:

@@ -465,3 +465,20 @@ def test_emptying_deleted_spares_the_history_of_a_file_whose_rename_was_rewound(
         ann.sure("This cannot be undone")
         until(ann.page, "2.0 KiB freed", ".toasts")
         assert ann.versions() == [("a.txt", 2), ("a.txt", None), ("a.txt", 1)]
+
+
+def test_deleting_forever_spares_the_history_of_a_file_that_has_its_former_name_again(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    with keeper(cluster, browser, "tidy-revived") as ann:
+        ann.put("A/a.txt", 1, 2)
+        before = now()
+        ann.rename("A/a.txt", "b.txt")
+        ann.put("b.txt", 3)
+        ann.do("POST", "/rewind", {"prefix": "A/", "to": before, "as_of": now()})
+        ann.delete("b.txt")
+        ann.go("~deleted", "1 file, 5.0 KiB")
+        ann.click("Empty")
+        ann.sure("This cannot be undone")
+        until(ann.page, "5.0 KiB freed", ".toasts")
+        assert ann.versions() == [("A/a.txt", 2), ("A/a.txt", None), ("A/a.txt", 1)]

@@ -293,3 +293,64 @@ def test_the_versions_of_a_saved_file_follow_its_rename(atoll: Atoll, api: Clien
     api.move(bucket, ".a.txt.tmp", bucket, "a.txt", rename=True)
     api.move(bucket, "a.txt", bucket, "b.txt", rename=True)
     assert "was renamed" in atoll("restore", f"{bucket}/a.txt").err
+
+
+def _stored(api: Client, bucket: str) -> list[tuple[str, bytes | None]]:
+    return [
+        (one.key, None if one.marker else api.get(bucket, one.key, version=one.version).read())
+        for one in api.versions(bucket)
+    ]
+
+
+def test_removing_a_folder_for_good_takes_the_history_under_former_names_and_no_other(
+    atoll: Atoll, api: Client, bucket: str
+) -> None:
+    def story(*steps: str) -> None:
+        for key, verb, rest in (step.split() for step in steps):
+            if verb == "to":
+                api.move(bucket, key, bucket, rest, rename=True)
+            else:
+                api.put(bucket, key, rest.encode())
+
+    story("a has earlier", "a has kept", "a to kept")
+    story("a has 1", "a has 2", "a to d/b", "d/b has 3", "d/b to x", "x has 4", "x has 5", "x to d/c")
+    story("a has namesake")
+    story("e has old", "e has passes", "e to d/e", "d/e has left", "d/e to left")
+    api.delete(bucket, "d/c")
+    assert atoll("rm", "-r", "--versions", "-y", f"{bucket}/d").code == 0
+    assert _stored(api, bucket) == [
+        ("a", b"namesake"), ("a", None), ("a", b"earlier"), ("e", None), ("e", b"old"), ("kept", b"kept"), ("left", b"left"),
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize("back_by", ["rewind", "rewind and rename", "rewind after an edit", "restore"])
+def test_removing_a_folder_for_good_spares_the_history_of_a_file_that_has_its_former_name_again(
+    atoll: Atoll, api: Client, bucket: str, back_by: str
+) -> None:
+    first = api.put(bucket, "a", b"first").version
+    api.put(bucket, "a", b"second")
+    before = _now()
+    api.move(bucket, "a", bucket, "d/b", rename=True)
+    if back_by == "restore":
+        assert atoll("restore", f"{bucket}/a", "--version", first).code == 0
+    else:
+        if back_by == "rewind after an edit":
+            api.put(bucket, "d/b", b"edited")
+        assert atoll("rewind", f"{bucket}/a", "--to", before, "-y").code == 0
+    if back_by == "rewind and rename":
+        api.move(bucket, "a", bucket, "c", rename=True)
+    assert atoll("rm", "-r", "--versions", "-y", f"{bucket}/d").code == 0
+    assert api.get(bucket, "a", version=first).read() == b"first"
+
+
+def test_the_marker_of_a_rename_stays_above_a_version_that_cannot_be_removed(
+    atoll: Atoll, api: Client, bucket: str
+) -> None:
+    api.set_lock(bucket, mode="governance", days=1)
+    api.put(bucket, "a", b"first")
+    api.set_lock(bucket)
+    api.put(bucket, "a", b"second")
+    api.move(bucket, "a", bucket, "d/b", rename=True)
+    ran = atoll("rm", "-r", "--versions", "-y", f"{bucket}/d")
+    assert ran.code == 7 and "retention" in ran.err
+    assert _stored(api, bucket) == [("a", None), ("a", b"first")]

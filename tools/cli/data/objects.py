@@ -110,7 +110,9 @@ def _lines(info: ObjectInfo) -> list[tuple[str, str]]:
 @click.argument("targets", metavar="BUCKET/KEY...", nargs=-1, required=True, shell_complete=objects)
 @click.option("-r", "--recursive", is_flag=True, help="Everything below KEY/, or the whole bucket's content.")
 @click.option(
-    "--versions", is_flag=True, help="With -r: old versions and delete markers, too. They cannot be restored."
+    "--versions",
+    is_flag=True,
+    help="With -r: old versions and delete markers, too, also those from before a rename. They cannot be restored.",
 )
 @click.option("-f", "--force", is_flag=True, help="Do not fail if a key does not exist.")
 @click.option(

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from contextlib import closing
+from itertools import groupby, takewhile
 
-from atoll.client.model import Deleted, name_of
+from atoll.client.model import Deleted, VersionInfo, name_of
 from atoll.client.sync import Client
+from atoll.errors import Denied, NotFound
+from tools.cli.data.left_behind import History, left_behind
 from tools.cli.data.measure import COUNT_S, measure
 from tools.cli.data.places import Below, below
 from tools.clikit.common_options import current
@@ -50,13 +53,46 @@ def _remove(client: Client, place: Below, jobs: int, force: bool, versions: bool
         if "*" in place.prefix:
             note(NO_WILDCARDS)
         return (0 if force or not place.prefix else NOT_FOUND), False
-    confirm(clean(f"Remove {extent} below {place}{' for good' if versions else ''}?"))
+    how = " for good, and those that renamed objects have left under former names" if versions else ""
+    confirm(clean(f"Remove {extent} below {place}{how}?"))
     with Steps("removed", extent.objects if extent.whole else None) as steps:
         client.on_trouble(steps.say)
         tally = Tally(jobs, steps.say)
-        _remove_keys(client, place.bucket, keys, steps, tally, jobs)
+        if versions:
+            _remove_left_behind(client, place, steps, tally)
+        if not tally.gave_up:
+            _remove_keys(client, place.bucket, keys, steps, tally, jobs)
         steps.summary(tally.failed)
     return tally.exit_code(), tally.gave_up
+
+
+def _remove_left_behind(client: Client, place: Below, steps: Steps, tally: Tally) -> None:
+    """Runs first, because only the versions below `place` lead to these."""
+
+    def history_of(bucket: str, key: str) -> History:
+        try:
+            return list(takewhile(lambda info: info.key == key, client.versions(bucket, key)))
+        except Denied, NotFound:
+            return []
+
+    def is_removed(bucket: str, key: str) -> bool:
+        return bucket == place.bucket and key.startswith(place.prefix)
+
+    def remove(infos: Iterable[VersionInfo]) -> None:
+        for bucket, group in groupby(infos, key=lambda info: info.bucket):
+            if not tally.gave_up:
+                keys = [(info.key, info.version) for info in group]
+                _remove_keys(client, bucket, keys, steps, tally, 1)
+
+    histories = groupby(client.versions(place.bucket, place.prefix), key=lambda info: info.key)
+    names = (left for _, history in histories for left in left_behind(history, history_of, is_removed))
+    for page in pages(names):
+        failed = tally.failed
+        remove(info for left in page for info in left.versions)
+        if tally.failed == failed:
+            remove(left.marker for left in page if left.marker)
+        if tally.gave_up:
+            return
 
 
 def _remove_keys(

@@ -2,9 +2,11 @@
  *
  * Every version with bytes is exactly one of the three, so their sums are what a quota counts. */
 
+import { formerNames, isRewound } from "./left-behind.js";
+
 /** A version as the API lists it.
  * @typedef {{key: string, version: string, marker: boolean, moved?: boolean, passed?: boolean, batch?: string, size: number,
- * modified: string, moved_from?: Name[], moved_to?: Name | null}} Version */
+ * modified: string, etag?: string, moved_from?: Name[], moved_to?: Name | null}} Version */
 /** @typedef {import("./earlier.js").Name} Name */
 /** @typedef {{count: number, bytes: number}} Sum */
 /** `some`: the newest KEPT_MOST of them. `since`: when a newer version replaced it.
@@ -15,7 +17,7 @@
  * @property {Version | null} current
  * @property {Kept} deleted The versions of the deleted file. What lies behind a move's marker belongs to the moved file,
  * unless that has only passed through this name.
- * @property {Name[]} former The names that the deleted file had before it was renamed.
+ * @property {import("./left-behind.js").Former[]} former The names that the deleted file had before it was renamed.
  * @property {boolean} covered Whether another file has passed through the name since the deletion. Its marker must stay.
  * @property {Version} [last] The newest version in `deleted`.
  * @property {Kept} old
@@ -73,7 +75,7 @@ export class Pasts {
     kept.bytes += one.size;
     if (kept.count > KEPT_MOST) return;
     kept.some.push({ version: one.version, size: one.size, since });
-    if (!old && !this.#rewound) past.former.push(...(one.moved_from ?? []));
+    if (!old && !this.#rewound) past.former.push(...formerNames(one));
   }
 
   /** @param {Past} past @param {Version} one @param {number} time */
@@ -84,7 +86,7 @@ export class Pasts {
     if (one.passed && hides) [past.covered, this.#passing] = [true, !one.moved];
     else if (!one.moved) {
       past.markers.push(one.version);
-      this.#rewound = Boolean(one.batch?.startsWith("rewind-")) || (this.#rewound && !hides);
+      this.#rewound = isRewound(one) || (this.#rewound && !hides);
     }
     if (hides) [past.hiding, past.at, past.batch] = [past.markers.length, time, one.batch ?? ""];
   }

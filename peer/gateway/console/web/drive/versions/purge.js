@@ -12,7 +12,7 @@ import { dialog } from "../../ui/dialog.js";
 import { progress } from "../../ui/progress.js";
 import { toast } from "../../ui/toast.js";
 import { each } from "../move-copy-delete/carry.js";
-import { leftBehind, needlessMarker } from "./earlier.js";
+import { leftBehind, needlessMarker } from "./left-behind.js";
 import { Pasts } from "./pasts.js";
 import { askUsage } from "../drives/usage.js";
 
