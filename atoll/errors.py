@@ -181,7 +181,7 @@ def destination_changed(bucket: str) -> Conflict:
     """Stops a restore."""
     return Conflict(
         f"bucket {bucket!r} was given to another tenant, or created anew, during the restore; check who has what was"
-        " restored so far, and restore with --into ANOTHER-BUCKET",
+        " restored so far, and restore this bucket alone, with --into ANOTHER-BUCKET",
         code="DestinationChanged",
         status=409,
     )

@@ -89,6 +89,7 @@ __all__ = [
     "Denied",
     "Download",
     "Event",
+    "FormerName",
     "Full",
     "Grant",
     "GroupInfo",

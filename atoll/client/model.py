@@ -305,6 +305,16 @@ class Prefix:
 
 
 @dataclass(frozen=True, slots=True)
+class FormerName:
+    """A name that an object had before a rename."""
+
+    bucket: str
+    key: str
+    version: str
+    """The id that the renamed version had under this name."""
+
+
+@dataclass(frozen=True, slots=True)
 class VersionInfo:
     """One version of an object, or a delete marker."""
 
@@ -328,9 +338,8 @@ class VersionInfo:
     belong to the object that had the key before. Without `moved`, the next older one is still the renamed object."""
     batch: str = ""
     """The label of a delete marker that was made together with others. A rewind's label begins with `rewind-`."""
-    older_at: tuple[tuple[str, str, str], ...] = ()
-    """For a renamed version: the former names under which older versions of the object have stayed. Each is a bucket, a
-    key, and the id that the object's last version had there."""
+    former_names: tuple[FormerName, ...] = ()
+    """For a renamed version: those of its former names under which older versions of the object have stayed."""
 
     @classmethod
     def from_json(cls, bucket: str, entry: Mapping[str, Any]) -> VersionInfo:
@@ -348,8 +357,8 @@ class VersionInfo:
             moved=bool(entry.get("moved")),
             passed=bool(entry.get("passed")),
             batch=str(entry.get("batch") or ""),
-            older_at=tuple(
-                (str(name["bucket"]), str(name["key"]), str(name["version"]))
+            former_names=tuple(
+                FormerName(str(name["bucket"]), str(name["key"]), str(name["version"]))
                 for name in entry.get("moved_from") or ()
                 if name.get("has_older")
             ),

@@ -97,7 +97,7 @@ SHARE_ID = Field[bytes]("shared", By.NONE)
 CONTINUES = Field[bytes]("continues", By.NONE)
 """The place of an older version of the key that is the same file, even if a deletion lies between them."""
 SINCE = TupleField[tuple[int, int]]("since", By.NONE)
-"""On a version that has overwritten an object: its `modified_us`, and that object's `named_us`."""
+"""On a version that has overwritten an object: its `modified_us`, and that object's `occupied_since_us`."""
 IMPLIED = Field[bool]("implied", By.RENAME | By.RESTORE)
 """On a folder's marker: no client has stored it, so it exists only for SHARE_ID. To conditional writes, and to the
 deletion of its bucket, it is absent."""

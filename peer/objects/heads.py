@@ -207,14 +207,15 @@ class Head(NamedTuple):
         return max(self.modified_us, fields.RESTORED.of(self.more) or 0)
 
     @property
-    def named_us(self) -> int:
+    def occupied_since_us(self) -> int:
         """Since when its key has had an object without a break. An overwrite by 0.36 counts as a break."""
-        field = fields.SINCE.of(self.more)
-        since_us = field[1] if field and field[0] == self.modified_us else self.modified_us
+        own_us, since_us = fields.SINCE.of(self.more) or (0, 0)
+        if own_us != self.modified_us:  # it is absent, or 0.36 has copied it from another version
+            since_us = self.modified_us
         return max(since_us, fields.RESTORED.of(self.more) or 0)
 
     def overwriting(self, old: Head) -> Head:
-        return self._replace(more=fields.SINCE.into(self.more, (self.modified_us, old.named_us)))
+        return self._replace(more=fields.SINCE.into(self.more, (self.modified_us, old.occupied_since_us)))
 
     @property
     def is_implied(self) -> bool:

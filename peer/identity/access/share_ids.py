@@ -4,10 +4,11 @@ A file gets a random id when it is first shared (`fields.SHARE_ID`), and the lin
 (`commit`), and a restore under the same name brings it back. A deletion just loses it, and so needs to know of no link.
 A folder's id is on its marker (`shared_folders`).
 
-GUEST-8  A link opens its name only while the object there has its id, or, if a folder has lost its marker, while one of
-    its files is as old as the link, or as a file that was seen beside the marker. An overwrite keeps a file's age. A link
-    without an id takes that of the object which has the name at the link's next use or sweep, or ends if there is none.
-    Links to a whole bucket and to a version with an id need none, and GUEST-5 applies instead while a move is announced.
+GUEST-8  A link opens its name only while the object there has its id. A folder that has lost its marker stays shared
+    while one of its files is older than the link, or no newer than the link's CONFIRMED time. An overwrite keeps a file's
+    age. A link without an id takes that of the object which has the name at the link's next use or sweep, or ends if there
+    is none. Links to a whole bucket and to a version with an id need none, and GUEST-5 applies instead while a move is
+    announced.
 """
 
 from __future__ import annotations
@@ -61,13 +62,13 @@ def id_key_of(link: Link) -> bytes:
     return link.key if link.version in ("", NULL) else b""
 
 
-def _is_unconfirmed(link: Link) -> bool:
+def _is_unchecked_file_link(link: Link) -> bool:
     return not (link.is_prefix or link.confirmed_us)
 
 
-def _is_known_age(link: Link, file: Head) -> bool:
+def _belongs_to_shared_folder(link: Link, file: Head) -> bool:
     """Whether the file has had its name since a time at which the link's folder is known to have existed."""
-    return file.named_us < link.created_us or file.named_us <= link.confirmed_us
+    return file.occupied_since_us < link.created_us or file.occupied_since_us <= link.confirmed_us
 
 
 class ShareIds:
@@ -91,7 +92,7 @@ class ShareIds:
             head = await self._head_of(link)  # first, because this refreshes the bucket's record
             if not await self._can_check(link, cached=True):
                 return link
-            if head is not None and head.share_id == link.share_id and _is_unconfirmed(link):
+            if head is not None and head.share_id == link.share_id and _is_unchecked_file_link(link):
                 link = await self._confirmed_file(link, head)
             if head is None or head.share_id != link.share_id:
                 if link.is_prefix and not link.lost_files and await self._has_outlived_marker(link):
@@ -118,7 +119,7 @@ class ShareIds:
                     head = await self._objects.set_share_id(link.bucket, key, link.version or None, new_id)
                 except NotFound:
                     return self._ended(link, head)
-            confirmed_us = link.confirmed_us if link.is_prefix else head.named_us
+            confirmed_us = link.confirmed_us if link.is_prefix else head.occupied_since_us
             return updated(link, {SHARE_ID: head.share_id, CONFIRMED: confirmed_us})
 
     async def still_opens(self, link: Link, head: Head | None) -> bool:
@@ -160,17 +161,19 @@ class ShareIds:
         """If a folder's files are all newer than its link, record the age of one, so that it can outlive its marker."""
         with as_system():
             files = await self.files(link.bucket, id_key_of(link))
-            if not files or any(_is_known_age(link, file) for file in files):
+            if not files or any(_belongs_to_shared_folder(link, file) for file in files):
                 return
             marker = await self._head_of(link)  # after the files, which may otherwise be the next folder's
         if marker is not None and marker.share_id == link.share_id:
-            await links.relocate(link, updated(link, {CONFIRMED: min(file.named_us for file in files)}))
+            await links.relocate(
+                link, updated(link, {CONFIRMED: min(file.occupied_since_us for file in files)})
+            )
 
     def sweep_rule(self, accounts: Accounts) -> Rule[Link]:
         """Gives links their ids, before a new file can take the name, and confirms the ids that 0.36 has given."""
 
         def is_due(now_us: int, link: Link) -> bool:
-            is_unchecked = not link.share_id or _is_unconfirmed(link)
+            is_unchecked = not link.share_id or _is_unchecked_file_link(link)
             return bool(id_key_of(link)) and is_unchecked and link.moving is None
 
         async def check(link: Link) -> None:
@@ -183,7 +186,7 @@ class ShareIds:
         be ruled out, the link gets an id that no file has, and so ends for good."""
         is_doubtful = await self._has_id_of_folder(link) and not await self._is_as_old_as(link, head)
         share_id = self._objects.new_share_id() if is_doubtful else link.share_id
-        return updated(link, {SHARE_ID: share_id, CONFIRMED: head.named_us})
+        return updated(link, {SHARE_ID: share_id, CONFIRMED: head.occupied_since_us})
 
     async def _has_id_of_folder(self, link: Link) -> bool:
         markers = [await self.head_at(link.bucket, folder) for folder in folders_above(link.key)]
@@ -192,8 +195,8 @@ class ShareIds:
     async def _is_as_old_as(self, link: Link, head: Head) -> bool:
         """Whether the file's versions show that it has not been deleted since the link was made."""
         versions = takewhile(lambda old: not old.is_marker, [head, *await self._newest_versions(link)])
-        # `named_us` is the later time only after a restore from a backup.
-        return any(min(old.named_us, old.modified_us) < link.created_us for old in versions)
+        # `occupied_since_us` is the later time only after a restore from a backup.
+        return any(min(old.occupied_since_us, old.modified_us) < link.created_us for old in versions)
 
     async def _newest_versions(self, link: Link) -> list[Head]:
         page = await self._objects.versions(link.bucket, prefix=link.key, limit=MAX_MARKED)
@@ -235,7 +238,7 @@ class ShareIds:
     async def _has_outlived_marker(self, link: Link) -> bool:
         """Whether the shared folder is still there without its marker, which some programs delete when they sync."""
         files = await self.files(link.bucket, id_key_of(link), SAMPLE_SIZE)
-        return any(_is_known_age(link, head) for head in files)
+        return any(_belongs_to_shared_folder(link, head) for head in files)
 
     async def _is_back(self, link: Link, ending: Moving, head: Head) -> bool:
         """Whether an object with the id of an ended link is its restored file or folder."""

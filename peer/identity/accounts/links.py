@@ -270,7 +270,8 @@ class Links:
             )
 
     async def relocate(self, link: Link, to: Link) -> Link:
-        """Compare and swap a link's target, share id and `moving` from `link` to `to`. Return the stored link."""
+        """Compare and swap a link's target, share id and `moving` from `link` to `to`, and take over `confirmed`.
+        Return the stored link."""
 
         def update(current: Link | None) -> Link | NotFound:
             if current is None:

@@ -155,7 +155,7 @@ def _settle(run: Run, share: Share, row: dict | None) -> None:
     share.is_new = False
     holder = bucket.current(name)
     if not (holder and share.file and holder.file == share.file):
-        share.ended = share.ended or not _outlives_marker(bucket, share)
+        share.ended = share.ended or not _outlives_marker(bucket, share, row)
     elif not is_folder(name):
         share.ended = False
     elif share.ended and row and "files_gone" not in row:
@@ -166,12 +166,19 @@ def _settle(run: Run, share: Share, row: dict | None) -> None:
         share.ended = False
     if not share.ended:
         share.files |= {(key, one.content) for key, one in bucket.versions() if covers(name, key)}
+        if holder:
+            share.kept = set(bucket.objects(name))
 
 
-def _outlives_marker(bucket: Bucket, share: Share) -> bool:
-    """A folder that has lost only its marker stays shared if a file is older than the share."""
-    files = [one for one in bucket.objects(share.name).values() if not one.implied]
-    if not (is_folder(share.name) and any(one.arrived < share.made for one in files)):
+def _outlives_marker(bucket: Bucket, share: Share, row: dict | None) -> bool:
+    """A folder that has lost only its marker stays shared if a file is older than the share. Whether a newer file that it
+    had beside the marker is enough depends on the time of the sweep."""
+    files = {key: one for key, one in bucket.objects(share.name).items() if not one.implied}
+    share.kept &= files.keys() - {share.name}
+    is_confirmed = share.kept and row and "files_gone" not in row
+    if not (
+        is_folder(share.name) and (is_confirmed or any(one.arrived < share.made for one in files.values()))
+    ):
         return False
     if marker := bucket.current(share.name):
         share.file = marker.file = marker.file or share.file

@@ -63,7 +63,7 @@ class Version:
     implied: bool | None = False
     """Whether it is a marker that sharing has stored. None if a command brought it, and it may be either."""
     arrived: int = field(default_factory=new_id)
-    """Tells whether it is older than a share."""
+    """Tells whether its file is older than a share. An overwrite inherits it."""
     place: int = field(default_factory=new_id)
     """Orders the versions of a key. Unlike `arrived`, it comes back from a backup."""
     continues: int = 0
@@ -124,6 +124,7 @@ class Bucket:
         versions = self.keys.setdefault(key, [])
         if version.content and self.current(key):
             version.file = self.current(key).file or version.file
+            version.arrived = self.current(key).arrived
         if self.versioning == "off" or (self.versioning == "suspended" and not keeps_null):
             version.id = "null"
             versions[:] = [one for one in versions if one.id != "null"]
@@ -188,6 +189,8 @@ class Share:
     """What its name held, old versions too, until it ended. A folder with anything else must not revive it."""
     made: int = field(default_factory=new_id)
     """Compare `Version.arrived`."""
+    kept: set[str] = field(default_factory=set)
+    """The keys that its folder had together with its marker, and has had ever since."""
     is_new: bool = True
     """Until it has its first file."""
     undecided: list[tuple[int, str]] = field(default_factory=list)

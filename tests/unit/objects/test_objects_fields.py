@@ -120,3 +120,9 @@ def test_backup_and_export_treat_a_field_as_decided(field: Field[Any]) -> None:
     heads = restored(head, elsewhere=False), restored(head, elsewhere=True)
     assert tuple(field.of(back.more) == example for back in heads) == is_restored
     assert (exported(head) != exported(HEAD)) == is_exported
+
+
+def test_the_age_of_a_file_passes_to_its_overwrites_but_not_to_a_copy_by_0_36() -> None:
+    second = HEAD._replace(modified_us=8).overwriting(HEAD._replace(modified_us=5))
+    assert HEAD._replace(modified_us=9).overwriting(second).occupied_since_us == 5
+    assert second._replace(modified_us=9).occupied_since_us == 9  # it copies the fields that it does not know

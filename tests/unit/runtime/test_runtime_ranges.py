@@ -36,6 +36,7 @@ from ring.code import MAX_DATA, MAX_PARITY
 from tests.support.faults.rot import flip
 from tests.support.replication.world import member
 from tests.support.storage.real_store import TAG, Owner, owner_in
+from tests.support.waiting import until
 
 DATA = blake3(b"ranges").digest(9 * BLOCK_BYTES + 3072)
 """Its sums need one more page than the record had without them."""
@@ -102,10 +103,7 @@ def test_a_damaged_block_is_not_sent_and_its_record_is_quarantined(tmp_path: Pat
             flip(tmp_path, extent, WANTED.start)
             assert await fetch(owner, name, range(7)) == (OK, DATA[:7], BLOCK_BYTES)
             assert await fetch(owner, name, WANTED) == (FAILED, b"", 0)
-            settled = owner.env.future()
-            owner.store.of(name).settled(name, lambda: settled.set_result(None))
-            await settled
-            assert owner.store.of(name).damaged == 1
+            await until(lambda: owner.store.of(name).damaged == 1)
             assert await fetch(owner, name, range(7)) == (MISSING, b"", 0)
 
     asyncio.run(story())

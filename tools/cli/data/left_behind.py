@@ -15,7 +15,7 @@ type History = Sequence[VersionInfo]
 """The versions and delete markers of one key, newest first."""
 
 
-class Left(NamedTuple):
+class Leftovers(NamedTuple):
     """What an object has left under one former name."""
 
     versions: History
@@ -26,29 +26,28 @@ class Left(NamedTuple):
 def left_behind(
     history: Iterable[VersionInfo],
     history_of: Callable[[str, str], History],
-    is_removed: Callable[[str, str], bool],
-) -> list[Left]:
+    is_in_target: Callable[[str, str], bool],
+) -> list[Leftovers]:
     """Return what the objects of one key have left elsewhere, the earliest name first, since the later ones lead to it.
 
-    `is_removed`: whether all versions of a bucket's key are removed anyway. Such keys are only passed through.
+    `is_in_target`: whether all versions of a bucket's key are removed anyway. Such keys are only passed through.
     """
-    found: list[Left] = []
+    leftovers: list[Leftovers] = []
     renamed, seen = list(_renamed_in(history)), set()
     while renamed:
         arrival = renamed.pop()
-        for name in arrival.older_at:
+        for name in arrival.former_names:
             if name in seen:
                 continue
             seen.add(name)
-            bucket, key, version = name
-            there = history_of(bucket, key)
-            left = _left_by(there, version)
-            if not is_removed(bucket, key):
+            there = history_of(name.bucket, name.key)
+            left = _left_by(there, name.version)
+            if not is_in_target(name.bucket, name.key):
                 if _lives_on(there, [arrival, *left.versions]):
                     continue
-                found.append(left)
+                leftovers.append(left)
             renamed += _renamed_in(left.versions)
-    return found[::-1]
+    return leftovers[::-1]
 
 
 def _ends_history(info: VersionInfo) -> bool:
@@ -56,7 +55,7 @@ def _ends_history(info: VersionInfo) -> bool:
 
 
 def _is_newer(info: VersionInfo, version: str) -> bool:
-    """Ids sort by age. The marker of a rename always has one."""
+    """Version ids sort by age, except "null". The marker of a rename is never the null version."""
     return info.version != "null" and info.version > version
 
 
@@ -67,22 +66,22 @@ def _renamed_in(history: Iterable[VersionInfo]) -> Iterator[VersionInfo]:
     for info in history:
         if _ends_history(info) or (info.batch.startswith("rewind-") and not info.passed):
             return
-        if info.older_at and not is_passing:
+        if info.former_names and not is_passing:
             yield info
         is_passing = info.passed and not info.moved
 
 
-def _left_by(history: History, version: str) -> Left:
-    """`version`: the id of the version that left."""
+def _left_by(history: History, version: str) -> Leftovers:
+    """Return what stayed at a key when `version` was renamed away."""
     markers = [at for at, info in enumerate(history) if info.moved and _is_newer(info, version)]
     if not markers:
-        return Left((), None)
+        return Leftovers((), None)
     marker, *older = history[markers[-1] :]
     own = list(takewhile(lambda info: not _ends_history(info), older))
     if any(_is_newer(info, version) for info in own):
-        return Left((), None)  # the marker is gone, and this is another object's
+        return Leftovers((), None)  # the marker is gone, and this is another object's
     versions = [info for info in own if not info.moved]
-    return Left(versions, marker if len(versions) == len(own) else None)
+    return Leftovers(versions, marker if len(versions) == len(own) else None)
 
 
 def _lives_on(history: History, own: History) -> bool:

@@ -112,7 +112,8 @@ def _lines(info: ObjectInfo) -> list[tuple[str, str]]:
 @click.option(
     "--versions",
     is_flag=True,
-    help="With -r: old versions and delete markers, too, also those from before a rename. They cannot be restored.",
+    help="With -r: also old versions and delete markers, including those under a renamed object's former names outside "
+    "KEY/. They cannot be restored.",
 )
 @click.option("-f", "--force", is_flag=True, help="Do not fail if a key does not exist.")
 @click.option(

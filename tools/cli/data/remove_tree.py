@@ -75,7 +75,7 @@ def _remove_left_behind(client: Client, place: Below, steps: Steps, tally: Tally
         except Denied, NotFound:
             return []
 
-    def is_removed(bucket: str, key: str) -> bool:
+    def is_in_target(bucket: str, key: str) -> bool:
         return bucket == place.bucket and key.startswith(place.prefix)
 
     def remove(infos: Iterable[VersionInfo]) -> None:
@@ -85,11 +85,11 @@ def _remove_left_behind(client: Client, place: Below, steps: Steps, tally: Tally
                 _remove_keys(client, bucket, keys, steps, tally, 1)
 
     histories = groupby(client.versions(place.bucket, place.prefix), key=lambda info: info.key)
-    names = (left for _, history in histories for left in left_behind(history, history_of, is_removed))
+    names = (left for _, history in histories for left in left_behind(history, history_of, is_in_target))
     for page in pages(names):
         failed = tally.failed
         remove(info for left in page for info in left.versions)
-        if tally.failed == failed:
+        if tally.failed == failed:  # without its marker, a version that stays would become current
             remove(left.marker for left in page if left.marker)
         if tally.gave_up:
             return

@@ -119,15 +119,15 @@ def test_a_stored_file_with_the_id_of_its_folder_revives_only_its_own_links(vers
 
 @pytest.mark.parametrize("is_swept", [False, True])
 @pytest.mark.parametrize("history", ["unchanged", "overwritten", "namesake"])
-@pytest.mark.parametrize("is_witness", [False, True])
-def test_a_link_of_the_release_opens_only_a_file_that_is_surely_its_own(
-    box, is_witness, history, is_swept, monkeypatch
+@pytest.mark.parametrize("has_folder_id", [False, True])
+def test_a_link_of_0_36_opens_only_a_file_that_is_surely_its_own(
+    box, has_folder_id, history, is_swept, monkeypatch
 ):
     """0.36.0 gave a folder's id to a file in it, and then to the next one. It recorded neither an age nor an end."""
 
     def store(content: bytes) -> None:
         box.put("d/e/a", content)
-        if is_witness:
+        if has_folder_id:
             share_id = box.run(box.objects.find("box", b"d/")).head.share_id
             box.run(box.objects.set_share_id("box", b"d/e/a", None, share_id))
 
@@ -143,13 +143,15 @@ def test_a_link_of_the_release_opens_only_a_file_that_is_surely_its_own(
         if history != "unchanged":
             store(b"own" if history == "overwritten" else b"secret")
     box.wait(62 if is_swept else 0.5)
-    is_unprovable = history == "overwritten" and is_witness and box.box.versioning == NEVER
+    is_unprovable = history == "overwritten" and has_folder_id and box.box.versioning == NEVER
     if history == "namesake" or is_unprovable:
-        assert is_swept or box.opens(link) == ENDED
+        if not is_swept:  # otherwise the sweep alone must have checked it
+            assert box.opens(link) == ENDED
         box.delete("d/")
         assert box.opens(link) == ENDED
     else:
-        assert is_swept or box.opens(link) == b"own"
+        if not is_swept:  # otherwise the sweep alone must have checked it
+            assert box.opens(link) == b"own"
         for method, name, body in [("PUT", "a", b"new"), ("DELETE", "a", b""), ("PUT", "a", b"saved")]:
             assert box.ask(method, f"/dav/box/d/e/{name}", body).status < 300
         assert box.opens(link) == box.opens(folder, "e/a") == b"saved"
@@ -272,15 +274,6 @@ def test_a_folder_whose_files_are_all_newer_than_its_link_outlives_its_marker(bo
     box.delete(folder)
     box.put(f"{folder}a", b"new")
     assert box.opens(link, "a") == b"new"
-
-
-def test_a_copy_by_the_release_does_not_pass_for_an_old_file(box):
-    """It carries over the fields that it does not know."""
-    box.put("old")
-    box.put("old")
-    old = box.run(box.objects.find("box", b"old")).head
-    assert old.named_us < old.modified_us
-    assert old._replace(modified_us=old.modified_us + 1).named_us == old.modified_us + 1
 
 
 def test_a_use_during_the_deletion_of_a_folder_does_not_keep_it_shared(box):

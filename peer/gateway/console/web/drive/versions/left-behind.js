@@ -26,8 +26,9 @@ export async function leftBehind(former, list) {
     const entries = name.has_older === false ? [] : await entriesAt(name, list);
     if (entries.length && await livesOn(name, entries, list)) continue;
     found.set(idOf(name, name.version), { ...name, entries });
-    const rewound = entries.findIndex(isRewound);
-    names.push(...entries.slice(0, rewound < 0 ? Infinity : rewound).flatMap(formerNames));
+    const rewound = entries.findIndex((one) => isRewound(one) && !one.passed);
+    const own = entries.slice(0, rewound < 0 ? Infinity : rewound).filter((_, at) => !entries[at - 1]?.passed);
+    names.push(...own.flatMap(formerNames));
   }
   return [...found.values()];
 }
