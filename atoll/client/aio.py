@@ -207,11 +207,16 @@ class AsyncClient(AllOperations, CoroutineClient):
         return await asyncio.to_thread(same_bytes, source_of(data), info, self._core.chunk_bytes)
 
     async def versions(
-        self, bucket: str, prefix: str = "", *, page_limit: int | None = None
+        self,
+        bucket: str,
+        prefix: str = "",
+        *,
+        after: tuple[str, str | None] | None = None,
+        page_limit: int | None = None,
     ) -> AsyncIterator[VersionInfo]:
         """Yield every version and delete marker of the objects whose names begin with `prefix`. They are sorted by name,
-        and then newest first. `page_limit` is the maximum number of versions in one request."""
-        after: tuple[str, str | None] | None = None
+        and then newest first. `after` is a key and a version after which to begin; None stands for all of its versions.
+        `page_limit` is the maximum number of versions in one request."""
         while True:
             page = await self._run(objects.versions_page(bucket, prefix, after, page_limit))
             for version in page.versions:

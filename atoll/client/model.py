@@ -312,6 +312,8 @@ class FormerName:
     key: str
     version: str
     """The id that the renamed version had under this name."""
+    has_older: bool
+    """Whether older versions of the object have stayed under this name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -339,7 +341,7 @@ class VersionInfo:
     batch: str = ""
     """The label of a delete marker that was made together with others. A rewind's label begins with `rewind-`."""
     former_names: tuple[FormerName, ...] = ()
-    """For a renamed version: those of its former names under which older versions of the object have stayed."""
+    """For a renamed version: up to 8 of its former names, the latest first."""
 
     @classmethod
     def from_json(cls, bucket: str, entry: Mapping[str, Any]) -> VersionInfo:
@@ -358,9 +360,10 @@ class VersionInfo:
             passed=bool(entry.get("passed")),
             batch=str(entry.get("batch") or ""),
             former_names=tuple(
-                FormerName(str(name["bucket"]), str(name["key"]), str(name["version"]))
+                FormerName(
+                    str(name["bucket"]), str(name["key"]), str(name["version"]), bool(name.get("has_older"))
+                )
                 for name in entry.get("moved_from") or ()
-                if name.get("has_older")
             ),
         )
 

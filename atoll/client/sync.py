@@ -216,11 +216,16 @@ class Client(AllOperations, BlockingClient):
         return same_bytes(source_of(data), info, self._core.chunk_bytes)
 
     def versions(
-        self, bucket: str, prefix: str = "", *, page_limit: int | None = None
+        self,
+        bucket: str,
+        prefix: str = "",
+        *,
+        after: tuple[str, str | None] | None = None,
+        page_limit: int | None = None,
     ) -> Iterator[VersionInfo]:
         """Yield every version and delete marker of the objects whose names begin with `prefix`. They are sorted by name,
-        and then newest first. `page_limit` is the maximum number of versions in one request."""
-        after: tuple[str, str | None] | None = None
+        and then newest first. `after` is a key and a version after which to begin; None stands for all of its versions.
+        `page_limit` is the maximum number of versions in one request."""
         while True:
             page = self._run(objects.versions_page(bucket, prefix, after, page_limit))
             yield from page.versions

@@ -259,7 +259,7 @@ class Commit:
             return Keep
         if head is None:
             return Assign(None)
-        if existing is not None and not head.is_marker:
+        if existing is not None and not (head.is_marker or existing.is_implied):
             head = head.overwriting(existing)
         if not versioned:
             return self._assigning(head)

@@ -381,7 +381,7 @@ class RestoreCommand(BaseCommand):
         if self._source.target_at_us is not None:
             yield "this cluster has no backup yet; add one at a new place, with a new key of the store"
         else:  # a drill is a rehearsal of the restore
-            yield "to end a drill of `atoll setup`, run it with --no-drill, in place of the command below"
+            yield "if this is a drill of `atoll setup`, end it with --no-drill, in place of the command below"
             yield "this cluster has no backup yet; if the old one is gone for good, take its target over:"
             yield f"  {self._takeover_command}"
 

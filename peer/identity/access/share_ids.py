@@ -158,15 +158,15 @@ class ShareIds:
         return link if checked == link else await links.relocate(link, checked)
 
     async def confirm_folder(self, link: Link, links: Links) -> None:
-        """If a folder's files are all newer than its link, record the age of one, so that it can outlive its marker."""
+        """Record the age of a folder's newer files, so that it can outlive its marker and its older files."""
         with as_system():
             files = await self.files(link.bucket, id_key_of(link))
-            if not files or any(_belongs_to_shared_folder(link, file) for file in files):
+            if all(_belongs_to_shared_folder(link, file) for file in files):
                 return
             marker = await self._head_of(link)  # after the files, which may otherwise be the next folder's
         if marker is not None and marker.share_id == link.share_id:
             await links.relocate(
-                link, updated(link, {CONFIRMED: min(file.occupied_since_us for file in files)})
+                link, updated(link, {CONFIRMED: max(file.occupied_since_us for file in files)})
             )
 
     def sweep_rule(self, accounts: Accounts) -> Rule[Link]:

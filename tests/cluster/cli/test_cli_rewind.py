@@ -314,12 +314,18 @@ def test_removing_a_folder_for_good_takes_the_history_under_former_names_and_no_
 
     story("a has earlier", "a has kept", "a to kept")
     story("a has 1", "a has 2", "a to d/b", "d/b has 3", "d/b to x", "x has 4", "x has 5", "x to d/c")
-    story("a has namesake")
+    story("f has 6", "f has 7", "f to d/f", "f has namesake")
     story("e has old", "e has passes", "e to d/e", "d/e has left", "d/e to left")
     api.delete(bucket, "d/c")
-    assert atoll("rm", "-r", "--versions", "-y", f"{bucket}/d").code == 0
+    ran = atoll("rm", "-r", "--versions", "-y", f"{bucket}/d")
+    assert (
+        ran.code == 0
+        and ran.err.count("older versions stay") == 1
+        and f"atoll versions {bucket}/f`" in ran.err
+    )
     assert _stored(api, bucket) == [
-        ("a", b"namesake"), ("a", None), ("a", b"earlier"), ("e", None), ("e", b"old"), ("kept", b"kept"), ("left", b"left"),
+        ("a", None), ("a", b"earlier"), ("e", None), ("e", b"old"), ("f", b"namesake"), ("f", None), ("f", b"6"),
+        ("kept", b"kept"), ("left", b"left"),
     ]  # fmt: skip
 
 

@@ -1,6 +1,7 @@
 """Finds the versions that renamed objects have left under their former names (RENAME-6).
 
-The web UI follows the same rules when it deletes a file forever (`drive/versions/left-behind.js`).
+`atoll rm` removes them although the user has not named them. So it takes only what surely is the object's own: the versions
+back to the last deletion, under a name at which nothing has happened since the rename.
 """
 
 from __future__ import annotations
@@ -9,83 +10,80 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import takewhile
 from typing import NamedTuple
 
-from atoll.client.model import VersionInfo
+from atoll.client.model import FormerName, VersionInfo
 
-type History = Sequence[VersionInfo]
-"""The versions and delete markers of one key, newest first."""
+type Lister = Callable[[str, str, str | None], Iterator[VersionInfo]]
+"""Lists the versions and delete markers of a bucket's key, newest first: all, or those that are older than a version."""
 
 
 class Leftovers(NamedTuple):
     """What an object has left under one former name."""
 
-    versions: History
-    marker: VersionInfo | None
-    """The rename's marker, if it hides nothing else. It must stay until the versions are gone."""
+    name: FormerName
+    versions: Sequence[VersionInfo] = ()
+    marker: VersionInfo | None = None
+    """The rename's marker. It must stay until the versions are gone."""
+    has_more: bool = False
+    """Whether further versions stay there, which may be another object's."""
 
 
 def left_behind(
-    history: Iterable[VersionInfo],
-    history_of: Callable[[str, str], History],
-    is_in_target: Callable[[str, str], bool],
+    history: Iterable[VersionInfo], list_versions: Lister, is_in_target: Callable[[str, str], bool]
 ) -> list[Leftovers]:
     """Return what the objects of one key have left elsewhere, the earliest name first, since the later ones lead to it.
 
     `is_in_target`: whether all versions of a bucket's key are removed anyway. Such keys are only passed through.
     """
-    leftovers: list[Leftovers] = []
-    renamed, seen = list(_renamed_in(history)), set()
+    found: list[Leftovers] = []
+    renamed, seen = list(_own_versions(history)), set()
     while renamed:
         arrival = renamed.pop()
-        for name in arrival.former_names:
+        if not any(name.has_older for name in arrival.former_names):
+            continue
+        went_to = arrival.bucket, arrival.key
+        for at, name in enumerate(arrival.former_names):
             if name in seen:
-                continue
+                break
             seen.add(name)
-            there = history_of(name.bucket, name.key)
-            left = _left_by(there, name.version)
-            if not is_in_target(name.bucket, name.key):
-                if _lives_on(there, [arrival, *left.versions]):
-                    continue
-                leftovers.append(left)
-            renamed += _renamed_in(left.versions)
-    return leftovers[::-1]
+            if is_in_target(name.bucket, name.key):
+                older = list_versions(name.bucket, name.key, name.version) if name.has_older else ()
+                renamed += takewhile(lambda info: not info.marker, older)
+            elif leftovers := _left_at(name, went_to, list_versions(name.bucket, name.key, None)):
+                found.append(leftovers)
+                renamed += leftovers.versions
+            else:  # the object may live on under this name
+                found += [Leftovers(old, has_more=True) for old in arrival.former_names[at:] if old.has_older]
+                break
+            went_to = name.bucket, name.key
+    return found[::-1]
 
 
-def _ends_history(info: VersionInfo) -> bool:
-    return info.moved and not info.passed
-
-
-def _is_newer(info: VersionInfo, version: str) -> bool:
-    """Version ids sort by age, except "null". The marker of a rename is never the null version."""
-    return info.version != "null" and info.version > version
-
-
-def _renamed_in(history: Iterable[VersionInfo]) -> Iterator[VersionInfo]:
-    """The versions that lead to former names, but not those of an object that was moved on, or that a rewind has deleted.
-    Both may still exist under another name."""
+def _own_versions(history: Iterable[VersionInfo]) -> Iterator[VersionInfo]:
+    """A key's renamed versions, but not those of an object that was moved on, or that a rewind has deleted. Both may still
+    exist under another name."""
     is_passing = False
     for info in history:
-        if _ends_history(info) or (info.batch.startswith("rewind-") and not info.passed):
+        if not info.passed and (info.moved or info.batch.startswith("rewind-")):
             return
         if info.former_names and not is_passing:
             yield info
         is_passing = info.passed and not info.moved
 
 
-def _left_by(history: History, version: str) -> Leftovers:
-    """Return what stayed at a key when `version` was renamed away."""
-    markers = [at for at, info in enumerate(history) if info.moved and _is_newer(info, version)]
-    if not markers:
-        return Leftovers((), None)
-    marker, *older = history[markers[-1] :]
-    own = list(takewhile(lambda info: not _ends_history(info), older))
-    if any(_is_newer(info, version) for info in own):
-        return Leftovers((), None)  # the marker is gone, and this is another object's
-    versions = [info for info in own if not info.moved]
-    return Leftovers(versions, marker if len(versions) == len(own) else None)
-
-
-def _lives_on(history: History, own: History) -> bool:
-    """Whether a rewind or a restore has brought the object back to its former name, where it still is."""
-    contents = {info.etag for info in own if info.size}
-    later = list(takewhile(lambda info: info not in own, history))
-    return any(info.etag in contents for info in later) and not history[0].marker
+def _left_at(name: FormerName, went_to: tuple[str, str], history: Iterator[VersionInfo]) -> Leftovers | None:
+    """None if the rename is not the last thing that has happened at this name."""
+    marker = next(history, None)
+    if marker is None:
+        return Leftovers(name)
+    if marker.moved_to != went_to:
+        return None
+    if not name.has_older:
+        return Leftovers(name)
+    versions: list[VersionInfo] = []
+    for info in history:
+        if info.version != "null" and info.version > name.version:  # ids sort by age
+            return None
+        if info.marker:
+            return Leftovers(name, versions, marker, has_more=not info.moved)
+        versions.append(info)
+    return Leftovers(name, versions, marker)

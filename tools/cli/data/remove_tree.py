@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from contextlib import closing
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing, suppress
 from itertools import groupby, takewhile
 
 from atoll.client.model import Deleted, VersionInfo, name_of
 from atoll.client.sync import Client
 from atoll.errors import Denied, NotFound
-from tools.cli.data.left_behind import History, left_behind
+from tools.cli.data.left_behind import Leftovers, left_behind
 from tools.cli.data.measure import COUNT_S, measure
 from tools.cli.data.places import Below, below
 from tools.clikit.common_options import current
@@ -19,6 +20,8 @@ from tools.clikit.output import clean
 from tools.clikit.parallel import Tally, pages, run_parallel, terminable
 from tools.clikit.progress import Steps, has_terminal
 from tools.clikit.session import confirm, connect, note
+
+PAGE_OF_KEY = 50
 
 
 def remove_tree(targets: tuple[str, ...], jobs: int, force: bool, versions: bool) -> int:
@@ -69,11 +72,11 @@ def _remove(client: Client, place: Below, jobs: int, force: bool, versions: bool
 def _remove_left_behind(client: Client, place: Below, steps: Steps, tally: Tally) -> None:
     """Runs first, because only the versions below `place` lead to these."""
 
-    def history_of(bucket: str, key: str) -> History:
-        try:
-            return list(takewhile(lambda info: info.key == key, client.versions(bucket, key)))
-        except Denied, NotFound:
-            return []
+    def list_versions(bucket: str, key: str, version: str | None) -> Iterator[VersionInfo]:
+        after = (key, version) if version else None
+        with suppress(NotFound):  # the bucket
+            listing = client.versions(bucket, key, after=after, page_limit=PAGE_OF_KEY)
+            yield from takewhile(lambda info: info.key == key, listing)
 
     def is_in_target(bucket: str, key: str) -> bool:
         return bucket == place.bucket and key.startswith(place.prefix)
@@ -84,13 +87,23 @@ def _remove_left_behind(client: Client, place: Below, steps: Steps, tally: Tally
                 keys = [(info.key, info.version) for info in group]
                 _remove_keys(client, bucket, keys, steps, tally, 1)
 
-    histories = groupby(client.versions(place.bucket, place.prefix), key=lambda info: info.key)
-    names = (left for _, history in histories for left in left_behind(history, history_of, is_in_target))
-    for page in pages(names):
+    def all_leftovers() -> Iterator[Leftovers]:
+        for key, history in groupby(client.versions(place.bucket, place.prefix), key=lambda info: info.key):
+            try:
+                yield from left_behind(history, list_versions, is_in_target)
+            except Denied as error:
+                tally.fail(f"{key}: its versions under a former name stay", error)
+
+    for page in pages(all_leftovers()):
         failed = tally.failed
         remove(info for left in page for info in left.versions)
         if tally.failed == failed:  # without its marker, a version that stays would become current
             remove(left.marker for left in page if left.marker)
+        for name in sorted({f"{left.name.bucket}/{left.name.key}" for left in page if left.has_more}):
+            steps.say(
+                f"older versions stay under the former name {name}, as they may be another object's;"
+                f" see `atoll versions {shlex.quote(name)}`"
+            )
         if tally.gave_up:
             return
 

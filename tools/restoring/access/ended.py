@@ -134,7 +134,9 @@ def _withhold_bucket(
     state, withheld, doubt = _narrow_settings(plan, part, restored.state, source)
     uses_tags = accounts_use_tags or depends_on_tags(state["rights"].get("policy", ""))
     if uses_tags and (files := retagged_objects(plan, part, source, steps)):
-        state = without_grants(state, of_objects=True)
+        open_state, state = state, without_grants(state, of_objects=True)
+        if open_state["rights"].get("policy") != state["rights"].get("policy"):
+            withheld = [*withheld, f"the Allow statements in the policy of bucket {part.scope.destination}"]
         doubt = f"a policy goes by tags, and those of {files} were changed" + (doubt and f", and {doubt}")
     part.tenant_doubt = doubt
     if part.scope.into:  # a bucket with another name gets no rights anyway
@@ -143,8 +145,9 @@ def _withhold_bucket(
         state = state | {"tenant": _add_empty_tenant(plan)}
         destination = part.scope.destination
         withheld.append(
-            f"all access of its tenant to bucket {destination}, because {doubt}; after the restore, check it,"
-            f" and give it to a tenant with `atoll bucket set {shlex.quote(destination)} --tenant NAME`"
+            f"all access of its tenant to bucket {destination}, because {doubt}; after the restore,"
+            f" give it to a tenant with `atoll bucket set {shlex.quote(destination)} --tenant NAME`: first to operators,"
+            " who must correct its tags and its policy, and then to its own"
         )
     part.settings = restored._replace(state=state)
     yield from withheld

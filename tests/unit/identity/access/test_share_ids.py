@@ -276,6 +276,29 @@ def test_a_folder_whose_files_are_all_newer_than_its_link_outlives_its_marker(bo
     assert box.opens(link, "a") == b"new"
 
 
+def test_a_marker_that_sharing_made_gives_no_age_to_the_next_folder(box):
+    box.put("d/sub/a")
+    box.share("d/sub/")
+    link = box.share("d/")
+    box.delete("d/", "d/sub/a")
+    box.put("d/sub/", b"")
+    box.put("d/secret", b"secret")
+    assert box.opens(link, "secret") == ENDED
+
+
+@pytest.mark.parametrize("has_own_marker", [False, True])
+def test_a_folder_outlives_its_marker_by_a_newer_file_that_the_sweep_has_seen(box, has_own_marker):
+    for key in ("d/", "d/a") if has_own_marker else ("d/a",):
+        box.put(key, b"")
+    link = box.share("d/")
+    box.put("d/b", b"newer")
+    box.put("d/c")
+    box.delete("d/c")
+    box.wait(3)
+    box.delete("d/a", "d/")
+    assert box.opens(link, "b") == b"newer"
+
+
 def test_a_use_during_the_deletion_of_a_folder_does_not_keep_it_shared(box):
     keys = [f"d/{number}" for number in range(10)]
     for key in keys:

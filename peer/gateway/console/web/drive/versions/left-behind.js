@@ -1,4 +1,4 @@
-/** Finds all that a deleted file has left under its former names. `atoll rm` follows the same rules (`left_behind.py`). */
+/** Finds all that a deleted file has left under its former names. */
 
 import { ends, idOf } from "./earlier.js";
 
