@@ -1,12 +1,13 @@
 """A file's modification time and mode in the metadata of its object.
 
-The entry `mtime` has seconds since 1970 with up to nine decimals, as rclone and s3fs write it. The times that s3cmd keeps
-in `s3cmd-attrs` are read as well. The entry `mode` has `st_mode` in octal, as with rclone.
+The entry `mtime` has seconds since 1970 with up to nine decimals, as rclone and s3fs write it. The entry `mode` has
+`st_mode`: in octal from Atoll and rclone, and in decimal from s3fs. s3cmd and mc keep both values in one entry of their own.
 """
 
 from __future__ import annotations
 
 import re
+import stat
 from collections.abc import Mapping
 
 MTIME = "mtime"
@@ -14,8 +15,10 @@ MODE = "mode"
 METADATA_BYTES = 2048
 """The most metadata that an object may have: bytes of all names and values together, in UTF-8."""
 _SECONDS = re.compile(r"(-?)([0-9]{1,11})(?:\.([0-9]{1,30}))?")
-_S3CMD = re.compile(r"(?:^|/)mtime:([^/]*)")
-_FILE_MODE = re.compile(r"0?10[0-7]([0-7]{3})")
+_ATTRIBUTE_LISTS = ("s3cmd-attrs", "mc-attrs")
+"""Entries of the form `mode:33152/mtime:1577836800`. mc may append `#` and a number of nanoseconds to a time."""
+_OCTAL_MODE = re.compile(r"0?(?:10|4)[0-7]{4}")
+_DECIMAL_MODE = re.compile(r"[1-9][0-9]{2,4}")
 _OLDEST_NS = -11_644_473_600 * 10**9
 """1601, when the times of Windows begin. Programs write this or the year 1 for a time that they do not know."""
 
@@ -67,20 +70,36 @@ def precision_ns(metadata: Mapping[str, str]) -> int | None:
 
 def _stated_time(metadata: Mapping[str, str]) -> re.Match[str] | None:
     text = metadata.get(MTIME)
-    if text is None and (attributes := _S3CMD.search(metadata.get("s3cmd-attrs", ""))):
-        text = attributes[1]
-    return _SECONDS.fullmatch(text or "")
+    if text is None:
+        seconds, _, part_ns = _attribute(metadata, MTIME).partition("#")
+        text = f"{seconds}.{part_ns.zfill(9)}" if part_ns else seconds
+    return _SECONDS.fullmatch(text)
 
 
-def mode_text(permissions: int) -> str:
-    """The entry `mode` for a regular file. Without the first zero, s3fs would read it as decimal, and show setuid."""
-    return f"0100{permissions:03o}"
+def _attribute(metadata: Mapping[str, str], name: str) -> str:
+    for entry in _ATTRIBUTE_LISTS:
+        if entry in metadata and (match := re.search(f"(?:^|/){name}:([^/]*)", metadata[entry])):
+            return match[1]
+    return ""
 
 
-def permissions_of(metadata: Mapping[str, str]) -> int | None:
-    """The original file's permissions, without setuid, setgid and the sticky bit; None if they are not known."""
-    match = _FILE_MODE.fullmatch(metadata.get(MODE, ""))
-    return int(match[1], 8) if match else None
+def mode_text(permissions: int, *, is_folder: bool = False) -> str:
+    """The entry `mode`. Without the first zero, s3fs would read it as decimal, and show setuid."""
+    return f"0{(stat.S_IFDIR if is_folder else stat.S_IFREG) | permissions:o}"
+
+
+def permissions_of(metadata: Mapping[str, str], *, is_folder: bool = False) -> int | None:
+    """The original's permissions, without setuid, setgid and the sticky bit; None if they are not known."""
+    text = metadata.get(MODE) or _attribute(metadata, MODE)
+    if _OCTAL_MODE.fullmatch(text):
+        mode = int(text, 8)
+    elif _DECIMAL_MODE.fullmatch(text):
+        mode = int(text)
+    else:
+        return None
+    if is_folder and mode >> 12 == 0 and mode & 0o700 == 0o700:  # s3fs gives a new folder's mode no type
+        return mode & 0o777
+    return mode & 0o777 if mode & ~0o7777 == (stat.S_IFDIR if is_folder else stat.S_IFREG) else None
 
 
 def changed_us(metadata: Mapping[str, str] | None, stored_us: int) -> int:
