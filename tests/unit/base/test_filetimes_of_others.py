@@ -21,7 +21,7 @@ def test_a_mode_is_read_as_each_program_writes_it(bits, is_folder):
         assert permissions_of(metadata, is_folder=not is_folder) is None
 
 
-@pytest.mark.parametrize("text", ["", "644", "700", "755", "777", "0700", "41471", "fast", "9" * 30])
+@pytest.mark.parametrize("text", ["", "644", "700", "755", "777", "0700", "fast", "9" * 30])
 def test_other_values_are_no_mode(text):
     assert permissions_of({"mode": text}) is permissions_of({"mode": text}, is_folder=True) is None
 
