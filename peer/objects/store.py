@@ -35,6 +35,7 @@ from peer.objects.fields import More
 from peer.objects.heads import INLINE, NEVER, NULL, Attributes, Bucket, Found, Head
 from peer.objects.layout import ManifestCache, Pieces, too_large
 from peer.objects.lifecycle import rules as lifecycle
+from peer.objects.metadata import without_stale_md5
 from peer.objects.multipart.uploads import Multipart
 from peer.objects.names import check_key
 from peer.objects.notifications import ACL_SET, DELETE, PUT, TAGGED
@@ -206,11 +207,12 @@ class Objects:
                 if size is not None and stored.size != size:
                     raise incomplete(stored.size, size)
                 sealed = _NOT_SEALED if put.seal is None else put.seal()
-                sealed = sealed if encrypted is None else encrypted.hide(sealed)
                 attributes = put.attributes
+                metadata = without_stale_md5(attributes.metadata, sealed.etag)
+                sealed = sealed if encrypted is None else encrypted.hide(sealed)
                 head = Head(
                     stored.size, sealed.etag or stored.etag, await self._env.clocks.stamp_us(),
-                    attributes.content_type, attributes.metadata or None, attempt, stored.kind, stored.names,
+                    attributes.content_type, metadata or None, attempt, stored.kind, stored.names,
                     tags=attributes.tags or None, key_number=known.key_number, salt=stored.salt,
                     more=self._optional_fields(attributes.more, sealed, user),
                 )  # fmt: skip
