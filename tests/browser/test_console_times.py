@@ -18,7 +18,7 @@ from tests.support.cli.runner import Atoll
 from tests.support.cluster.tools import MIB
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import drop, page_of, until, violations
-from tests.support.console.steps import Owner
+from tests.support.console.steps import Owner, choose
 from tests.support.s3.programs import Program, rclone
 from tests.support.waiting import wait_until
 from tools.clikit.profiles import write_profile
@@ -221,3 +221,21 @@ def test_a_file_that_is_dropped_while_two_of_three_peers_are_dead_is_stored_when
         assert "interruption" not in until(page, "1 file stored", ".tray")
         path = "/v1/buckets/<drive>/objects/other/late.txt"
         wait_until(lambda: ann.call("GET", path).body == b"late", "the file is stored")
+
+
+def test_a_zip_file_has_the_times_of_the_browsers_zone(cluster: ClusterWorld, browser: Browser) -> None:
+    def times_after_click(name: str) -> list[tuple[int, ...]]:
+        with page.expect_download() as saved:
+            page.get_by_role("button", name=name, exact=True).first.click()
+        with zipfile.ZipFile(saved.value.path()) as zipped:
+            return [one.date_time for one in zipped.infolist()]
+
+    with page_of(browser, cluster.api_url(), zone="Europe/Berlin") as page:
+        bea = Owner(cluster, page, "times-bea")
+        bea.store("Trip/a.txt", **{"x-atoll-meta-mtime": "1593597600"})
+        show(page, bea, "", "Trip")
+        choose(page, "Trip")
+        assert times_after_click("Download") == [(2020, 7, 1, 12, 0, 0)]
+        link = bea.call("POST", "/v1/shares", json.dumps({"bucket": bea.drive, "prefix": "Trip/"}).encode())
+        page.goto(link.json["url"])
+        assert times_after_click("Download all") == [(2020, 7, 1, 12, 0, 0)]

@@ -58,13 +58,20 @@ def browsers(*more: str) -> Iterator[Browser]:
 
 @contextmanager
 def page_of(
-    browser: Browser, url: str, width: int = 1440, *, dark: bool = False, locale: str = "en-GB"
+    browser: Browser,
+    url: str,
+    width: int = 1440,
+    *,
+    dark: bool = False,
+    locale: str = "en-GB",
+    zone: str | None = None,
 ) -> Iterator[Page]:
     """Yield a page with its own cookies. Fail if its security policy blocks anything."""
     context = browser.new_context(
         viewport={"width": width, "height": 900},
         color_scheme="dark" if dark else "light",
         locale=locale,
+        timezone_id=zone,
         reduced_motion="reduce",
     )
     context.add_init_script(PLAIN_CHOOSER)

@@ -21,6 +21,7 @@ import re
 import zlib
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from datetime import tzinfo
 from functools import partial
 from itertools import filterfalse, islice
 from typing import Annotated, Final, NamedTuple
@@ -35,7 +36,7 @@ from peer.base.shapes import Count, about
 from peer.base.tasks import cancel_all
 from peer.gateway.api.context import Call
 from peer.gateway.api.data.objects import permitted_page
-from peer.gateway.api.data.zips import Archive, Member, Plan, plan
+from peer.gateway.api.data.zips import Archive, Member, Plan, plan, time_zone
 from peer.gateway.api.declare import Answer, Header, route
 from peer.gateway.http.dispositions import disposition
 from peer.gateway.http.headers import UNTRUSTED
@@ -74,6 +75,13 @@ _ZIP: Final = (
     "The zip file, which is not compressed. If a part of it cannot be read, the connection ends before Content-Length"
     " is reached."
 )
+Zone = Annotated[
+    str,
+    about(
+        "The time zone in which the zip file will be unpacked, as in `Europe/Berlin`. If it is missing or unknown, the"
+        " peer's own is used."
+    ),
+]
 
 
 class Selection(NamedTuple):
@@ -222,13 +230,14 @@ async def get_archive(
     prefix: Annotated[str, about(_FOLDER)] = "",
     names: Annotated[str, about("A selection in the folder, encoded as POST /v1/archives does it.")] = "",
     but: Annotated[str, about("What to leave out of the folder, encoded like `names`.")] = "",
+    zone: Zone = "",
 ) -> web.StreamResponse:  # fmt: skip
     """Download a folder, or a selection in it, as a zip file.
 
     Names that some file systems cannot store are changed, and the zip file lists these changes. If the sender may not read
     one of the objects, the whole request is refused.
     """
-    return await send_archive(call, _parse_selection(bucket, prefix, names, but), archive)
+    return await send_archive(call, _parse_selection(bucket, prefix, names, but), archive, zone)
 
 
 async def get_signed_archive(call: Call, path: str, signature: str) -> web.StreamResponse:
@@ -237,7 +246,7 @@ async def get_signed_archive(call: Call, path: str, signature: str) -> web.Strea
     address = path + "?" + _query(selection)
     call.act_for(await call.context.accounts.credentials.of_pass(signature, _text_to_sign(address)))
     call.operation = "get_archive"
-    return await send_archive(call, selection, decode_name(path.rpartition("/")[2]))
+    return await send_archive(call, selection, decode_name(path.rpartition("/")[2]), call.argument("zone"))
 
 
 def _default_title(selection: Selection) -> str:
@@ -424,7 +433,11 @@ async def _find_ahead(lookups: Iterator[Callable[[], Awaitable[Found]]]) -> Asyn
 
 
 async def send_archive(
-    call: Call, selection: Selection, name: str, count_download: Callable[[], Awaitable[None]] | None = None
+    call: Call,
+    selection: Selection,
+    name: str,
+    zone: str,
+    count_download: Callable[[], Awaitable[None]] | None = None,
 ) -> web.StreamResponse:
     """Send the archive as a download called `name`; for HEAD, only its headers.
 
@@ -442,12 +455,13 @@ async def send_archive(
         }
         if call.method == "HEAD":
             return web.Response(headers=headers)
+        local_zone = await asyncio.to_thread(time_zone, zone)
         lookups = (partial(_find_unchanged, call, permit, selection.bucket, obj) for obj in objects)
         async with contextlib.aclosing(_find_ahead(lookups)) as heads:
             first = await anext(heads)
             if count_download is not None:
                 await count_download()
-            with _ArchiveSender(call, headers) as sending:
+            with _ArchiveSender(call, headers, local_zone) as sending:
                 await sending.begin()
                 members = iter(planned.members)
                 if planned.changed:
@@ -474,8 +488,8 @@ async def _find_unchanged(call: Call, permit: Permit, bucket: str, obj: Archived
 
 
 class _ArchiveSender(Sender):
-    def __init__(self, call: Call, headers: dict[str, str]) -> None:
-        self._archive = Archive()
+    def __init__(self, call: Call, headers: dict[str, str], zone: tzinfo | None) -> None:
+        self._archive = Archive(zone)
         super().__init__(call, 200, headers, self._archive.add)
         self._buffer: list[bytes] = []
         self._buffered_bytes = 0

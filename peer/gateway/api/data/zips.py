@@ -16,8 +16,10 @@ import struct
 import unicodedata
 import zlib
 from collections.abc import Iterable, Sequence
-from datetime import UTC, datetime
+from datetime import datetime, tzinfo
+from functools import cache
 from typing import Final, NamedTuple
+from zoneinfo import ZoneInfo, available_timezones
 
 from atoll.base.display import escape_unprintable
 from peer.gateway.console.bidi import TURNS
@@ -186,12 +188,22 @@ def length_of(members: Iterable[Member]) -> int:
     return at + central + END.size + END_64.size * is_64
 
 
+_zone_names = cache(available_timezones)
+
+
+def time_zone(name: str) -> tzinfo | None:
+    """The zone with this IANA name; None if this machine does not know it. May read from the disk."""
+    return ZoneInfo(name) if name and name in _zone_names() else None
+
+
 class Archive:
     """Makes the bytes before and after the contents of the members. It keeps the central directory in memory: some 55
     bytes and the name for each member."""
 
-    def __init__(self) -> None:
-        """Begin an archive without members."""
+    def __init__(self, zone: tzinfo | None = None) -> None:
+        """The format's basic time field has no zone, and programs read it as local time. It is written in `zone`, by
+        default in this machine's. The extended field, which not all programs read, is in UTC."""
+        self._zone = zone
         self._at = 0
         self._central = bytearray()
         self._count = 0
@@ -204,7 +216,7 @@ class Archive:
         self._member, self._name, self._offset = member, member.name.encode(), self._at
         self._crc, self._left = 0, member.size
         seconds = min(max(member.modified_us // 1_000_000, OLDEST_S), NEWEST_S)
-        then = datetime.fromtimestamp(seconds, UTC)
+        then = max(datetime.fromtimestamp(seconds, self._zone).replace(tzinfo=None), datetime(1980, 1, 1))
         self._date = (then.year - 1980) << 9 | then.month << 5 | then.day
         self._time = then.hour << 11 | then.minute << 5 | then.second // 2
         self._extra = TIME.pack(0x5455, 5, 1, seconds)

@@ -28,7 +28,7 @@ from peer.base.times import SECOND_US
 from peer.gateway.api.accounts.console import over_tls
 from peer.gateway.api.arguments import read_body
 from peer.gateway.api.context import Call
-from peer.gateway.api.data.archives import Selection, send_archive
+from peer.gateway.api.data.archives import Selection, Zone, send_archive
 from peer.gateway.api.data.objects import BYTES, Listing, listing_of, permitted_page, text_of
 from peer.gateway.api.data.previews import NO_PREVIEW, PreviewSize, answer_preview
 from peer.gateway.api.declare import JSON, OPERATION, Answer, Raw, Reply, route
@@ -167,6 +167,7 @@ class _LinkQuery(NamedTuple):
     download: bool
     show: bool
     zip: bool
+    zone: str
     preview: Size | None
 
 
@@ -178,6 +179,7 @@ async def open_link(
     download: Annotated[bool, about("For an object: send the bytes as an attachment, even to a browser.")] = False,
     show: Annotated[bool, about("For a picture, video, sound or PDF: send it for display in a web page.")] = False,
     zip_: Annotated[bool, about("For a folder: send it as a zip file, which counts as one download.")] = False,
+    zone: Zone = "",
     preview: PreviewSize = None,
 ) -> Opened:  # fmt: skip
     """Open a share link.
@@ -185,7 +187,7 @@ async def open_link(
     Below a shared prefix, `key` names an object or, with a slash at its end, the list of a folder. With both `show` and
     `preview`, the object itself is sent if no preview can be made.
     """
-    query = _LinkQuery(after, limit, delimiter.encode(), download, show, zip_, preview)
+    query = _LinkQuery(after, limit, delimiter.encode(), download, show, zip_, zone, preview)
     with contextlib.suppress(_StaleLink):
         return await _open(call, token, key, query)
     return await _open(call, token, key, query)
@@ -514,12 +516,12 @@ def _download_name(found: Found, key: bytes) -> str:
 
 async def _serve_folder(call: Call, link: Link, prefix: bytes, query: _LinkQuery) -> Opened:
     """List a folder as HTML or JSON, or send it as a zip file. A link that is used up still serves the JSON."""
-    call.only("after", "limit", "delimiter", "zip")
+    call.only("after", "limit", "delimiter", "zip", "zone")
     _check_within_link(link, prefix)
     folder = prefix[: prefix.rfind(b"/") + 1]
     title = folder.rstrip(b"/").rpartition(b"/")[2].decode("utf-8", "replace") or "Shared files"
     if query.zip:
-        return await _serve_zip(call, link, prefix, title)
+        return await _serve_zip(call, link, prefix, title, query.zone)
     if not _wants_html(call):
         page = await _relative_page(call, link, prefix, query.after, query.delimiter, query.limit)
         return Reply(listing_of(page), headers=SECRET)
@@ -568,7 +570,7 @@ def _strip_prefix(page: listing.Listing, prefix_length: int) -> listing.Listing:
     )
 
 
-async def _serve_zip(call: Call, link: Link, prefix: bytes, title: str) -> web.StreamResponse:
+async def _serve_zip(call: Call, link: Link, prefix: bytes, title: str, zone: str) -> web.StreamResponse:
     """The whole zip file counts as one download."""
     call.operation = "get_archive"
     links, network = call.context.accounts.links, call.origin.network
@@ -579,4 +581,4 @@ async def _serve_zip(call: Call, link: Link, prefix: bytes, title: str) -> web.S
         await _check_still_shared(call, permit, link)
         await links.count(link, network, b"zip\0" + prefix, continued=False)
 
-    return await send_archive(call, Selection(link.bucket, prefix), f"{title}.zip", count)
+    return await send_archive(call, Selection(link.bucket, prefix), f"{title}.zip", zone, count)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import re
 import subprocess
+import time
 import unicodedata
 import zipfile
 from pathlib import Path
@@ -13,7 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.gateway.api.data.zips import Archive, Member, disk_names, plan
+from peer.gateway.api.data.zips import Archive, Member, disk_names, plan, time_zone
 from tests.support.effort import examples
 
 PARTS = st.sampled_from(
@@ -66,6 +67,23 @@ def test_any_keys_become_distinct_names_that_every_file_system_accepts(keys: lis
         and keys[0][0] != "/"
     ):
         assert names == keys or "con" in keys[0].split("/")
+
+
+@pytest.mark.parametrize(
+    ("zone", "seconds", "shown"),
+    [
+        ("Europe/Berlin", 1_593_597_600, (2020, 7, 1, 12, 0, 0)),
+        ("Europe/Berlin", 1_577_876_400, (2020, 1, 1, 12, 0, 0)),
+        ("America/New_York", 315_532_800, (1980, 1, 1, 0, 0, 0)),  # 1979 there, which the format lacks
+        *((unknown, 1_593_597_600, None) for unknown in ("", "Mars/Olympus", "Europe", "../UTC", "\0")),
+    ],
+)
+def test_the_basic_time_is_local_and_the_extended_one_is_utc(zone, seconds, shown) -> None:
+    archive = Archive(time_zone(zone))
+    whole = archive.begin(Member("a", 0, seconds * 10**6)) + archive.end() + archive.close()
+    (member,) = zipfile.ZipFile(io.BytesIO(whole)).infolist()
+    assert member.date_time == (shown or time.localtime(seconds)[:6])
+    assert member.extra.endswith(seconds.to_bytes(4, "little"))
 
 
 def test_other_programs_read_an_archive(tmp_path: Path) -> None:

@@ -52,7 +52,8 @@ export async function download(bucket, items) {
     };
     const planned = await ask("/v1/archives", { method: "POST", json });
     if (planned.bytes > LARGE_BYTES && !(await sure(bucket, items, planned.bytes))) return;
-    save(home.value + planned.path);
+    const zone = Intl.DateTimeFormat().resolvedOptions().timeZone ?? "";
+    save(`${home.value}${planned.path}&zone=${encodeURIComponent(zone)}`);
     toast(`${counted(planned.objects, "file")}, ${size(planned.length)}, as one zip file`);
   } catch (error) {
     fail(error);
