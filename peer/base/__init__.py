@@ -23,6 +23,7 @@ denials              warnings about what the Deny statements of a policy leave o
 lifecycle_names      S3's names for the fields of lifecycle rules, in errors
 sigv4                the arithmetic of AWS's signatures
 s3_paging            pages through the listings of other S3 stores
+throttling           how long to wait when another S3 store asks for fewer requests
 filetimes            a file's own time, in the metadata of its object
 labels               the storage classes that are kept as labels
 shapes               types that the API's requests and answers share

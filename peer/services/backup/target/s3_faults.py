@@ -18,6 +18,7 @@ from xml.etree import ElementTree
 import aiohttp
 
 from atoll.base.uncoded import STORE_FULL, STORE_KEYS, STORE_LOCKED, STORE_SKEWED, STORE_THROTTLES
+from peer.base.throttling import retry_after_s
 from peer.services.backup.target.store import Cause
 
 _TRANSIENT_CODES: Final = (
@@ -44,6 +45,11 @@ class Fault(Exception):
         self.is_transient, self.is_refusal = is_transient, is_refusal
         self.code = self.store_text = ""
         """The S3 error code and a quotation of the store's error response, if there was one."""
+        self.retry_after_s: float | None = None
+
+    @property
+    def asks_for_pause(self) -> bool:
+        return self.cause == "throttled" or (self.is_transient and self.retry_after_s is not None)
 
 
 class Refusal(NamedTuple):
@@ -56,6 +62,7 @@ class Refusal(NamedTuple):
     """The region for which the store wants requests signed, if it names one."""
     time_s: float | None
     """The store's clock, from the Date header."""
+    retry_after_s: float | None
 
     @staticmethod
     def parse(status: int, headers: Mapping[str, str], body: bytes) -> Refusal:
@@ -67,12 +74,19 @@ class Refusal(NamedTuple):
         region = headers.get("x-amz-bucket-region") or fields.get("Region", "")
         region = region if re.fullmatch(r"[A-Za-z0-9_-]{1,63}", region) else ""
         return Refusal(
-            status, fields.get("Code", ""), fields.get("Message", ""), region, server_time_s(headers)
+            status,
+            fields.get("Code", ""),
+            fields.get("Message", ""),
+            region,
+            server_time_s(headers),
+            retry_after_s(headers),
         )
 
     def to_fault(self, now_s: float) -> Fault:
         fault = self._classify(now_s)
         fault.code = self.code
+        if self.status in (429, 503):
+            fault.retry_after_s = self.retry_after_s
         fault.store_text = ": ".join(filter(None, (f"{self.status} {self.code}".strip(), self.message)))
         return fault
 
@@ -101,7 +115,7 @@ class Refusal(NamedTuple):
                 "the store does not accept the access key or its secret; check the credentials", "keys"
             )
         if self._matches(STORE_THROTTLES) or self.status == 429:
-            message = "the store asks for fewer requests; if that lasts, set a lower --limit"
+            message = "the store keeps asking for fewer requests; try again later, or raise its limits"
             return Fault(message, "throttled", is_transient=True)
         if self._matches(STORE_FULL) or self.status == 507:
             return Fault("the store is full or its quota is reached; make room, or raise the quota", "full")

@@ -33,6 +33,7 @@ from atoll.errors import invalid_argument
 from peer.base.authorities import as_named, expires_soon
 from peer.base.sigv4 import UNSIGNED, authorization
 from peer.base.system import TCP_USER_TIMEOUT
+from peer.base.throttling import Patience, SharedPause
 from peer.services.backup.target.s3_faults import NOT_S3, Fault, Refusal, fault_of
 from peer.services.backup.target.store import Address, Credentials, TargetError
 
@@ -43,7 +44,7 @@ STALL_S: Final = 60.0
 """A request fails if, for this long, neither SLICE_BYTES were transferred nor the response arrived."""
 SLICE_BYTES: Final = 128 << 10
 RETRY_DELAYS_S: Final = (0.1, 0.5, 2.0)
-"""The longest pause before each retry. The pauses are four times as long if the store throttles."""
+"""The longest pause before each retry. A store that throttles gets those of `peer.base.throttling` instead."""
 MAX_MEMORY_BYTES: Final = 16 << 20
 """A larger request body is buffered in a temporary file."""
 MAX_RESPONSE_BYTES: Final = 16 << 20
@@ -208,6 +209,7 @@ class BucketClient:
             (_cert_time_s(str(authority["notAfter"])) for authority in authorities), default=0
         )
         self._session: aiohttp.ClientSession | None = None
+        self._pause = SharedPause()
         self.expires_s = 0
         """The Unix time at which the store's certificate or its authority expires, if that is soon; else 0."""
 
@@ -229,15 +231,30 @@ class BucketClient:
                     return Response(response.headers, body)
             except Fault as fault:
                 await wait_to_retry(fault, delays)
-                if request.body is not None and request.body.size > SLICE_BYTES:
-                    # A store that refuses a large body may hang up before its reason is read.
-                    request.headers |= {"expect": "100-continue", "connection": "close"}
+                _expect_refusal(request)
 
     async def begin(self, request: Request) -> aiohttp.ClientResponse:
-        """Make one attempt, and return once the headers of a successful response have arrived. Raises Fault.
+        """Return once the headers of a successful response have arrived. Repeats the request only while the store asks
+        for pauses. Raises Fault."""
+        patience, now_s = Patience(self._pause), asyncio.get_running_loop().time
+        while True:
+            if left_s := self._pause.left_s(now_s()):
+                await asyncio.sleep(left_s)
+                continue  # a request that was in flight may have extended the pause
+            try:
+                return await self._attempt(request)
+            except Fault as fault:
+                if (
+                    not fault.asks_for_pause
+                    or (pause_s := patience.refused(fault.retry_after_s, now_s())) is None
+                ):
+                    fault.is_transient &= not fault.asks_for_pause  # it has had its retries
+                    raise
+            await asyncio.sleep(pause_s)
+            _expect_refusal(request)
 
-        If the store asks for another region, the request is signed for that region and sent once more.
-        """
+    async def _attempt(self, request: Request) -> aiohttp.ClientResponse:
+        """If the store asks for another region, the request is signed for that region and sent once more."""
         for is_last_try in (False, True):
             region = self._region
             response = await self._send(request, region)
@@ -357,11 +374,17 @@ class BucketClient:
         return self._session
 
 
+def _expect_refusal(request: Request) -> None:
+    """Ask before a large body is sent again: a store that refuses it may hang up before its reason is read."""
+    if request.body is not None and request.body.size > SLICE_BYTES:
+        request.headers |= {"expect": "100-continue", "connection": "close"}
+
+
 async def wait_to_retry(fault: Fault, delays: Iterator[float]) -> None:
     """Sleep before the next attempt. Raise the fault if it is permanent or no attempts are left."""
     if not fault.is_transient or (delay_s := next(delays, None)) is None:
         raise fault
-    await asyncio.sleep(delay_s * random.uniform(0.5, 1) * (4 if fault.cause == "throttled" else 1))
+    await asyncio.sleep(delay_s * random.uniform(0.5, 1))
 
 
 @contextmanager

@@ -22,7 +22,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from atoll.base.backoff import Backoff
 from atoll.errors import Invalid
+from peer.base import throttling
 from peer.network.outgoing.guard import Resolver, guarded_socket
 from peer.services.backup.target import s3_requests, s3_store
 from peer.services.backup.target.opening import open_store
@@ -52,6 +54,8 @@ Act = Callable[[Store], Awaitable[Any]]
 @pytest.fixture(autouse=True)
 def hurried(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(s3_requests, "RETRY_DELAYS_S", (0, 0, 0))
+    monkeypatch.setattr(throttling, "PAUSES", Backoff(0))
+    monkeypatch.setattr(throttling, "PATIENCE_S", 5)  # a pause counts as at least a second
     monkeypatch.setattr(s3_store, "PART_BYTES", 400_000)
 
 
@@ -96,8 +100,9 @@ def outcome(act: Act, *steps: Step, **options: Any) -> tuple[Any, list[Heard]]:
         (refusal(403, "InvalidObjectState"), "archived", "archive class", 1),
         (refusal(404, "NoSuchBucket"), "no-bucket", "create it", 1),
         (refusal(507, "XMinioStorageFull"), "full", "make room", 1),
-        (refusal(503, "SlowDown"), "throttled", "fewer requests", 4),
-        (reply(429), "throttled", "fewer requests", 4),
+        (refusal(503, "SlowDown"), "throttled", "fewer requests", 6),
+        (reply(429), "throttled", "fewer requests", 6),
+        (reply(503, retry_after=0), "unavailable", "out of service", 6),
         (reply(502, "<html>"), "unavailable", "out of service", 4),
         (refusal(500, "InternalError", "x" * 100_000), "other", "the store failed", 4),
         (refusal(400, "BadDigest"), "other", "BadDigest", 4),
@@ -116,6 +121,14 @@ def test_a_refusal_names_its_cause(answer: bytes, cause: str, words: str, attemp
     assert (error.cause, len(heard)) == (cause, attempts)
     assert words in str(error) and "/bucket/a" in str(error)
     assert KEYS.secret_key not in str(error) and str(error).isprintable() and len(str(error)) < 600
+
+
+@pytest.mark.parametrize(
+    ("act", "answer"), [(put, OK), (read, reply(200, DATA)), (names, listing("a/x"))], ids=range(3)
+)
+def test_throttling_does_not_use_up_the_retries(act: Act, answer: bytes) -> None:
+    result, heard = outcome(act, *[refusal(503, "SlowDown", retry_after=0)] * 5, answer)
+    assert not isinstance(result, TargetError) and len(heard) == 6
 
 
 def test_a_passing_fault_is_outlasted_with_the_whole_body_and_its_md5() -> None:
