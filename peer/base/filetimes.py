@@ -36,10 +36,16 @@ def is_mtime(text: str) -> bool:
 
 
 def with_time(metadata: Mapping[str, str], modified: int) -> dict[str, str]:
-    """A copy of the metadata with the entry `mtime` for `modified` (ns since 1970). An existing `mtime` is kept, and
-    none is added if the total would exceed METADATA_BYTES."""
-    # The precision of this time is not known, so final zeros must not claim any.
-    return with_entry(metadata, MTIME, mtime_text(modified).rstrip("0").rstrip("."))
+    """A copy of the metadata with the entry `mtime` for `modified` (ns since 1970). A time that the metadata already
+    states wins, in whichever entry. None is added if the total would exceed METADATA_BYTES."""
+    # The precision of `modified` is not known, so final zeros must not claim any.
+    return with_entry(metadata, MTIME, stated_time(metadata) or mtime_text(modified).rstrip("0").rstrip("."))
+
+
+def stated_time(metadata: Mapping[str, str]) -> str | None:
+    """The file's time as a value of the entry `mtime`; None if the metadata has no valid time."""
+    match = _stated_time(metadata)
+    return None if match is None else match[0]
 
 
 def with_entry(metadata: Mapping[str, str], name: str, value: str) -> dict[str, str]:

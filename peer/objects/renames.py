@@ -36,7 +36,7 @@ from typing import Any, Final, NamedTuple
 import msgpack
 
 from atoll.errors import AtollError, Conflict, Denied, NotFound, UnknownOutcome
-from peer.base.filetimes import modified_ns, with_time
+from peer.base.filetimes import with_time
 from peer.base.times import SECOND_US, iso_time
 from peer.objects import callers, fields
 from peer.objects.buckets import rights_id
@@ -428,7 +428,7 @@ class Renames:
 
 def metadata_with_time(head: Head) -> dict[str, str]:
     own = split(head.metadata)[1]
-    return with_user_metadata(head.metadata, with_time(own, modified_ns(own, head.stored_us * 1000))) or {}
+    return with_user_metadata(head.metadata, with_time(own, head.stored_us * 1000)) or {}
 
 
 def _has_passed(head: Head, key: bytes, to_bucket: str, to_key: bytes) -> bool:

@@ -84,6 +84,7 @@ class BucketSync:
         self._copied = _CopiedKeys()
         self._pass = 0
         self._thorough = True
+        self._has_warned_of_folders = False
         self._newest = NEVER
         """The latest time of a version that this pass has listed at the source."""
         self._missed: dict[str, datetime] = {}
@@ -250,12 +251,13 @@ class BucketSync:
                     del self._missed[max(self._missed, key=self._missed.__getitem__)]
 
     def _warn_if_folder(self, key: str) -> None:
-        """Warn about a key that is named like a folder: no request can show whether it hides other keys."""
+        """Warn about the first key that is named like a folder: no request can show whether it hides other keys."""
         name = key.rpartition("/")[2]
-        if self._context.hides_keys and name and "." not in name:
-            self._report.mention(
-                key,
-                "warning: MinIO lists nothing below keys named like folders; if this was one, rename it there",
+        if self._context.hides_keys and name and "." not in name and not self._has_warned_of_folders:
+            self._has_warned_of_folders = True
+            self._report.warn(
+                f"warning: MinIO lists nothing below keys named like folders, such as {key}; "
+                "if a folder has the same name as an object, rename that object there"
             )
 
 

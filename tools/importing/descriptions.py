@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from atoll.errors import AtollError, Denied
-from peer.base.filetimes import MTIME, with_entry
+from peer.base.filetimes import MTIME, stated_time, with_entry
 from peer.base.labels import LABELS
 from tools.importing.checkpoints import digest
 from tools.importing.histories import Version
@@ -81,14 +81,17 @@ class Description(NamedTuple):
         origin, imported_tags = headers.pop(META + ETAG, ""), headers.pop(META + TAGS, "")
         return Description(headers, origin, ENCRYPTION in raw, tagged, lost, label, imported_tags)
 
-    def copy_headers(self, version: Version, tags: dict[str, str] | None = None) -> dict[str, str]:
-        """The headers for storing a copy. Adds the entries ETAG, MTIME and TAGS if they fit, but keeps an existing MTIME."""
-        metadata = {
+    @property
+    def metadata(self) -> dict[str, str]:
+        return {
             name.removeprefix(META): value for name, value in self.headers.items() if name.startswith(META)
         }
-        metadata = with_entry(
-            with_entry(metadata, ETAG, version.etag), MTIME, f"{version.modified.timestamp():.6f}"
-        )
+
+    def copy_headers(self, version: Version, tags: dict[str, str] | None = None) -> dict[str, str]:
+        """The headers for storing a copy. Adds the entries ETAG, MTIME and TAGS if they fit, but keeps an existing MTIME.
+        MTIME is the file's own time if another entry states it, and otherwise the version's."""
+        mtime = stated_time(self.metadata) or f"{version.modified.timestamp():.6f}"
+        metadata = with_entry(with_entry(self.metadata, ETAG, version.etag), MTIME, mtime)
         if tags:
             metadata = with_entry(metadata, TAGS, tags_digest(tags))
         return self.headers | {META + name: value for name, value in metadata.items()}

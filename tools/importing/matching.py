@@ -6,7 +6,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 
-from peer.base.filetimes import MTIME
+from peer.base.filetimes import MTIME, stated_time
+from peer.objects.metadata import MD5, states_other_md5
 from tools.importing.descriptions import META, REDIRECT, Description, Reader
 from tools.importing.histories import Version
 
@@ -85,12 +86,16 @@ class Matcher:
             return False
         if source.id in (None, "null") or META + MTIME in self.at_source(source).headers:
             return True
-        return not self.origin(target) or _mtime_matches(self.at_target(target), source)
+        if not self.origin(target) or _mtime_matches(self.at_target(target), source):
+            return True
+        return self.at_target(target).headers[META + MTIME] == stated_time(self.at_source(source).metadata)
 
     def _differences(self, source: Version, target: Version) -> set[str]:
         """The names of the headers that differ, except those that a copy adds or may lack."""
         wanted, actual = self.at_source(source).headers, self.at_target(target).headers
         names = (wanted.keys() - {REDIRECT}) | (actual.keys() - {META + MTIME})
+        if META + MD5 not in actual and states_other_md5(self.at_source(source).metadata, target.etag):
+            names.discard(META + MD5)  # Atoll has dropped it
         return {name for name in names if wanted.get(name) != actual.get(name)}
 
 

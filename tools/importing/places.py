@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import random
 import re
 import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from typing import Any
+from uuid import uuid4
 from xml.etree import ElementTree
 
 import boto3
@@ -23,9 +24,9 @@ from botocore.exceptions import (
 from botocore.session import get_session
 from botocore.utils import parse_timestamp
 
-from atoll.base.backoff import Backoff
 from atoll.errors import AtollError, Denied, Invalid, KeyNeeded, NotFound, Unavailable
 from peer.base.s3_paging import BrokenListing, Pager
+from peer.base.throttling import Patience, SharedPause, retry_after_s
 from tools.importing.shortcut import Shortcut
 
 Json = dict[str, Any]
@@ -34,8 +35,8 @@ REGION = "us-east-1"
 THROTTLED = frozenset(
     ("SlowDown", "SlowDownRead", "SlowDownWrite", "ServiceUnavailable", "Throttling", "ThrottlingException", "503", "429")
 )  # fmt: skip
-THROTTLING, PATIENCE_S = Backoff(2.0, jitter=(0.5, 1.0)), 120.0
-"""How long a throttled request waits: before each retry, and in total."""
+FORBIDDEN = frozenset(("AccessDenied", "403"))
+"""The codes for a valid key that lacks a right."""
 UNSUPPORTED = frozenset(("NotImplemented", "MethodNotAllowed", "501"))
 UNSET = re.compile("NoSuch.*(Configuration|TagSet)|Configuration.*NotFound")
 """The codes by which stores say that a bucket or an object does not have a setting. Their statuses differ."""
@@ -78,6 +79,7 @@ class Place:
         self._ca_file = ca_file
         self._name = name
         self._stopped = threading.Event()
+        self._pause = SharedPause()
         self._connecting = threading.Lock()
         self._connect(self._session.region_name or REGION)
 
@@ -93,6 +95,7 @@ class Place:
                 client.meta.events.register("provide-client-params.s3.*", _take_headers)
                 client.meta.events.register("before-call.s3.*", _add_headers)
                 client.meta.events.register_last("request-created.s3", _accept_gzip)
+                client.meta.events.register_first("needs-retry.s3", _raise_if_pause_is_asked)
                 for operation in WITH_XML:
                     client.meta.events.register(f"after-call.s3.{operation}", _keep_xml)
             self._clients = clients
@@ -150,18 +153,24 @@ class Place:
                 return
 
     def call(self, operation: str, arguments: Json) -> Json:
-        """Like `ask`, but without a second try after a refusal. Backs off for up to PATIENCE_S if the store throttles."""
-        pause_s, left_s = THROTTLING.first_s, PATIENCE_S
+        """Like `ask`, but without a second try after a refusal. All threads pause if the store throttles."""
+        patience = Patience(self._pause)
+        arguments = {"Invocation": str(uuid4())} | arguments  # so that Atoll recognizes a repeated write
         while True:
             self.check()
+            if left_s := self._pause.left_s(time.monotonic()):
+                self._stopped.wait(left_s)
+                continue
             try:
                 return self._ask(operation, arguments)
             except AtollError as error:
-                answered = isinstance(error.__cause__, ClientError)
-                if not answered or error.code not in THROTTLED or left_s <= 0:
+                if not isinstance(error.__cause__, ClientError):
                     raise
-            self._stopped.wait(THROTTLING.spread(pause_s, random.random))
-            pause_s, left_s = THROTTLING.after(pause_s), left_s - max(pause_s, 1.0)
+                asked_s = _asked_pause_s(error.__cause__.response)
+                is_throttled = asked_s is not None or error.code in THROTTLED
+                if not is_throttled or (pause_s := patience.refused(asked_s, time.monotonic())) is None:
+                    raise
+            self._stopped.wait(pause_s)
 
     def clean_up(self, operation: str, **arguments: Any) -> None:
         """Like `ask`, but also works after `stop` (then without back-off), so that interrupted work can be cleaned up."""
@@ -236,6 +245,19 @@ def _accept_gzip(request: Any, **_: Any) -> None:
         request.headers["Accept-Encoding"] = "gzip"
 
 
+def _asked_pause_s(response: Json) -> float | None:
+    answer = response.get("ResponseMetadata", {})
+    return (
+        retry_after_s(answer.get("HTTPHeaders", {})) if answer.get("HTTPStatusCode") in (429, 503) else None
+    )
+
+
+def _raise_if_pause_is_asked(response: tuple[Any, Json] | None, operation: Any, **_: Any) -> None:
+    """Leave the retry to `Place.call`, because boto3's own retries ignore Retry-After."""
+    if response is not None and _asked_pause_s(response[1]) is not None:
+        raise ClientError(response[1], operation.name)
+
+
 def _keep_xml(http_response: Any, parsed: Json, **_: Any) -> None:
     parsed["Xml"] = http_response.content
 
@@ -260,6 +282,8 @@ def translated(error: ClientError, name: str = "") -> AtollError:
         kind = Denied
     elif status == 404:
         kind = NotFound
+    if code in FORBIDDEN:
+        message = f"{error.operation_name} is refused: {message}"
     if code == "RequestTimeTooSkewed":
         message = "The clocks of this machine and of the store differ by more than 15 minutes: set them"
     region = error.response.get("ResponseMetadata", {}).get("HTTPHeaders", {}).get("x-amz-bucket-region")

@@ -9,7 +9,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from atoll.errors import AtollError, Denied, Invalid, NotFound
-from tools.importing.places import Place
+from tools.importing.places import Json, Place
 
 MAX_PAGES = 10
 """Planning counts only this many listing pages of 1,000 objects, so that it is fast for large buckets."""
@@ -65,11 +65,19 @@ def owner_of(place: Place) -> str:
         return ""
 
 
+def first_key(source: Place, bucket: str) -> Json:
+    """A response that every key which can import is allowed to get."""
+    return source.ask("list_objects_v2", Bucket=bucket, MaxKeys=1, FetchOwner=True)
+
+
+def server_of(answer: Json) -> str:
+    return str(answer.get("ResponseMetadata", {}).get("HTTPHeaders", {}).get("server", ""))
+
+
 def is_minio(source: Place, bucket: str) -> bool:
     """Also detects MinIO behind a proxy that replaces the Server header."""
-    page = source.ask("list_objects_v2", Bucket=bucket, MaxKeys=1, FetchOwner=True)
-    server = page["ResponseMetadata"]["HTTPHeaders"].get("server", "")
-    return server.startswith("MinIO") or any(
+    page = first_key(source, bucket)
+    return server_of(page).startswith("MinIO") or any(
         entry.get("Owner", {}).get("ID") == MINIO_OWNER for entry in page.get("Contents", ())
     )
 
@@ -80,9 +88,8 @@ def is_seaweedfs(source: Place, bucket: str) -> bool:
     try:
         answer = source.ask("get_bucket_replication", Bucket=bucket)
     except Denied, Invalid, NotFound:
-        answer = source.find("get_bucket_versioning", bucket)
-    server = answer.get("ResponseMetadata", {}).get("HTTPHeaders", {}).get("server", "")
-    return server.startswith("SeaweedFS") or answer.get("ReplicationConfiguration") == {}
+        answer = first_key(source, bucket)
+    return server_of(answer).startswith("SeaweedFS") or answer.get("ReplicationConfiguration") == {}
 
 
 def plan(source: Place, target: Place, buckets: Sequence[tuple[str, str, str]], jobs: int) -> list[Plan]:

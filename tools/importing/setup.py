@@ -17,7 +17,8 @@ from tools.importing import settings
 from tools.importing.checkpoints import BEGUN, NEVER, Checkpoint, tag_name
 from tools.importing.histories import histories
 from tools.importing.marks import Mark, holds_copies, holds_only_copies
-from tools.importing.places import Json, Place
+from tools.importing.places import FORBIDDEN, Json, Place
+from tools.importing.plan import first_key, server_of
 from tools.importing.report import Report
 from tools.importing.settings import (
     ACL,
@@ -162,11 +163,10 @@ class Setup:
 
     def before(self, versions: bool | None) -> Prepared:
         """Create and prepare the bucket. `versions`: whether to copy old versions; None follows the source's versioning."""
-        versioning = self._source.find("get_bucket_versioning", self._bucket)
-        source_locks = "ObjectLockConfiguration" in self._source.find(
-            "get_object_lock_configuration", self._bucket
-        )
-        status = versioning.get("Status", "")
+        versioning = self._find_for_versions("get_bucket_versioning", "versioning", versions)
+        lock = self._find_for_versions("get_object_lock_configuration", "object lock", versions)
+        source_locks = "ObjectLockConfiguration" in (lock or {})
+        status = (versioning or {}).get("Status", "")
         self._target.create_or_adopt(
             lambda: holds_only_copies(
                 self._source, self._target_store, self._bucket, self._into, versions=bool(status)
@@ -174,9 +174,9 @@ class Setup:
             encrypted=self._is_encrypted(),
         )
         self._target.begin(tag_name(self._bucket, ""), lambda: self._first_checkpoint(versions=bool(status)))
-        for extra in settings.versioning_extras(versioning):
+        for extra in settings.versioning_extras(versioning or {}):
             self._report.not_copied(f"versioning: Atoll does not have {extra}")
-        if not status and self._target.find("get_bucket_versioning").get("Status"):
+        if versioning is not None and not status and self._target.find("get_bucket_versioning").get("Status"):
             self._report.not_copied(f"versioning: {self._into} keeps versions, and the source does not")
         wants_versions = bool(status) if versions is None else versions
         keeps_versions = wants_versions and self.versioning.enable(status or ENABLED)
@@ -185,7 +185,7 @@ class Setup:
             self._others = self._report_others()
             for setting in (TAGS, CORS, LIFECYCLE, ACL):
                 self._read_source(setting)  # reports unsupported parts early
-        self._is_aws = _is_from_aws(versioning)
+        self._is_aws = server_of(versioning or first_key(self._source, self._bucket)) == "AmazonS3"
         may_grant = self._restrict()
         self._is_first_pass = False
         return Prepared(
@@ -221,6 +221,20 @@ class Setup:
 
     def store_checkpoint(self, name: str, text: str) -> None:
         self._target.store_checkpoint(name, text)
+
+    def _find_for_versions(self, operation: str, title: str, versions: bool | None) -> Json | None:
+        """Read a setting without which old versions cannot be copied faithfully. None if the key may not read it, and
+        the user wants only the latest versions."""
+        try:
+            return self._source.find(operation, self._bucket)
+        except Denied as error:
+            if error.code not in FORBIDDEN:
+                raise
+            if versions is not False:
+                advice = "allow that to the key, or copy only the current objects with --latest"
+                raise Denied(f"{error}; {advice}", code=error.code) from error
+            self._report.not_copied(f"{title}: {error}")
+            return None
 
     def _first_checkpoint(self, *, versions: bool) -> str:
         """If an earlier import has left no checkpoint, it may have copied all that the source has now (IMPORT-11)."""
@@ -384,11 +398,6 @@ def _grantable(setting: Setting, parts: Parts, may_grant: bool) -> tuple[Parts, 
         left_out.append("what it allows, because not all that restricts access could be copied")
         return restrictions, left_out
     return kept, left_out
-
-
-def _is_from_aws(answer: Json) -> bool:
-    headers = answer.get("ResponseMetadata", {}).get("HTTPHeaders", {})
-    return bool(headers.get("server") == "AmazonS3")
 
 
 def _not_ours(bucket: str) -> str:

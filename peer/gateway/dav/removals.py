@@ -29,7 +29,7 @@ from peer.services.moves import links
 
 SAVE_US: Final = 60 * SECOND_US
 _OF_CONTENT: Final = re.compile(
-    r"md5|sha-?\d|crc(32|64)|checksum|(hash|etag|mtime|content-encoding)$|^(x-amz-|s3cmd-attrs)"
+    r"md5|sha-?\d|crc(32|64)|checksum|(hash|etag|mtime|content-encoding)$|^(x-amz-|s3cmd-attrs|mc-attrs)"
 )
 """Metadata that would be false for other bytes: times, checksums, compression, and clients' encryption."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import random
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -444,6 +445,38 @@ def test_locks_that_the_key_may_not_read_are_reported_and_arrive_later(
             f"a.txt: not copied: its {what}" in ran.err for what in ("retention", "legal hold", "tags")
         )
     target.equals(minio, "vault")
+
+
+def test_files_of_mc_and_s3cmd_come_down_with_their_own_times(
+    minio: Account, target: Target, tmp_path: Path
+) -> None:
+    file, time_ns = tmp_path / "file", 1_577_836_800_000_000_500
+    file.write_text("of 2020")
+    os.utime(file, ns=(time_ns, time_ns))
+    host = minio.url.partition("//")[2]
+    s3cmd = f"{Path(sys.executable).with_name('s3cmd')} --no-ssl --host={host} --host-bucket={host}"
+    s3cmd += f" --access_key={minio.access} --secret_key={minio.secret} --region=us-east-1"
+    lines = f"mc mb --with-versioning old/dated; mc cp --preserve file old/dated/mc.txt; {s3cmd} put file s3://dated/s3cmd.txt"
+    other_stores.minio_lines(minio, tmp_path, "old", lines)
+    assert target.take(minio, "dated").code == 0
+    again = target.take(minio, "dated")
+    assert again.code == 0 and "2 objects there already" in again.err, again.err
+    assert target._atoll("get", "-r", "dated", str(tmp_path / "down")).code == 0
+    times = {path.name: path.stat().st_mtime_ns for path in (tmp_path / "down").rglob("*.txt")}
+    assert times == {"mc.txt": time_ns, "s3cmd.txt": time_ns - 500}
+
+
+def test_a_key_that_may_only_list_and_get_imports_with_latest(
+    minio: Account, target: Target, tmp_path: Path
+) -> None:
+    minio.do("PUT", "narrow")
+    versioning(minio, "narrow", "Enabled")
+    minio.do("PUT", "narrow/a.txt", body=b"a")
+    reader = other_stores.minio_user(minio, tmp_path, "lister", "s3:ListBucket", "s3:GetObject")
+    ran = target.take(reader, "narrow")
+    assert ran.code and "GetBucketVersioning is refused" in ran.err and "--latest" in ran.err, ran.err
+    ran = target.take(reader, "narrow", "--latest")
+    assert ran.code == 7 and target.account.send("GET", "narrow/a.txt").body == b"a", ran.err
 
 
 def test_what_only_minio_has_is_reported(minio: Account, target: Target) -> None:

@@ -13,9 +13,9 @@ import pytest
 from botocore.awsrequest import AWSResponse
 from urllib3 import HTTPResponse
 
+from peer.base import throttling
 from tests.support.s3.inside import ACCESS_KEY, SECRET_KEY, SimS3
 from tools.cli.data.import_command import Import, Wanted
-from tools.importing import places
 from tools.importing.places import Place
 from tools.importing.plan import buckets_of, plan
 
@@ -100,7 +100,7 @@ def both() -> list[Place]:
 def old(both: list[Place], monkeypatch: pytest.MonkeyPatch) -> Iterator[Store]:
     """The source. Requests to it are repeated without a pause."""
     monkeypatch.setattr("botocore.retries.standard.ExponentialBackoff.delay_amount", lambda *_: 0.0)
-    monkeypatch.setattr(places, "THROTTLING", places.THROTTLING._replace(first_s=0.0))
+    monkeypatch.setattr(throttling, "PAUSES", throttling.PAUSES._replace(first_s=0.0))
     with closing(Store(both[0])) as store:
         yield store
 

@@ -9,12 +9,14 @@ import re
 from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta
 from io import BytesIO
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from botocore.exceptions import EndpointConnectionError
 
 from atoll.errors import AtollError, Invalid, Unavailable
+from peer.base.throttling import SharedPause
 from tests.support.effort import only
 from tests.support.importing.world import MIB, Store, both, moved, new, old
 from tests.support.s3.inside import ACCESS_KEY, SECRET_KEY
@@ -90,7 +92,7 @@ def test_later_passes_import_new_buckets_changes_and_deletions(
             work.run(wanted, [] if first else None)
             return capsys.readouterr().err
 
-        assert "secret: No" in run(first=True)
+        assert "secret: ListObjectsV2 is refused: No" in run(first=True)
         assert run() == ""
         new.put("box", "ours")
         old.put("box", "changes", b"another one")
@@ -294,6 +296,30 @@ def test_an_import_succeeds_although_the_source_throttles_most_requests(old: Sto
     calls = iter(range(10**6))
     old.meddle = lambda method, path: (503, busy) if next(calls) % 8 else None
     assert moved(old, new, "box") == 0 and new.keys("box") == {"k": 5}
+
+
+def test_all_requests_to_a_store_wait_as_long_as_it_asks(old: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    old.create("box")
+    now_s, heard, waits = [0.0], [], []
+
+    def throttle(method: str, path: str) -> Any:
+        heard.append(now_s[0])
+        return (
+            (503, b"<Error><Code>SlowDown</Code></Error>", {"Retry-After": "45"}) if now_s[0] < 45 else None
+        )
+
+    def wait(seconds: float) -> None:
+        waits.append(seconds)
+        end_s = now_s[0] + seconds
+        if len(waits) == 1:
+            old.keys("box")  # as another thread would meanwhile
+        now_s[0] = max(now_s[0], end_s)
+
+    monkeypatch.setattr("tools.importing.places.time", SimpleNamespace(monotonic=lambda: now_s[0]))
+    monkeypatch.setattr(old.place, "_pause", SharedPause())
+    monkeypatch.setattr(old.place._stopped, "wait", wait)
+    old.meddle = throttle
+    assert old.keys("box") == {} and heard == [0, 45, 45]
 
 
 def test_an_object_that_changes_during_its_copy_is_imported_in_its_latest_state(

@@ -406,7 +406,8 @@ def test_a_share_outlasts_a_refused_deletion_and_a_save_that_locks_first(drive):
 
 @pytest.mark.parametrize("lines", ["PUT @", *SAVES.values()])
 def test_saving_keeps_tags_and_the_metadata_that_still_holds(drive, lines):
-    drive.run(drive.store("d/a.txt", b"x", tags={"secret": "yes"}, metadata={"by": "me", "md5chksum": "x"}))
+    metadata = {"by": "me", "md5chksum": "x", "s3cmd-attrs": "mtime:5", "mc-attrs": "mtime:5"}
+    drive.run(drive.store("d/a.txt", b"x", tags={"secret": "yes"}, metadata=metadata))
     for line in lines.replace("@", "d/a.txt").split(", "):
         assert drive.do(line, body=b"new" * line.startswith("PUT")) in (201, 204), line
     head = drive.run(drive.objects.find("box", b"d/a.txt")).head
