@@ -25,6 +25,7 @@ sigv4                the arithmetic of AWS's signatures
 s3_paging            pages through the listings of other S3 stores
 throttling           how long to wait when another S3 store asks for fewer requests
 filetimes            a file's own time, in the metadata of its object
+stated_md5           a file's MD5, in the metadata of its object
 labels               the storage classes that are kept as labels
 shapes               types that the API's requests and answers share
 pace                 how long work still takes

@@ -18,6 +18,7 @@ from msgspec import Struct
 from atoll.errors import Abstained, AtollError, Conflict, Corrupt, Full, Lost, NotFound, Unavailable
 from peer.base.buffers import BufferPool, Lease
 from peer.base.memory import PLENTY, Budget
+from peer.base.stated_md5 import without_stale_md5
 from peer.objects import callers, fields
 from peer.objects.allowance import Quotas, metered
 from peer.objects.buckets import Buckets
@@ -35,7 +36,6 @@ from peer.objects.fields import More
 from peer.objects.heads import INLINE, NEVER, NULL, Attributes, Bucket, Found, Head
 from peer.objects.layout import ManifestCache, Pieces, too_large
 from peer.objects.lifecycle import rules as lifecycle
-from peer.objects.metadata import without_stale_md5
 from peer.objects.multipart.uploads import Multipart
 from peer.objects.names import check_key
 from peer.objects.notifications import ACL_SET, DELETE, PUT, TAGGED

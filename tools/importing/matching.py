@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import cache
 
 from peer.base.filetimes import MTIME, stated_time
-from peer.objects.metadata import MD5, states_other_md5
+from peer.base.stated_md5 import MD5, states_other_md5
 from tools.importing.descriptions import META, REDIRECT, Description, Reader
 from tools.importing.histories import Version
 
