@@ -211,6 +211,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.base.pace",
         "peer.base.s3_paging",
         "peer.base.sigv4",
+        "peer.base.stated_md5",
+        "peer.base.throttling",
         "peer.runtime.option",
         "peer.runtime.settings",
         "peer.base.system",
