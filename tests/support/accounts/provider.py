@@ -17,7 +17,9 @@ from html import escape
 from http.client import HTTPConnection
 from http.cookies import SimpleCookie
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from operator import attrgetter
 from typing import Any, Self
+from unittest.mock import patch
 from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
 
 from joserfc import jws
@@ -31,9 +33,15 @@ AUDIENCE = "atoll-programs"
 @contextmanager
 def mock_provider() -> Iterator[str]:
     """Run oidc-provider-mock, and give its issuer. It takes any client; `PUT /users/SUB` gives a person claims."""
+    from authlib.oauth2 import OAuth2Request
     from oidc_provider_mock import run_server_in_thread
 
-    with run_server_in_thread(require_nonce=True) as server:
+    # oidc-provider-mock 0.4.8 reads two properties that Authlib 1.10 has only in the payload.
+    moved = {name: property(attrgetter(f"payload.{name}")) for name in ("redirect_uri", "data")}
+    with (
+        patch.multiple(OAuth2Request, create=True, **moved),
+        run_server_in_thread(require_nonce=True) as server,
+    ):
         yield f"http://localhost:{server.server_port}"
 
 

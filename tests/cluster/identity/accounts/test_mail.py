@@ -88,6 +88,28 @@ def test_a_mail_arrives_over_starttls_and_is_not_sent_if_tls_or_login_fails(tmp_
     assert found.mails == [("ann@example.org", UTF8.subject, UTF8.text)]
 
 
+def test_a_server_that_offers_only_auth_login_and_asks_for_the_name_gets_the_name() -> None:
+    """Goal: the password is not sent as the name to a server that ignores a name in the AUTH command."""
+    answers = []
+
+    class Prompting(Receiver):
+        async def auth_LOGIN(self, server: SMTP, arguments: list[str]) -> AuthResult:  # noqa: N802
+            answers.extend([await server.challenge_auth(prompt) for prompt in ("Username:", "Password:")])
+            return AuthResult(success=answers == [b"ann", b"secret"], handled=False)
+
+    found = Prompting()
+    controller = serving(found, auth_require_tls=False, auth_exclude_mechanism=["PLAIN"])
+    try:
+        asyncio.run(
+            Smtp(f"smtp://ann@127.0.0.1:{controller.port}", "secret", "a@example.org").send(
+                "b@example.org", UTF8
+            )
+        )
+    finally:
+        controller.stop()
+    assert answers == [b"ann", b"secret"] and len(found.mails) == 1
+
+
 @pytest.mark.parametrize(
     "url",
     ["mail.example.org", "http://x", "smtp://", "smtp://x:y", "smtp://x/y", "smtp://a:b@x", "smtp://[::1"],
