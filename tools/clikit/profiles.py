@@ -20,7 +20,7 @@ import tomlkit
 from atoll.client.profile import config_path, parse_config, text_of_config
 from atoll.client.protocol.peers import normal_url
 from atoll.errors import Invalid, NotFound
-from tools.clikit.toml_edits import checked_text
+from tools.clikit.toml_edits import assign, checked_text
 
 _BARE = re.compile(r"[A-Za-z0-9_-]+")
 
@@ -54,7 +54,8 @@ def write_profile(
         if isinstance(profiles.get(name), dict):  # a new table would lose the comments up to the next one
             for entry in profiles[name].keys() - table.keys():
                 del profiles[name][entry]
-            profiles[name].update(table)
+            for entry, value in table.items():
+                assign(profiles[name], entry, value)
         else:
             profiles[name] = table
         if make_default:

@@ -2,12 +2,29 @@
 
 from __future__ import annotations
 
+from collections.abc import MutableMapping
 from contextlib import suppress
+from typing import Any
 
 import tomlkit
+from tomlkit.items import Array
 
 from atoll.base.documents import BadDocument, parse_toml
 from atoll.errors import Invalid
+
+
+def assign(table: MutableMapping[str, Any], key: str, value: Any) -> None:
+    """Set a value in place, so that its line keeps its position and comment. So do the entries that stay in a list."""
+    old = table.get(key)
+    if isinstance(old, Array) and isinstance(value, list):
+        for index in reversed(range(len(old))):
+            if old[index] not in value:
+                del old[index]
+        for index, entry in enumerate(value):
+            if entry not in old:
+                old.insert(index, entry)
+    if old != value:
+        table[key] = value
 
 
 def checked_text(document: tomlkit.TOMLDocument, name: str) -> str:

@@ -21,7 +21,7 @@ from tools.cli.machine.mistakes import refuse_unread
 from tools.cli.machine.serve_command import serve
 from tools.cli.root import adopt, cli
 from tools.clikit.config_file import defaults_for, option_keys, read_config, refuse_mistakes
-from tools.clikit.toml_edits import checked_text
+from tools.clikit.toml_edits import assign, checked_text
 from tools.setup.kit import CLUSTER, MASTER
 
 Options = dict[str, Any]
@@ -150,8 +150,11 @@ def edit_toml(text: str, changes: Options) -> str:
         option = known.get(name.replace("-", "_"))
         # `secure` sets the same option as `insecure`.
         keys = {name.replace("-", "_"), *(key for key in known if known[key] is option)}
-        for spelling in [key for key in table if key.replace("-", "_") in keys]:
-            del table[spelling]
+        spellings = [key for key in table if key.replace("-", "_") in keys]
         if value is not None:
-            table[name] = value
+            key = spellings.pop(0) if spellings else name
+            is_opposite = isinstance(value, bool) and key.replace("-", "_") != name.replace("-", "_")
+            assign(table, key, not value if is_opposite else value)
+        for spelling in spellings:
+            del table[spelling]
     return checked_text(document, "atoll.toml")

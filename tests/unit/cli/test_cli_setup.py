@@ -130,8 +130,30 @@ def test_an_edit_keeps_the_other_lines():
         '# mine\n[serve] # too\ndata = [\n "/a]", # first\n]\ntls = "auto"\npublic_url = "x"\ndrain = "1s"\n'
     )
     edited = options.edit_toml(text, {"data": ["/b"], "tls": None, "public-url": "y"})
-    assert tomllib.loads(edited) == {"serve": {"data": ["/b"], "public-url": "y", "drain": "1s"}}
+    assert tomllib.loads(edited) == {"serve": {"data": ["/b"], "public_url": "y", "drain": "1s"}}
     assert edited.startswith("# mine\n[serve] # too\n")
+
+
+@pytest.mark.parametrize(
+    ("before", "changes", "after"),
+    [
+        ("port = 1 # mine", {"port": 2}, "port = 2 # mine"),
+        ("port = 7_400 # mine", {"port": 7400}, "port = 7_400 # mine"),
+        ('  public_url="x"  # mine', {"public-url": "y"}, '  public_url="y"  # mine'),
+        ("rows = '/a' # mine", {"rows": "/ann's"}, 'rows = "/ann\'s" # mine'),
+        ("secure = true # mine", {"insecure": True}, "secure = false # mine"),
+        ('data = "/a" # mine', {"data": ["/a", "/b"]}, 'data = ["/a", "/b"] # mine'),
+        ('data = ["/a", "/b"] # mine', {"data": ["/b", "/a"]}, 'data = ["/b", "/a"] # mine'),
+        (
+            'data = [\n  "/a", # left\n  "/b", # old\n  "/c", # right\n]',
+            {"data": ["/a", "/c", "/d"]},
+            'data = [\n  "/a", # left\n  "/c", # right\n  "/d",\n]',
+        ),
+    ],
+)
+def test_a_value_changes_in_place(before, changes, after):
+    file = '[serve]\n# above\n{}\n# below\ndrain = "1s"\n'
+    assert options.edit_toml(file.format(before), changes) == file.format(after)
 
 
 @pytest.mark.parametrize(

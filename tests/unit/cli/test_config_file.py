@@ -6,7 +6,6 @@ from __future__ import annotations
 import copy
 import re
 import threading
-import tomllib
 from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
@@ -381,9 +380,9 @@ def test_lists_and_opposites_reach_the_server(serve: Server) -> None:
     assert serve.started[0].given == {"registration_domains": "a.org,b.net", "insecure": False}
 
 
-def test_setup_replaces_the_opposite_of_a_switch() -> None:
-    edited = edit_toml("[serve]\nsecure = true\n", {"insecure": True})
-    assert tomllib.loads(edited) == {"serve": {"insecure": True}}
+def test_setup_changes_the_opposite_of_a_switch(serve: Server) -> None:
+    edited = edit_toml(SERVE + "secure = true\n", {"insecure": True})
+    assert serve(edited).err == "" and serve.started[0].given == {"insecure": True}
 
 
 def test_the_settings_that_atoll_writes_or_documents_are_silent(
