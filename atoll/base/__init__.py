@@ -7,6 +7,7 @@ display     sizes and untrusted text, as messages and tables show them
 documents   the reader of the JSON and TOML that people write
 etag        the ETag of bytes
 mediatypes  the media types of files, by their extensions
+pem         reads the certificates and private keys that people give
 textfile    reads the files that people write
 uncoded     the words of other programs and released peers that stand for a code
 """

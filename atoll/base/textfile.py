@@ -1,4 +1,4 @@
-"""Reads text files that people write: options, profiles, keys, certificates. They must be in UTF-8."""
+"""Reads text files that people write: options, profiles, keys. They must be in UTF-8."""
 
 from __future__ import annotations
 
@@ -12,17 +12,22 @@ MAX_BYTES = 16 << 20
 
 def read_text(path: Path) -> str:
     """The text of a file, its lines ending in `\\n`. Raises OSError, and Invalid for another encoding or over MAX_BYTES."""
+    return text_of(read_bytes(path), str(path))
+
+
+def read_bytes(path: Path) -> bytes:
+    """The content of a file. Raises OSError, and Invalid over MAX_BYTES."""
     with path.open("rb") as file:
         content = file.read(MAX_BYTES + 1)
     if len(content) > MAX_BYTES:
         raise Invalid(f"{path} is too large; it may have {MAX_BYTES >> 20} MiB")
-    return text_of(content, str(path))
+    return content
 
 
 def text_of(content: bytes, name: str, *, errors: str = "strict") -> str:
     """Decode a file's content, without byte-order mark and with lines ending in `\\n`. Raises Invalid unless it is UTF-8.
 
-    `errors` is that of `bytes.decode`. It is for formats such as PEM, whose comments may be in any code page.
+    `errors` is that of `bytes.decode`. It is for files of keys, whose comments may be in any code page.
     """
     if 0 in content[:4]:  # UTF-16 can pass as UTF-8, and a secret would then be misread without an error
         raise Invalid(f"{name} is not UTF-8 text; save it as UTF-8")

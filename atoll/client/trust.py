@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final, Literal
 from urllib.parse import urlsplit
 
-from atoll.base.textfile import text_of
+from atoll.base.pem import read_certificates
 from atoll.client.protocol.peers import normal_url
 from atoll.errors import AtollError, Denied, Invalid, NotFound, Unavailable
 
@@ -46,22 +46,16 @@ def trust(ca_file: str | None = None) -> Trust:
     made.source = file
     made.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the file may hold an intermediate authority
     try:
-        content = Path(file).read_bytes()
-        text = text_of(content, f"the CA file {file}", errors="surrogateescape")
-        if text.encode(errors="surrogateescape") == content and Path(file).is_file():
-            # OpenSSL accepts more formats from a file than from memory
-            made.load_verify_locations(cafile=file)
+        certificates = read_certificates(Path(file))
+        if "BEGIN TRUSTED" in certificates and Path(file).is_file():
+            made.load_verify_locations(cafile=file)  # OpenSSL reads this form only from a file
         else:
-            # comments between the certificates may have non-ASCII letters
-            made.load_verify_locations(cadata=text.encode("ascii", "ignore").decode())
-    except (OSError, ValueError) as problem:  # ssl.SSLError is an OSError; empty `cadata` is a ValueError
-        why = (
-            problem.strerror
-            if isinstance(problem, OSError) and not isinstance(problem, ssl.SSLError) and problem.strerror
-            else "no certificate in it"
-        )
+            made.load_verify_locations(cadata=certificates)
+    except Invalid as problem:
+        raise Invalid(f"the CA file {problem}", code="InvalidProfile") from None
+    except OSError:  # ssl.SSLError is one
         raise Invalid(
-            f"the CA file {file} cannot be used: {why}; copy ca.pem from the data directory of any peer",
+            f"the CA file {file} cannot be used: a certificate in it is damaged; copy it again",
             code="InvalidProfile",
         ) from None
     return made

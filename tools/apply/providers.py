@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from atoll.base.documents import as_list
-from atoll.base.textfile import read_text
+from atoll.base.pem import read_certificates
 from atoll.errors import Invalid
 from tools.apply.tables import Table, as_flag, as_text, error_context, suggestion, type_name
 from tools.cli.admin.policy_files import names_in
@@ -30,10 +30,7 @@ def parse_provider(table: Table) -> dict[str, Any]:
             elif key == "rules":
                 fields[key] = [_rule(item) for item in as_list(value)]
             elif key == "ca-file":
-                try:
-                    fields["ca"] = "" if value is False else read_text(table.path(key))
-                except OSError as problem:
-                    raise Invalid(f"{problem.filename} cannot be read: {problem.strerror}") from None
+                fields["ca"] = "" if value is False else read_certificates(table.path(key))
     if not fields.get("issuer"):
         raise Invalid('a provider needs its issuer, as in issuer = "https://id.example.org"')
     return fields

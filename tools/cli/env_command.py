@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import re
 import shlex
 import tempfile
 from collections.abc import Sequence
@@ -13,6 +12,7 @@ from pathlib import Path
 
 import click
 
+from atoll.base.pem import read_certificates
 from atoll.client.model import NodeInfo
 from atoll.client.profile import Profile
 from atoll.client.protocol.peers import normal_url
@@ -25,7 +25,6 @@ from tools.clikit.session import client_of, resolve
 REGION = "us-east-1"
 PUBLIC = Path("/usr/local/share/atoll")
 """Has the copies of CA files that all users may read."""
-_CERTIFICATE = re.compile(rb"-----BEGIN ((?:TRUSTED |X509 )?CERTIFICATE)-----[^-]+-----END \1-----")
 
 
 @click.command("env")
@@ -85,7 +84,7 @@ def _is_public(file: Path) -> bool:
 
 def _publish(ca_file: Path) -> Path:
     """The copy of a file always has the same name. It lacks all but certificates, as a PEM file may hold a key, too."""
-    certificates = b"".join(match[0] + b"\n" for match in _CERTIFICATE.finditer(ca_file.read_bytes()))
+    certificates = read_certificates(ca_file).encode()
     copy = PUBLIC / f"ca-{hashlib.sha256(bytes(ca_file)).hexdigest()[:8]}.pem"
     umask = os.umask(0o022)
     try:

@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 import click
 
 from atoll.base.documents import BadDocument, parse_json
+from atoll.base.pem import read_certificates
 from atoll.base.textfile import read_text
 from atoll.base.uncoded import MISSING_BUCKET
 from atoll.client.profile import Profile, config_path, load_profile, read_profiles
@@ -237,15 +238,12 @@ def _unsealed(path: Path) -> dict[str, Any]:
 def store_credentials(keys: Path | None, ca: str | None) -> dict[str, str] | None:
     """The keys, region and certificate authorities for the S3 store of a backup; None without either file."""
     found = {}
-    try:
-        if keys is not None:
-            found["access_key"], found["secret_key"], region = _credentials_in(keys.expanduser())
-            if region:
-                found["region"] = region
-        if ca is not None:
-            found["ca"] = read_text(Path(ca).expanduser())
-    except OSError as problem:
-        raise Invalid(f"{problem.filename} cannot be read: {problem.strerror}") from None
+    if keys is not None:
+        found["access_key"], found["secret_key"], region = _credentials_in(keys.expanduser())
+        if region:
+            found["region"] = region
+    if ca is not None:
+        found["ca"] = read_certificates(Path(ca).expanduser())
     return found or None
 
 

@@ -16,6 +16,7 @@ from typing import Any
 import click
 
 from atoll.base.addresses import is_loopback
+from atoll.base.textfile import text_of
 from atoll.errors import AtollError, Conflict, Denied, Invalid
 from peer.services.backup.target.ciphers import for_identities
 from tools.cli.machine.mistakes import refuse_wrong_directories
@@ -32,7 +33,7 @@ from tools.setup.facts import observe
 from tools.setup.host import Host, machine_addresses, observe_host
 from tools.setup.kit import INVITATION, MASTER, ROOT, Kit, read_input
 from tools.setup.messages import INVITE_COMMAND, RESTORE_REFUSED
-from tools.setup.options import KEY_COMMAND, SHARED, SMTP_PASSWORD, check_files
+from tools.setup.options import KEY_COMMAND, PEM_READERS, SHARED, SMTP_PASSWORD, check_files
 from tools.setup.plan import Answers, SetupPlan
 from tools.setup.plan_answers import apply_answers
 from tools.setup.questions import RETRY_HINT, Questions, receivers
@@ -244,7 +245,9 @@ def _answers_from_flags(
     if "" in (tls_cert, tls_key, alert, smtp_password_file, *other_flags.values()):
         raise click.UsageError("an option is empty; give a value, or leave it out")
     files = {"tls-cert": tls_cert, "tls-key": tls_key, SMTP_PASSWORD: smtp_password_file}
-    secrets = {name: read_input(file).strip() for name, file in files.items() if file}
+    secrets = {
+        name: read_input(file, PEM_READERS.get(name, text_of)).strip() for name, file in files.items() if file
+    }
     answers = Answers(
         secrets, credentials=store_credentials(backup_credentials_file, backup_ca_file), **other_flags
     )

@@ -38,7 +38,7 @@ from tools.clikit.user_files import with_home
 from tools.setup import options, system
 from tools.setup.environment_file import read_variables
 from tools.setup.kit import CLUSTER, MASTER, ROOT, Kit
-from tools.setup.options import KEY_COMMAND, SECRET_FILES, SMTP_PASSWORD, Options
+from tools.setup.options import KEY_COMMAND, PEM_READERS, SECRET_FILES, SMTP_PASSWORD, Options
 from tools.setup.state import SetupState
 
 PATIENCE_S = 60.0
@@ -241,17 +241,22 @@ def _read_secret(host: Host, name: str) -> str:
         return ",".join(addresses_in(text, mails=True))
     if name == SMTP_PASSWORD and (password := host.variables.get(name)):
         return str(password)
+    if value and name in PEM_READERS:
+        return PEM_READERS[name](_read_secret_bytes(host, value), value).strip()
     return _read_secret_file(host, value) if value else ""
 
 
 def _read_secret_file(host: Host, file: str) -> str:
+    return text_of(_read_secret_bytes(host, file), file, errors="surrogateescape").strip()
+
+
+def _read_secret_bytes(host: Host, file: str) -> bytes:
     """Read files in /etc/atoll directly, and any other file as the owner of the data disk."""
-    content = (
+    return (
         Path(file).read_bytes()
         if Path(file).parent == system.ETC
         else os.fsencode(_run_as_disk_owner(host, "cat", "--", file))
     )
-    return text_of(content, file, errors="surrogateescape").strip()
 
 
 def _run_as_disk_owner(host: Host, *command: str) -> str:

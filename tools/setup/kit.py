@@ -12,13 +12,14 @@ import os
 import re
 import sys
 import tomllib
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, Literal
 
 import msgspec
 
-from atoll.base.textfile import MAX_BYTES, read_text, text_of
+from atoll.base.textfile import MAX_BYTES, read_bytes, text_of
 from atoll.errors import Invalid
 from tools.setup import unwrap
 
@@ -216,18 +217,18 @@ def _decode(text: str, name: str) -> Kit:
     return kit
 
 
-def read_input(name: str) -> str:
+def read_input(name: str, decode: Callable[[bytes, str], str] = text_of) -> str:
     """Read a kit, a key or another secret from the file `name`, or from standard input if `name` is `-`."""
     if "\n" in name or "AGE-SECRET-KEY-" in name.upper():
         raise Invalid("give the name of a file with the private key or the kit, not the key itself")
     if name != "-":
         try:
-            return read_text(Path(name).expanduser())
+            return decode(read_bytes(Path(name).expanduser()), name)
         except OSError as error:
             raise Invalid(f"{name} cannot be read: {error.strerror}") from None
     if sys.stdin.isatty():
         print("Paste it, then press Enter and Ctrl-D.", file=sys.stderr)
-    text = text_of(sys.stdin.buffer.read(MAX_BYTES), "standard input")
+    text = decode(sys.stdin.buffer.read(MAX_BYTES), "standard input")
     if sys.stderr.isatty():  # standard input is used up, so later prompts must read from the terminal
         with suppress(OSError):
             sys.stdin = open("/dev/tty")  # noqa: SIM115

@@ -15,6 +15,7 @@ from typing import Any
 
 import tomlkit
 
+from atoll.base.pem import certificates_in, private_key_in
 from atoll.errors import Invalid
 from peer.runtime.settings import OPTIONS, PeerConfig
 from tools.cli.machine.mistakes import refuse_unread
@@ -26,6 +27,7 @@ from tools.setup.kit import CLUSTER, MASTER
 
 Options = dict[str, Any]
 SMTP_PASSWORD, KEY_COMMAND = "smtp-password", "encryption-key-command"
+PEM_READERS = {"tls-cert": certificates_in, "tls-key": private_key_in}
 SECRET_FILES = {
     CLUSTER: ("cluster-key-file", "key"),
     MASTER: ("encryption-key-file", "master"),

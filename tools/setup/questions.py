@@ -13,6 +13,7 @@ from dataclasses import replace
 
 import click
 
+from atoll.base.pem import certificates_in, private_key_in
 from atoll.errors import AtollError
 from peer.health.alerts.receivers import addresses_in
 from peer.services.backup.target.store import Address
@@ -77,9 +78,9 @@ class Questions:
             and "tls-cert" not in secrets
             and (file := self._prompt("  File with its certificate"))
         ):
-            secrets["tls-cert"] = read_input(file).strip()
+            secrets["tls-cert"] = read_input(file, certificates_in).strip()
             key_file = self._prompt("  File with the certificate's key", file) or file
-            secrets["tls-key"] = read_input(key_file).strip()
+            secrets["tls-key"] = read_input(key_file, private_key_in).strip()
 
     def _ask_encryption(self, answers: Answers) -> None:
         if answers.encrypt is None:

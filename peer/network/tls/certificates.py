@@ -22,7 +22,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn, Protocol
 
-from atoll.base.textfile import text_of
+from atoll.base.pem import certificates_in, private_key_in
 from atoll.errors import Invalid, StartupError
 from peer.base import system
 from peer.base.reports import records
@@ -79,7 +79,7 @@ class Files:
 
     def load(self) -> Pair:
         """Read both files. Raises Unusable."""
-        return Pair(_read(self._certificate), _read(self._key))
+        return Pair(_read(self._certificate, certificates_in), _read(self._key, private_key_in))
 
 
 class Issued:
@@ -339,9 +339,8 @@ def _state(path: Path) -> Hashable:
     return found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns
 
 
-def _read(path: Path) -> bytes:
-    """Read a certificate or key file, without byte-order mark and with LF as line end. Raises Unusable, also if it is
-    not a regular file or is larger than MOST_BYTES."""
+def _read(path: Path, blocks_in: Callable[[bytes, str], str]) -> bytes:
+    """Read the PEM blocks of a file. Raises Unusable, also if it is not a regular file or is larger than MOST_BYTES."""
     try:
         # Without O_NONBLOCK, opening a pipe that nothing writes to would block this thread, and the end of the process,
         # for ever.
@@ -354,7 +353,7 @@ def _read(path: Path) -> bytes:
     if len(content) > MOST_BYTES:
         raise Unusable(f"{path} is too large to be a certificate or a key")
     try:
-        return text_of(content, str(path), errors="replace").encode()
+        return blocks_in(content, str(path)).encode()
     except Invalid as error:
         raise Unusable(str(error)) from None
 

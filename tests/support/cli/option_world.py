@@ -33,6 +33,7 @@ from peer.base.reports.opinions import with_opinion
 from peer.base.reports.records import Backup, BackupCheck
 from peer.runtime.machine.settings import MachineConfig
 from peer.runtime.settings import PeerConfig
+from tests.support.network.certificates import key_pem, new_authority
 from tests.support.terminal import canned as tui_canned
 from tools.cli.root import cli, run
 from tools.importing import places
@@ -43,6 +44,7 @@ class Stopped(BaseException):
 
 
 LONG_AGO = "2020-01-01T00:00:00Z"
+AUTHORITY = new_authority()
 FILES = {
     "config.toml": 'default = "one"\n'
     + "".join(
@@ -56,6 +58,7 @@ FILES = {
     "cors.json": '{"CORSRules": []}',
     "wishes.toml": '[tenants.box]\nquota = "1GB"',
     "secret": "0123456789abcdef",
+    "both.pem": (AUTHORITY.pem + key_pem(AUTHORITY.key)).decode(),
     "tree/a": "x",
     "tree/b": "x" * 200_000,  # too large for a batch
     "more/a": "x",

@@ -73,8 +73,10 @@ VALUES = {
     "doctor --tls": "auto", "bucket cors --set": "cors.json", "--secrets": "tree", "--prefix": "a",
     "--suffix": "z", "serve --code": "auto", "--secret-file": "more/a",
     "backup add --to": "/disk", "backup add --keep": "7d", "--to-credentials-file": "keys.json",
-    "setup --alert": "a@b.test", "--backup-credentials-file": "keys.json", "setup --tls-cert": "secret --tls-key more/a",
-    "setup --tls-key": "secret --tls-cert more/a",
+    "setup --alert": "a@b.test", "--backup-credentials-file": "keys.json",
+    "setup --tls-cert": "both.pem --tls-key both.pem",
+    "setup --tls-key": "both.pem --tls-cert both.pem",
+    **{f"--{whose}-ca-file": "both.pem" for whose in ("from", "to", "backup", "provider")},
     "--policy-file": "rules.json", "--rule": "group=a",
     "--at": "2020-03-03", "--target-at": "2020-03-03", "--share": "10%", "rewind --to": "2020-03-03",
 }  # fmt: skip

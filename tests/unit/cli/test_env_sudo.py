@@ -41,6 +41,7 @@ def test_nothing_is_copied_for_root_itself_or_of_a_public_file(secret_file, monk
 
 
 def test_a_copy_that_fails_is_a_warning(secret_file, capsys):
+    secret_file.write_bytes(new_authority().pem)
     env_command.PUBLIC.parent.touch()
     assert env_command.for_caller(secret_file) == secret_file
     assert "only root may read" in capsys.readouterr().err

@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from atoll.base.textfile import read_text
+from atoll.base.pem import read_certificates
 from atoll.errors import Invalid
 from peer.base.words import seconds_text
 from tools.clikit.candidates import providers
@@ -134,10 +134,7 @@ def _changes(given: dict[str, Any], secret_file: str | None, ca_file: str | None
     if secret_file is not None:
         changes["secret"] = secret_file and to_be_set(read_secret(secret_file), "the secret")
     if ca_file is not None:
-        try:
-            changes["ca"] = ca_file and read_text(Path(ca_file))
-        except OSError as problem:
-            raise Invalid(f"{ca_file} cannot be read: {problem.strerror}") from None
+        changes["ca"] = ca_file and read_certificates(Path(ca_file))
     return changes
 
 

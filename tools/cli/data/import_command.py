@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from atoll.client.protocol.peers import normal_url
+from atoll.client.trust import trust
 from atoll.errors import AtollError, NotFound, Unavailable
 from tools.cli.env_command import s3_access
 from tools.clikit.audience import Audience
@@ -97,6 +98,8 @@ def import_(
     """
     named = _named_bucket(source, into)
     there_keys = keys_in(keys) if keys is not None else (None, None)
+    if from_ca:
+        trust(from_ca)  # boto3 would open the file only when it connects, and blame the source
     profile = resolve(current())
     code = DONE if users is None else _import_users(profile, users, tenant, dry_run, alone=url is None)
     if url is None:
