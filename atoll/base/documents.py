@@ -2,7 +2,8 @@
 
 It refuses a repeated key, of which a plain parser would keep only the last, and a document that is too large or nested too
 deeply. What Atoll has stored is not read here: it has to open even if an earlier version accepted such a document.
-A syntax error has the parser's message, and never quotes the line, which may hold a secret.
+A syntax error has the parser's message. That of a file also shows the line, except for what may be a secret, because errors
+end up in logs.
 """
 
 from __future__ import annotations
@@ -10,11 +11,13 @@ from __future__ import annotations
 import json
 import re
 import tomllib
+import unicodedata
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import accumulate
 from typing import Any, Final
 
+from atoll.base.display import escape_unprintable
 from atoll.base.textfile import MAX_BYTES
 from atoll.errors import AtollError, Invalid
 
@@ -26,6 +29,17 @@ _TOML_NAME: Final = r"""(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')"""
 _DEEP_TOML_KEY: Final = re.compile(
     rf"(?m)(?:^[ \t\[]*+|[{{,])(?:[ \t]*+{_TOML_NAME}[ \t]*+\.){{{MAX_DEPTH}}}"
 )
+MAX_SHOWN_CHARACTERS: Final = 120
+_ENTRY_NAME: Final = re.compile(
+    r"""(?mx) ^ (?:[^\S\n]|[{\[])*+
+    (?: [^\w\s] [\w.:-]{1,40}+ [^\w\s] [^\S\n]*+ [:=]  # in quotes of any kind
+      | [\w.-]{1,40}+ (?: [^\S\n]++ = | = (?=[^=\s]) ) )  # bare, but not base64 with its padding
+    """
+)
+_MAY_BE_SECRET: Final = re.compile(r"(?i)secret|pass|token|key|auth|credential|alert|hook|command|://")
+"""Addresses and commands count, because those for alerts often contain a token."""
+
+type ParserError = json.JSONDecodeError | tomllib.TOMLDecodeError
 
 
 class BadDocument(Invalid):
@@ -39,8 +53,10 @@ class RepeatedKey(BadDocument):
     """A JSON document is valid, except that one of its objects has a key twice."""
 
 
-def parse_json(content: str | bytes, what: str, *, max_values: int = MAX_VALUES) -> Any:
-    """Parse JSON, or raise BadDocument with a message that begins with `what`."""
+def parse_json(
+    content: str | bytes, what: str, *, max_values: int = MAX_VALUES, show_line: bool = False
+) -> Any:
+    """Parse JSON, or raise BadDocument with a message that begins with `what`. `show_line` is for files, not requests."""
     _check_size(content, what)
     repeats = False
 
@@ -56,7 +72,7 @@ def parse_json(content: str | bytes, what: str, *, max_values: int = MAX_VALUES)
         _check_shape(masked, what, max_values)
         document = json.loads(text, object_pairs_hook=object_of, parse_constant=_refuse_constant)
     except ValueError as error:
-        raise _bad_syntax(f"{what} {_json_problem(error)}", error) from None
+        raise _bad_syntax(f"{what} {_json_problem(error, show_line)}", error) from None
     if repeats:
         key, line = _first_repeat(text, masked)
         raise RepeatedKey(
@@ -75,7 +91,10 @@ def parse_toml(text: str, what: str) -> dict[str, Any]:
     except RecursionError:
         raise _too_deep(what) from None
     except ValueError as error:
-        raise _bad_syntax(f"{what} is not valid TOML: {error}", error) from None
+        place = (
+            character_note(error) + _line_note(error) if isinstance(error, tomllib.TOMLDecodeError) else ""
+        )
+        raise _bad_syntax(f"{what} is not valid TOML: {error}{place}", error) from None
     level: list[Any] = [document]
     for _ in range(MAX_DEPTH):
         values = (value for outer in level for value in (outer.values() if type(outer) is dict else outer))
@@ -118,12 +137,36 @@ def _first_repeat(text: str, masked: str) -> tuple[str, int]:
     raise AssertionError("the parser has seen a repeated key")
 
 
-def _json_problem(error: ValueError) -> str:
+def _json_problem(error: ValueError, show_line: bool) -> str:
     if not isinstance(error, json.JSONDecodeError):
         return f"is not JSON: {error}"
     if not error.doc.strip():
         return "is empty"
-    return f"is not JSON: line {error.lineno}, column {error.colno} ({error.msg})"
+    place = character_note(error) + (_line_note(error) if show_line else "")
+    return f"is not JSON: line {error.lineno}, column {error.colno} ({error.msg}){place}"
+
+
+def character_note(error: ParserError) -> str:
+    """A clause that names the character at which the parser stopped, since it may look like another; "" for ASCII."""
+    character = error.doc[error.pos : error.pos + 1]
+    if character.isascii():
+        return ""
+    return f"; the character there is U+{ord(character):04X} {unicodedata.name(character, '')}".rstrip()
+
+
+def _line_note(error: ParserError) -> str:
+    """A clause that shows the line at which the parser stopped, or only its name if the value may be a secret."""
+    line = error.doc.split("\n", error.lineno)[error.lineno - 1].strip(" \t\r")
+    if not 0 < len(line) <= MAX_SHOWN_CHARACTERS:
+        return ""
+    if name := _ENTRY_NAME.match(line):
+        if _MAY_BE_SECRET.search(line):
+            return f"; the line begins with `{escape_unprintable(name[0])}`"
+    elif _MAY_BE_SECRET.search(error.doc) or not _ENTRY_NAME.search(error.doc):
+        return (
+            ""  # it may continue a secret entry, or the file may be a bare password that was given by mistake
+        )
+    return f"; the line is `{escape_unprintable(line)}`"
 
 
 def _refuse_constant(name: str) -> None:

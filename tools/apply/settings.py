@@ -177,7 +177,7 @@ def _document(setting: Setting[Any], given: Any, bucket: str) -> Json | None:
         given = {"rules": []}
     text, problem = given if isinstance(given, str) else json.dumps(given, default=str), ""
     try:
-        given = parse_json(text, "this text")
+        given = parse_json(text, "this text", show_line=True)
         if setting is POLICY and isinstance(given, dict) and isinstance(given.get("policy"), str):
             parse_json(given["policy"], "the policy")
     except RepeatedKey as error:

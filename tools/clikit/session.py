@@ -211,7 +211,7 @@ def _credentials_in(path: Path) -> tuple[str, str, str]:
     """The two keys, and the region or "". The file is read once, as it may be a pipe."""
     wanted = "it should hold access_key and secret_key, like a peer's root.json"
     try:
-        keys = parse_json(read_text(path), str(path))
+        keys = parse_json(read_text(path), str(path), show_line=True)
     except OSError as problem:
         raise Invalid(f"{path} cannot be read: {problem.strerror}") from None
     except BadDocument as error:

@@ -19,6 +19,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from atoll.base.documents import character_note
 from atoll.base.textfile import MAX_BYTES, read_bytes, text_of
 from atoll.errors import Invalid
 from tools.setup import unwrap
@@ -207,6 +208,8 @@ def _decode(text: str, name: str) -> Kit:
         checksum, kit = fields.pop("check", None), msgspec.convert(fields, Kit)
     except (tomllib.TOMLDecodeError, msgspec.ValidationError) as error:
         line = f" in {match[0]}" if (match := re.search(r"line \d+", str(error))) else ""
+        if isinstance(error, tomllib.TOMLDecodeError):
+            line += character_note(error)
         error_type = _DamagedLine if line else Invalid
         raise error_type(
             f'{damaged}{line}; give one whole kit, from `atoll = "..."` to `check = "..."`'

@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
+from atoll.base.documents import character_note
 from atoll.errors import Invalid
 from peer.base.denials import undenied_versions
 from peer.identity.access.policy import (
@@ -202,7 +203,8 @@ def read(text: str, name: str, lacks: list[str] | None = None) -> tuple[Numbered
         text.encode()
         document = json.loads(text)
     except json.JSONDecodeError as error:
-        raise malformed(f"line {error.lineno}, column {error.colno}: no valid JSON: {error.msg}") from None
+        place = f"line {error.lineno}, column {error.colno}"
+        raise malformed(f"{place}: no valid JSON: {error.msg}{character_note(error)}") from None
     except ValueError, RecursionError:
         raise malformed("the policy is no valid JSON") from None
     if not isinstance(document, dict):

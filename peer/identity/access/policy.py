@@ -22,7 +22,7 @@ from operator import eq, ge, gt, le, lt
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
-from atoll.base.documents import BadDocument, parse_json, read_each
+from atoll.base.documents import BadDocument, character_note, parse_json, read_each
 from atoll.errors import Invalid
 from peer.identity.access.vocabulary import (
     ACTION,
@@ -461,7 +461,8 @@ def _document(text: str) -> dict[str, Any]:
     try:
         document = json.loads(text)
     except json.JSONDecodeError as error:
-        raise malformed(f"No valid JSON in line {error.lineno}, column {error.colno}: {error.msg}") from None
+        place = f"line {error.lineno}, column {error.colno}"
+        raise malformed(f"No valid JSON in {place}: {error.msg}{character_note(error)}") from None
     except ValueError, RecursionError:
         document = None
     if not isinstance(document, dict):

@@ -11,13 +11,13 @@ from contextlib import contextmanager, suppress
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote
 
-from atoll.base.documents import BadDocument, parse_json
+from atoll.base.display import escape_unprintable
+from atoll.base.documents import MAX_SHOWN_CHARACTERS, BadDocument, parse_json
 from atoll.base.uncoded import POLICY_LINE
 from atoll.errors import AtollError, Invalid
 from tools.clikit.user_files import name_of, read_json_text
 
 FILE_BYTES: Final = 1 << 20
-SHOWN_CHARACTERS: Final = 120
 _WRAPPERS: Final = (
     *("policyInfo", "policyJSON", "Policy", "policy"),  # mc admin policy info, atoll policy show -o json
     *("PolicyVersion", "Document", "PolicyDocument"),  # aws iam get-policy-version, get-user-policy
@@ -102,6 +102,10 @@ def _parsed(text: str, source: str) -> dict[str, Any]:
 
 
 def _quote_line(text: str, number: int) -> str:
-    """Only a policy is quoted: another kind of file may hold a secret."""
+    """A policy is quoted in full, but another kind of file may hold a secret."""
     line = "".join(text.split("\n")[number - 1 : number]).strip()
-    return f"\n    {line}" if 1 < len(line) <= SHOWN_CHARACTERS and "Statement" in text else ""
+    return (
+        f"\n    {escape_unprintable(line)}"
+        if 1 < len(line) <= MAX_SHOWN_CHARACTERS and "Statement" in text
+        else ""
+    )

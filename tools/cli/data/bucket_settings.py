@@ -625,7 +625,7 @@ def _read_cors(source: str, bucket: str) -> Json:
 
 def _read_object(source: str, example: str, wrap: Callable[[Any], Any] = lambda given: given) -> Json:
     try:
-        rules = wrap(parse_json(read_json_text(source), name_of(source)))
+        rules = wrap(parse_json(read_json_text(source), name_of(source), show_line=True))
     except Invalid as problem:
         raise click.UsageError(f"--set: {problem}") from None
     if not isinstance(rules, dict):
