@@ -15,7 +15,7 @@ from functools import partial
 from itertools import batched, chain
 from typing import Any, Protocol
 
-from atoll.base.batches import in_batches
+from atoll.base.batches import MAX_OBJECT_BYTES, BatchSize, in_batches
 from atoll.errors import AtollError, Unavailable
 from peer.base.system import HANG_UP
 from tools.clikit.exits import OTHER, PARTLY, code_of, remedy, sentence
@@ -71,7 +71,9 @@ def run_batched[J, B: Batched, R](
 
     `size_of` returns None for a job that no batch can carry. The jobs that a batch has done are finished in its thread.
     The others are spread over all threads again, so they are as fast, and fail as soon, as without batches.
+    Batches are sized to the rate at which jobs get done (`BatchSize`).
     """
+    sizing = BatchSize()
 
     def task_for(job: J, sent: B | None = None) -> _Task[J, R]:
         return partial(_run_one, job, partial(work, job, sent))
@@ -81,10 +83,23 @@ def run_batched[J, B: Batched, R](
             job, sent = pair
             return task_for(job, sent)() if sent is not None and sent.is_done else [task_for(job, sent)]
 
-        return list(chain.from_iterable(map_in_turn(finish, zip(batch, send(batch), strict=True))))
+        began_s = time.monotonic()
+        pairs = list(zip(batch, send(batch), strict=True))
+        if done := [job for job, sent in pairs if sent is not None and sent.is_done]:
+            sizing.note(sum(size_of(job) or 0 for job in done), time.monotonic() - began_s)
+        return list(chain.from_iterable(map_in_turn(finish, pairs)))
 
-    groups = in_batches(jobs, size_of)
-    tasks = (partial(run_batch, group) if len(group) > 1 else task_for(group[0]) for group in groups)
+    def run_alone(job: J) -> list[JobResult[J, R]]:
+        size, began_s = size_of(job), time.monotonic()
+        results = _run_one(job, partial(work, job, None))
+        if size is not None and size <= MAX_OBJECT_BYTES and results[0].error is None:
+            sizing.note(size, time.monotonic() - began_s)
+        return results
+
+    groups = in_batches(jobs, size_of, lambda: sizing.max_bytes)
+    tasks = (
+        partial(run_batch, group) if len(group) > 1 else partial(run_alone, group[0]) for group in groups
+    )
     return _run_tasks(tasks, workers, stop)
 
 

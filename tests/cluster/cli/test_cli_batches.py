@@ -9,7 +9,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from atoll.base.batches import MAX_BYTES, MAX_OBJECT_BYTES, MAX_OBJECTS, in_batches
+from atoll.base.batches import (
+    MAX_BYTES,
+    MAX_OBJECT_BYTES,
+    MAX_OBJECTS,
+    MIN_BYTES,
+    TARGET_S,
+    BatchSize,
+    in_batches,
+)
 from atoll.client.sync import Client
 from atoll.client.transfers.batches import Batches, SmallPut
 from atoll.errors import Denied, UnknownOutcome
@@ -50,14 +58,32 @@ def fetched():
 @given(
     st.lists(st.none() | st.integers(0, 9) | st.integers(0, 2 * MAX_OBJECT_BYTES), max_size=30),
     st.integers(1, 20),
+    st.just(MAX_BYTES) | st.integers(MIN_BYTES, MAX_BYTES),
 )
-def test_batches_have_every_job_once_and_keep_their_limits(sizes, times):
+def test_batches_have_every_job_once_and_keep_their_limits(sizes, times, max_bytes):
     jobs = list(enumerate(sizes * times))
-    batches = list(in_batches(jobs, lambda job: job[1]))
+    batches = list(in_batches(jobs, lambda job: job[1], lambda: max_bytes))
     assert sorted(job for batch in batches for job in batch) == jobs
     for batch in (batch for batch in batches if len(batch) != 1):
-        assert 1 < len(batch) <= MAX_OBJECTS and sum(size for _, size in batch) <= MAX_BYTES
+        assert 1 < len(batch) <= MAX_OBJECTS and sum(size for _, size in batch) <= max_bytes
         assert max(size for _, size in batch) <= MAX_OBJECT_BYTES
+
+
+@given(st.lists(st.integers(1000, 10**9), min_size=1, max_size=4))
+def test_batches_follow_the_rate_of_the_link(rates):
+    sizing = BatchSize()
+    for bytes_per_s in rates:
+        for _ in range(8):
+            sizing.note(sizing.max_bytes, sizing.max_bytes / bytes_per_s)
+        fitting = min(MAX_BYTES, max(MIN_BYTES, TARGET_S * bytes_per_s))
+        assert sizing.max_bytes == pytest.approx(fitting, abs=1)
+
+
+def test_neither_a_first_burst_nor_a_tiny_file_misleads_the_size_of_batches():
+    sizing = BatchSize()
+    sizing.note(50_000, 0.001)
+    sizing.note(10, 0.1)
+    assert sizing.max_bytes == 50_000
 
 
 @pytest.mark.parametrize(("up", "down"), [(["sync"], ["sync"]), (["put", "-r"], ["get", "-r"])])
