@@ -89,6 +89,8 @@ class Settings:
     ca_file: str | None = None
     patience: float | None = None
     """How long to retry, in seconds. None: the client's default."""
+    limit: int = 0
+    """The bandwidth limit in bytes a second. 0: none."""
     output: str = "table"
     yes: bool = False
     no_input: bool = False

@@ -1,4 +1,4 @@
-"""Limits on bytes and objects: the options that set them, and their text."""
+"""Limits on bytes, objects and bandwidth: the options that set them, and their text."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from typing import Any
 import click
 
 from atoll.errors import Invalid
+from peer.base.bandwidths import MIN_BYTES_PER_S, parse_bandwidth
+from tools.clikit.common_options import remember
 from tools.clikit.output import count_text, size_text
 
 NONE = "none"
@@ -30,6 +32,19 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # not generic in all ver
         except Invalid:
             advice = f"give bytes, or a number with a unit as in 500GB, or {NONE}"
             self.fail(f"{value!r}: {NO_COMMA if ',' in value else advice}", param, ctx)
+
+
+class Rate(Size):
+    """Bytes a second, as in 10MB, 10MB/s or 80Mbit. A number without a unit is bytes."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        text = str(value).strip()
+        if "b" not in text.lower():
+            return super().convert(text.removesuffix("/s"), param, ctx)
+        try:
+            return parse_bandwidth(text, least=1)  # the lowest limit depends on what is limited
+        except Invalid as problem:
+            self.fail(str(problem), param, ctx)
 
 
 class Count(click.ParamType):  # type: ignore[type-arg]  # not generic in all versions of click
@@ -62,6 +77,24 @@ def limits[F: Callable[..., Any]](command: F) -> F:
         type=Size(),
         metavar="SIZE",
         help="Storage limit, as in 500GB; `none` for no limit.",
+    )(command)
+
+
+def paced[F: Callable[..., Any]](command: F) -> F:
+    """Add --limit, which `session.connect` applies to the command's client."""
+
+    def check(context: click.Context, param: click.Parameter, value: int | None) -> Any:
+        if value and value < MIN_BYTES_PER_S:
+            raise click.BadParameter(f"give at least {MIN_BYTES_PER_S // 1000}kB a second, or {NONE}")
+        return remember(context, param, value)
+
+    return click.option(
+        "--limit",
+        type=Rate(),
+        metavar="RATE",
+        expose_value=False,
+        callback=check,
+        help="Bandwidth limit per second for all uploads and downloads together, as in 1MB or 8Mbit; or `none`.",
     )(command)
 
 

@@ -86,6 +86,8 @@ def client_of(profile: Profile, settings: Settings) -> Client:
     patience_s = PATIENCE_S if settings.patience is None else settings.patience
     client = _Client.from_profile(profile, pin=settings.endpoint is not None, patience_s=patience_s)
     client.on_trouble(note)
+    if settings.limit:
+        client._connections.limit(settings.limit)
     return client
 
 

@@ -23,8 +23,9 @@ from types import SimpleNamespace
 from typing import Any, BinaryIO
 from urllib.parse import urlsplit
 
-from atoll.client.content.bodies import BodyError, Source
+from atoll.client.content.bodies import BodyError, Bytes, Source
 from atoll.client.forks import in_child
+from atoll.client.network.pacing import Pacing
 from atoll.client.network.slots import Slots, most_connections
 from atoll.client.protocol.attempts import AttemptError, Fate
 from atoll.client.protocol.pulse import MAX_SPIN_UP_S, Waiting
@@ -38,6 +39,10 @@ MAX_HEAD_BYTES = 65_536
 """The longest line that http.client accepts, and so the most bytes of all headers together (`_Response`)."""
 MAX_ANSWER_BYTES = 64 * 1024 * 1024
 """The longest answer that is read into memory. The ring with 65,536 partitions has about 2 MB."""
+PIECE_BYTES = 64 * 1024
+"""The most of such an answer that is read at once. Each piece shows that the peer is not silent."""
+MAX_UNSENT_BYTES = 256 * 1024
+"""The most that the kernel queues beyond what is in flight. While it sends its queue, the peer seems silent."""
 
 _BROKEN = (OSError, http.client.HTTPException)
 
@@ -78,14 +83,16 @@ class Answer:
     _release: Callable[[bool], None] | None = None
 
     def __init__(
-        self, response: http.client.HTTPResponse, waiting: Waiting, release: Callable[[bool], None]
-    ) -> None:
+        self, response: http.client.HTTPResponse, waiting: Waiting, release: Callable[[bool], None],
+        pacing: Pacing | None = None,
+    ) -> None:  # fmt: skip
         """`waiting` watches the peer while the body is read. The names in `headers` are in lower case."""
         self.status = response.status
         self.headers = {name.lower(): _text(value) for name, value in response.getheaders()}
         self._response = response
         self._waiting = waiting
         self._release = release
+        self._pacing = pacing
         self._process = os.getpid()
 
     def __del__(self) -> None:
@@ -98,7 +105,7 @@ class Answer:
         or more."""
         self._waiting.expect()
         try:
-            body = self._response.read(limit)
+            body = b"".join(self._pieces(limit))
             cut = bool(self._response.length) and len(body) < limit
         except _BROKEN as problem:
             self.close()
@@ -109,6 +116,14 @@ class Answer:
         self._end()
         return body
 
+    def _pieces(self, left: int) -> Iterator[bytes]:
+        piece_bytes = PIECE_BYTES if self._pacing is None else self._pacing.piece_bytes
+        while left and (piece := self._response.read(min(left, piece_bytes))):
+            left -= len(piece)
+            _note_moved(len(piece), self._waiting, self._pacing)
+            self._waiting.expect()
+            yield piece
+
     def read_into(self, room: memoryview) -> int:
         """Read the next bytes of the body into `room`. Returns their number, 0 at the end. The connection is released
         after the last byte. Raises AttemptError if it breaks, or if it was opened before this process was forked."""
@@ -116,13 +131,13 @@ class Answer:
         try:
             if self._process != os.getpid():
                 raise ConnectionError("the connection belongs to the process from which this one was forked")
-            got = self._response.readinto(room)
+            got = self._response.readinto(room if self._pacing is None else room[: self._pacing.piece_bytes])
             if not got and self._response.length:
                 raise ConnectionError(f"the answer ended {self._response.length} bytes early")
         except _BROKEN as problem:
             self.close()
             raise AttemptError(Fate.LOST, self._waiting.reason(problem)) from problem
-        self._waiting.rest()
+        _note_moved(got, self._waiting, self._pacing)
         if not got or self._response.isclosed():
             self._end()
         return got
@@ -152,8 +167,13 @@ class Connections:
         self._busy: dict[http.client.HTTPConnection, bool] = {}  # whether it has a slot
         self._most = most_connections()
         self._slots = Slots(self._most)
-        self._closed = False
+        self._closed = threading.Event()
+        self._pacing: Pacing | None = None
         in_child(self, Connections._begin_anew)
+
+    def limit(self, bytes_per_s: int) -> None:
+        """Limit the bytes of all bodies and answers together. Call this before the first request."""
+        self._pacing = Pacing(bytes_per_s, self._closed.wait)
 
     def _begin_anew(self) -> None:
         """Forget all connections after a fork: they belong to the parent process, so only this process's copies of the
@@ -181,24 +201,38 @@ class Connections:
         failed. In that case the peer gets a body that is cut off, and discards it. Raises RuntimeError if the client is
         closed, and Invalid if the file in ATOLL_CA_FILE is needed but cannot be used.
         """
-        slot_taken = self._slots.take(waiting)
+        end_turn = self._take_turn(waiting) if request.is_transfer or body is not None else _nothing
+        slot_taken = False
         try:
+            slot_taken = self._slots.take(waiting)
             connection = self._take(url, slot_taken=slot_taken)
         except BaseException:
+            end_turn()
             if slot_taken:
                 self._slots.give()
             raise
+
+        def release(reusable: bool) -> None:
+            self._give(url, connection, reusable=reusable)
+            end_turn()
+
         waiting.give_up = lambda: _shut(connection)
         try:
             if connection.sock is None:
                 self._connect(url, connection, connect_s)
             response = self._exchange(connection, request, headers, body, waiting)
         except BaseException as error:
-            self._give(url, connection, reusable=False)
+            release(False)
             if isinstance(error, AttemptError) and isinstance(error.cause, TimeoutError):
                 self._close_idle(url)
             raise
-        return Answer(response, waiting, lambda reusable: self._give(url, connection, reusable=reusable))
+        return Answer(response, waiting, release, self._pacing)
+
+    def _take_turn(self, waiting: Waiting) -> Callable[[], None]:
+        """Wait until the limit allows another transfer, and return the function that ends its turn."""
+        if self._pacing is not None and self._pacing.transfers.take(waiting):
+            return self._pacing.transfers.give
+        return _nothing
 
     def _close_idle(self, url: str) -> None:
         """They may lead to a frozen peer of that machine, while a new connection reaches one that runs."""
@@ -228,7 +262,8 @@ class Connections:
             else:
                 if request.method in ("PUT", "POST", "PATCH"):
                     connection.putheader("Content-Length", str(len(request.body or b"")))
-                connection.endheaders(request.body)
+                connection.endheaders()
+                self._send_bytes(connection, request.body or b"", waiting)
             waiting.expect()
             response = connection.getresponse()
             waiting.silence_s = math.inf
@@ -248,6 +283,8 @@ class Connections:
         try:
             connection.timeout = timeout_s
             connection.connect()
+            with suppress(AttributeError, OSError):  # Windows lacks the option
+                connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, MAX_UNSENT_BYTES)
         except _BROKEN as problem:
             raise AttemptError(Fate.NOT_SENT, refusal(problem, url, self._tls) or problem) from problem
 
@@ -276,20 +313,30 @@ class Connections:
             waiting.expect()
             if chunked:
                 connection.sock.sendall(b"%x\r\n" % len(block))
-                connection.sock.sendall(block)
+                self._send_bytes(connection, block, waiting)
                 connection.sock.sendall(b"\r\n")
             else:
-                connection.sock.sendall(block)
+                self._send_bytes(connection, block, waiting)
             waiting.rest()
         if chunked:
             connection.sock.sendall(b"0\r\n\r\n")
+
+    def _send_bytes(self, connection: http.client.HTTPConnection, data: Bytes, waiting: Waiting) -> None:
+        """Unlike with `sendall`, the limit on silence begins again whenever the socket takes something."""
+        view, pacing = memoryview(data), self._pacing
+        while view:
+            sent = connection.sock.send(view if pacing is None else view[: pacing.piece_bytes])
+            view = view[sent:]
+            if pacing is not None:
+                _note_moved(sent, waiting, pacing)
+            waiting.expect()
 
     def _take(self, url: str, *, slot_taken: bool) -> http.client.HTTPConnection:
         """Return an idle connection to the peer, or a new one that is not connected yet, and count it as busy. Closes
         stale ones on the way. `slot_taken`: whether the caller holds a slot, which `_give` then returns. Raises
         RuntimeError if the client is closed."""
         with self._lock:
-            if self._closed:
+            if self._closed.is_set():
                 raise RuntimeError("this client is closed")
             idle = self._idle.get(url)
             while idle:
@@ -335,7 +382,7 @@ class Connections:
                 with self._lock:
                     slot_taken = self._busy.pop(connection, False)
                     idle = self._idle.setdefault(url, deque())
-                    if not self._closed and len(idle) < IDLE_PER_PEER:
+                    if not self._closed.is_set() and len(idle) < IDLE_PER_PEER:
                         idle.append((connection, time.monotonic()))
                         return
             slot_taken = self._busy.pop(connection, slot_taken)
@@ -347,15 +394,28 @@ class Connections:
     def close(self) -> None:
         """Close all connections for good. Requests under way in other threads fail, and later ones raise RuntimeError."""
         with self._lock:
-            self._closed = True
+            self._closed.set()
             idle = [connection for kept in self._idle.values() for connection, _ in kept]
             busy = list(self._busy)
             self._idle.clear()
         self._slots.give()  # wakes a waiting request, which finds the client closed and returns the slot for the next one
+        if self._pacing is not None:
+            self._pacing.transfers.give()
         for connection in idle:
             connection.close()
         for connection in busy:
             _shut(connection)
+
+
+def _nothing() -> None:
+    pass
+
+
+def _note_moved(size: int, waiting: Waiting, pacing: Pacing | None) -> None:
+    """Stop the request's waiting time first, as a pause for the limit is not the peer's silence."""
+    waiting.rest()
+    if pacing is not None:
+        pacing.pay(size)
 
 
 def _text(value: str) -> str:

@@ -92,6 +92,8 @@ class Request:
     """The address of the peer to try first."""
     in_doubt: bool = False
     """Whether an earlier request, such as a batch, may have applied this write."""
+    is_transfer: bool = False
+    """Whether `body` or the answer carries the bytes of objects."""
 
 
 def repeat_of_deletion(versions: Iterable[str | None]) -> Repeat:

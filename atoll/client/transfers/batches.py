@@ -146,7 +146,9 @@ class Batches:
         try:
             path, body = f"{wire.bucket_path(bucket)}/{route}", msgpack.packb({"objects": entries})
             headers = {"Content-Type": MSGPACK}
-            request = Request("POST", path, what, repeat, headers, body, silence_s=wire.UPLOAD_SILENCE_S)
+            request = Request(
+                "POST", path, what, repeat, headers, body, silence_s=wire.UPLOAD_SILENCE_S, is_transfer=True
+            )
             self._client._learn(transfer=True)
             return self._client._run(Call(request, parse, on_doubt=on_doubt))
         except AtollError as error:

@@ -153,7 +153,7 @@ class Incoming:
             headers = range_header((start, self._offset + self.length)) if self.length else {}
             headers |= conditions(self.info.etag or None, None)
         method = "HEAD" if self._empty else "GET"
-        return Request(method, self._path, self.what, Repeat.FREELY, headers)
+        return Request(method, self._path, self.what, Repeat.FREELY, headers, is_transfer=True)
 
     def accept(self, status: int, headers: Mapping[str, str]) -> None:
         """Check the head of an answer (200 or 206). The first one sets `info` and `length`.

@@ -303,6 +303,7 @@ class OptionWorld:
 
         put = Client.put
         patch = self._patch.setattr
+        patch("atoll.client.network.connections.Connections.limit", lambda _, limit: self._note(limit))
         for target in ("socket.socket.connect", "socket.socket.connect_ex", "socket.getaddrinfo"):
             patch(target, _no_network)
         patch(places, "Place", self._noting())

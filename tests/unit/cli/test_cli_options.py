@@ -79,6 +79,7 @@ VALUES = {
     **{f"--{whose}-ca-file": "both.pem" for whose in ("from", "to", "backup", "provider")},
     "--policy-file": "rules.json", "--rule": "group=a",
     "--at": "2020-03-03", "--target-at": "2020-03-03", "--share": "10%", "rewind --to": "2020-03-03",
+    **{f"{name} --limit": "1MB" for name in ("put", "get", "cp", "sync")},
 }  # fmt: skip
 """By default: a number, another choice, the file "secret", the folder "more" or a word."""
 ALWAYS_HOLD = {

@@ -18,9 +18,10 @@ from peer.runtime.recovery.export import Export
 from peer.runtime.settings import OPTIONS, PeerConfig
 from peer.services.bucketsettings.cors import CorsRule
 from tests.support.cli.runner import Atoll, started_peers
-from tools.cli.backup.commands import Keep, Rate
+from tools.cli.backup.commands import Keep
 from tools.cli.data.cors_origins import as_browsers_send
 from tools.cli.data.sync import sync
+from tools.clikit.limits import Rate
 from tools.setup import host, system
 
 ORIGINS = {

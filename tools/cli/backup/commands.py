@@ -18,14 +18,13 @@ from atoll.base.backoff import Backoff
 from atoll.client.methods.backups import BackupInfo
 from atoll.client.sync import Client
 from atoll.errors import Invalid, NotFound
-from peer.base.bandwidths import parse_bandwidth
 from tools.cli.backup import text as backup_text
 from tools.cli.backup.reading import get, ls
 from tools.cli.backup.restore import open_source, opened, reads_target, restore
 from tools.clikit import candidates
 from tools.clikit.common_options import LIFETIME, Seconds, confirms, connects, current, lists
 from tools.clikit.exits import DEGRADED, DONE, PARTLY
-from tools.clikit.limits import Size
+from tools.clikit.limits import Rate
 from tools.clikit.output import clean, emit, emit_one, write
 from tools.clikit.progress import Waiting
 from tools.clikit.rules import COMMAND, Case, excludes, needs
@@ -47,19 +46,6 @@ VERSIONED_TARGET_ADVICE = (
 )
 _NAME = click.argument("name", shell_complete=candidates.backups)
 _NAMED = Case("NAME", lambda given: given["name"] is not None)
-
-
-class Rate(Size):
-    """Bytes a second, as in 10MB, 10MB/s or 80Mbit. A number without a unit is bytes."""
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        text = str(value).strip()
-        if "b" not in text.lower():
-            return super().convert(text.removesuffix("/s"), param, ctx)
-        try:
-            return parse_bandwidth(text, least=1)  # the peer knows the lowest limit of a backup
-        except Invalid as problem:
-            self.fail(str(problem), param, ctx)
 
 
 class Keep(Seconds):

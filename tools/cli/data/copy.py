@@ -24,6 +24,7 @@ from tools.cli.root import tell
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import confirms, connects, current, lists
+from tools.clikit.limits import paced
 from tools.clikit.output import Records, clean, size_text
 from tools.clikit.parallel import Tally, run_parallel, terminable
 from tools.clikit.progress import Steps, has_terminal
@@ -72,6 +73,7 @@ def _shared_options(command: Callable[..., int]) -> Callable[..., int]:
 @click.option(
     "--meta", metavar="NAME=VALUE", multiple=True, help="User metadata of the copy, in place of the source's."
 )
+@paced
 @_shared_options
 def cp(
     names: tuple[str, ...],
@@ -91,7 +93,8 @@ def cp(
       atoll cp -r photos/2026 backup/2026
 
     A name that begins with the name of a bucket means that bucket, so write ./NAME for a local file or folder if in doubt.
-    A copy within the cluster does not pass through this machine, and does not get the source's ACL and lock.
+    A copy within the cluster does not pass through this machine, so --limit does not slow it. It does not get the source's
+    ACL and lock.
     """
     local = _local(names, recursive)
     if any(local):

@@ -31,6 +31,7 @@ from tools.clikit.candidates import objects
 from tools.clikit.common_options import connects, lists
 from tools.clikit.exits import PARTLY
 from tools.clikit.folders import Spellings
+from tools.clikit.limits import paced
 from tools.clikit.localtree import LocalTree, Shadows, Unmappable, clash, parts_of
 from tools.clikit.output import Records
 from tools.clikit.parallel import Tally, run_batched, terminable
@@ -62,6 +63,7 @@ class Fetch:
 )
 @of_version("This version of a single object")
 @at_time
+@paced
 @lists
 @connects
 def get(

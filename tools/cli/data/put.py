@@ -28,6 +28,7 @@ from tools.cli.data.describing import headers_in, pairs_in
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import files_then_objects
 from tools.clikit.common_options import connects, lists
+from tools.clikit.limits import paced
 from tools.clikit.localtree import LINKS, LocalFile, Skipped, Unmappable, permissions_in, walk
 from tools.clikit.output import Records
 from tools.clikit.parallel import Tally, check_stopped, map_in_turn, run_batched, terminable
@@ -106,6 +107,7 @@ class PutOptions:
 @click.option("--tag", metavar="NAME=VALUE", multiple=True, help="A tag; see `atoll tag`.")
 @click.option("--if-match", metavar="ETAG", help="Only if this is the ETag of the current object.")
 @click.option("--if-none-match", metavar="*", help="With `*`: only if the object does not exist.")
+@paced
 @lists
 @connects
 def put(

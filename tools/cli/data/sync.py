@@ -25,6 +25,7 @@ from tools.clikit.candidates import files_or_objects
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.differences import Entry, Protected, pairs, readable
 from tools.clikit.exits import PARTLY
+from tools.clikit.limits import paced
 from tools.clikit.localtree import LINKS, Skipped, Unmappable
 from tools.clikit.output import Records, clean, count_text, size_text
 from tools.clikit.parallel import Batched, Tally, pages, run_batched, run_parallel, terminable
@@ -92,6 +93,7 @@ def _refuse_joined_patterns(
 @click.option(
     "--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Transfers in parallel."
 )
+@paced
 @lists
 @confirms
 @connects
