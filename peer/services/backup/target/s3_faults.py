@@ -62,7 +62,7 @@ class Refusal(NamedTuple):
     """The region for which the store wants requests signed, if it names one."""
     time_s: float | None
     """The store's clock, from the Date header."""
-    retry_after_s: float | None
+    retry_after_s: float | None = None
 
     @staticmethod
     def parse(status: int, headers: Mapping[str, str], body: bytes) -> Refusal:
