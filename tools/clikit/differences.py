@@ -5,33 +5,78 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import chain, pairwise
+from unicodedata import normalize
 
 from atoll.client.model import ObjectInfo
 from tools.clikit.folders import folded
-from tools.clikit.localtree import LocalFile, Unmappable
+from tools.clikit.localtree import LINK_SUFFIX, LocalFile, Unmappable
+from tools.clikit.tree_writer import is_marker
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A file or an object, with the name that it has on both sides."""
+    """A file, folder, link or object, with the name that it has on both sides."""
 
     name: str
-    """The path below the tree, with `/`. If it ends in `/`, the entry is an object that stands for a folder."""
+    """The path below the tree, with `/`. That of a folder ends in `/`, and that of the top is ""."""
     size: int
     modified_ns: int
     """When the file was modified, in ns since 1970. For an object, the file's time in its metadata, or else when it was
     stored."""
-    origin: LocalFile | ObjectInfo
+    origin: LocalFile | ObjectInfo | None
+    """None for a folder in a bucket that has no marker."""
     permissions: int | None = None
     precision_ns: int | None = 1
     """The precision of the time in an object's metadata; None if it has none. A file's precision depends on its disk, which
     is probed only if it matters."""
+    is_link: bool = False
+    is_empty: bool = False
+    """For a folder, once `noting_empty` has seen it."""
+    is_shadowed: bool = False
+    """Whether this is an empty object with the name of a folder (TREE-5)."""
 
     @property
     def place(self) -> bytes:
         """The name as bytes, by which both trees are sorted."""
         return self.name.encode("utf-8", sys.getfilesystemencodeerrors())
+
+    @property
+    def path(self) -> str:
+        """The name on a disk."""
+        return self.name.removesuffix(LINK_SUFFIX) if self.is_link else self.name
+
+    @property
+    def is_folder(self) -> bool:
+        return is_marker(self.name, self.size)
+
+
+def noting_empty(entries: Iterable[Entry]) -> Iterator[Entry]:
+    for entry, following in pairwise(chain(entries, [None])):
+        assert entry is not None
+        is_empty = entry.is_folder and not (following and following.name.startswith(entry.name))
+        yield replace(entry, is_empty=True) if is_empty else entry
+
+
+class Accents:
+    """Finds the names in one folder that differ only in how their accents are encoded. Names must come in order."""
+
+    def __init__(self) -> None:
+        self._folders: list[tuple[str, dict[str, tuple[str, bool]]]] = []
+
+    def twin_of(self, path: str, is_new: bool) -> str | None:
+        """An earlier path that looks the same, if it or this one `is_new`."""
+        folder, slash, name = path.removesuffix("/").rpartition("/")
+        if name.isascii():
+            return None
+        folder += slash
+        while self._folders and not folder.startswith(self._folders[-1][0]):
+            self._folders.pop()
+        if not self._folders or self._folders[-1][0] != folder:
+            self._folders.append((folder, {}))
+        twin, is_twin_new = self._folders[-1][1].setdefault(normalize("NFC", name), (path, is_new))
+        return twin if twin.removesuffix("/") != path.removesuffix("/") and (is_new or is_twin_new) else None
 
 
 class Protected:

@@ -8,7 +8,8 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from tools.clikit.folders import POSIX_KINDS, file_system, temporary_name
+from atoll.client.content.partfiles import temporary_name
+from tools.clikit.folders import POSIX_KINDS, file_system
 
 COARSEST_NS = 2 * 10**9
 """The precision of times on FAT."""
@@ -19,6 +20,9 @@ _PROBE_NS = 1_700_000_002 * 10**9 - 1
 class Disk(NamedTuple):
     precision_ns: int
     has_modes: bool
+
+
+EXACT = Disk(precision_ns=1, has_modes=True)
 
 
 def probe(folder: Path) -> Disk:
@@ -33,6 +37,22 @@ def probe(folder: Path) -> Disk:
         precision_ns = _PROBE_NS + 1 - status.st_mtime_ns
         return Disk(precision_ns if 0 < precision_ns <= COARSEST_NS else 1, status.st_mode & 0o777 == 0o641)
     return Disk(1, sys.platform == "darwin" or file_system(str(folder)) in POSIX_KINDS)
+
+
+class Disks:
+    """Probes each disk once."""
+
+    def __init__(self) -> None:
+        self._known: dict[int, Disk] = {}
+
+    def of(self, folder: Path) -> Disk:
+        try:
+            device = folder.stat().st_dev
+        except OSError:  # the folder is gone
+            return EXACT
+        if device not in self._known:
+            self._known[device] = probe(folder)
+        return self._known[device]
 
 
 def same_time(one: int, other: int, precision_ns: int) -> bool:

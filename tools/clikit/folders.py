@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import errno
 import os
-import secrets
 import stat
 import sys
 import threading
@@ -21,6 +20,7 @@ from pathlib import Path
 from unicodedata import is_normalized, normalize
 
 from atoll.client.content.filenames import RESERVED
+from atoll.client.content.partfiles import temporary_name
 
 MAX_LISTINGS = 256
 LOCKS = 64
@@ -82,10 +82,6 @@ class Folder:
 def folded(path: str) -> str:
     """The same for all spellings that some disk confuses, except for 8.3 aliases."""
     return normalize("NFD", path).upper().casefold().rstrip(". ")
-
-
-def temporary_name() -> str:
-    return f".atoll-{secrets.token_hex(8)}.part"
 
 
 def file_system(path: str) -> str:

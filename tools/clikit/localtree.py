@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import errno
 import os
-import re
 import secrets
 import stat
 import sys
@@ -20,19 +19,22 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, Self
 
 from atoll.client.content.filenames import RESERVED, is_reserved
+from atoll.client.content.partfiles import MAX_SEARCHED, is_temporary, remove_abandoned, temporary_name
 from atoll.errors import Invalid
 from tools.clikit.filetimes import set_modified
-from tools.clikit.folders import Folder, Spellings, folded, is_link, refusal, temporary_name
+from tools.clikit.folders import Folder, Spellings, folded, is_link, refusal
 
 NAME_MAX = 255
 _RESERVED = "Windows allows no file called {!r}"
 _ALIAS = "this disk takes {!r} for a name that is there in another spelling"
-_PART = re.compile(r"\.atoll-\w+\.part")
-"""The name of a temporary file that is still being written."""
+LINK_SUFFIX = ".rclonelink"
+MAX_CLEANED = 4096
+"""How many folders a tree remembers as free of abandoned temporary files."""
 
 
 class Unmappable(Invalid):
@@ -48,33 +50,44 @@ class Unmappable(Invalid):
         self.is_folder = is_folder
 
 
+class FolderInTheWay(Unmappable):
+    def __init__(self, name: str) -> None:
+        super().__init__(f"a folder called {name!r} is in the way")
+
+
 class Skipped(Unmappable):
     """A symbolic link that the user has asked to leave out. It is no failure."""
 
 
 @dataclass(frozen=True, slots=True)
 class LocalFile:
-    """A file to store. `relative` is its path below the folder, with `/`, and becomes the end of its key. `size` is in
-    bytes, `modified_ns` in ns since 1970."""
+    """A file, folder or kept link. `relative` is its path below the top, with `/`, and becomes the end of its key: that
+    of a folder ends in `/` or is "", and that of a link in LINK_SUFFIX. `modified_ns` is in ns since 1970."""
 
     path: Path
     relative: str
     size: int
     modified_ns: int
     permissions: int | None = None
+    target: bytes | None = None
+    """Where a link leads."""
+
+    @property
+    def is_folder(self) -> bool:
+        return not self.relative or self.relative.endswith("/")
 
 
 def permissions_in(status: os.stat_result) -> int | None:
     return None if sys.platform == "win32" else status.st_mode & 0o777
 
 
-LINKS = ("follow", "skip", "fail")
-"""What `walk` can do with symbolic links: store what they lead to, leave them out, or report each as not stored."""
+LINKS = ("follow", "keep", "skip", "fail")
+"""What `walk` can do with symbolic links: store their targets, store them, leave them out, or report each as not stored."""
 
 
 def walk(root: Path, links: str = "follow") -> Iterator[LocalFile | Unmappable]:
-    """The regular files below a folder, ordered by the bytes of their keys. What cannot be stored is yielded as an
-    Unmappable, not raised, and a link that is left out as Skipped.
+    """A folder and all files and folders below it, ordered by the bytes of their keys. What cannot be stored is yielded
+    as an Unmappable, not raised, and a link that is left out as Skipped.
 
     `links` is one of LINKS. A followed link is reported if its target is missing or contains the link. Temporary files
     of unfinished downloads are left out.
@@ -87,29 +100,31 @@ def _walk(folder: Path, before: str, real: tuple[str, ...], links: str) -> Itera
     holds the real path of this folder, and of each folder in which a link was followed to get here."""
     try:
         with os.scandir(folder) as found:
-            entries = sorted(found, key=lambda entry: _place(entry, follow=links == "follow"))
+            entries = sorted(found, key=lambda entry: _place(entry, links))
+        status = folder.stat()
     except OSError as problem:
         yield Unmappable(f"{folder}: {problem.strerror}", before.removesuffix("/"), is_folder=True)
         return
+    yield LocalFile(folder, before, 0, status.st_mtime_ns, permissions_in(status))
     for entry in entries:
         path, relative = folder / entry.name, before + entry.name
+        if is_temporary(entry.name):
+            continue
         if is_reserved(entry.name):  # made through WSL or a share; the path of `a.` would lead to `a`
             yield Unmappable(f"{folder}: {_RESERVED.format(entry.name)}", relative)
             continue
         try:
-            linked = (
-                is_link(entry.stat(follow_symlinks=False)) if sys.platform == "win32" else entry.is_symlink()
-            )
-            if linked and links != "follow":
-                kind = Skipped if links == "skip" else Unmappable
-                yield kind(f"{path}: a symbolic link, not stored", relative)
+            if (linked := _is_link(entry)) and links != "follow":
+                yield _unfollowed(path, relative, links)
                 continue
             status = entry.stat()
         except OSError as problem:
             yield Unmappable(f"{path}: {_why_not(entry, problem)}", relative)
             continue
         if stat.S_ISREG(status.st_mode):
-            if not _PART.fullmatch(entry.name):
+            if links == "keep" and relative.endswith(LINK_SUFFIX):
+                yield Unmappable(f"{path}: not stored, as it would come back as a link; rename it", relative)
+            else:
                 yield LocalFile(path, relative, status.st_size, status.st_mtime_ns, permissions_in(status))
         elif not stat.S_ISDIR(status.st_mode):
             yield Unmappable(f"{path}: neither file nor folder, not stored", relative)
@@ -126,10 +141,23 @@ def _walk(folder: Path, before: str, real: tuple[str, ...], links: str) -> Itera
             yield from _walk(path, f"{before}{entry.name}/", (*real, target), links)
 
 
-def _place(entry: os.DirEntry[str], *, follow: bool) -> bytes:
+def _is_link(entry: os.DirEntry[str]) -> bool:
+    return is_link(entry.stat(follow_symlinks=False)) if sys.platform == "win32" else entry.is_symlink()
+
+
+def _unfollowed(link: Path, relative: str, links: str) -> LocalFile | Unmappable:
+    if links != "keep":
+        return (Skipped if links == "skip" else Unmappable)(f"{link}: a symbolic link, not stored", relative)
+    target = os.fsencode(os.readlink(link))
+    return LocalFile(link, relative + LINK_SUFFIX, len(target), link.lstat().st_mtime_ns, target=target)
+
+
+def _place(entry: os.DirEntry[str], links: str) -> bytes:
     """The sort key of an entry. The keys below a folder continue with `/`, so that is added to a folder's name."""
     try:
-        folder = entry.is_dir(follow_symlinks=follow)
+        if links == "keep" and _is_link(entry):
+            return os.fsencode(entry.name + LINK_SUFFIX)
+        folder = entry.is_dir(follow_symlinks=links == "follow")
     except OSError:
         folder = False
     return os.fsencode(entry.name) + b"/" * folder
@@ -140,7 +168,9 @@ def _why_not(entry: os.DirEntry[str], problem: OSError) -> str:
     if problem.errno == errno.ELOOP:
         return "a loop: this link leads back to itself; not stored"
     if problem.errno == errno.ENOENT and entry.is_symlink():
-        return f"a link to {os.readlink(entry.path)}, which does not exist; `--links skip` leaves links out"
+        return (
+            f"a link to {os.readlink(entry.path)}, which does not exist; add `--links keep` or `--links skip`"
+        )
     return str(problem.strerror)
 
 
@@ -227,9 +257,12 @@ class Shadows:
         self._above.append(key)
         return files
 
-    def check(self, key: str) -> None:
-        """Raise Unmappable if an earlier key would have to be a folder for this one."""
-        if files := self.above(key):
+    def check(self, key: str, *, is_empty: bool = False) -> None:
+        """Raise Unmappable if an earlier object with content would have to be a folder for this one."""
+        files = self.above(key)
+        if is_empty:
+            self._above.pop()
+        if files:
             raise Unmappable(f"its folder would have the same name as the object {files[0]!r}")
 
 
@@ -248,10 +281,15 @@ class LocalTree:
     check the names again. Thread-safe, as every call has a descriptor of its own.
     """
 
-    def __init__(self, root: Path, *, exact: bool = True) -> None:
+    def __init__(
+        self, root: Path, *, exact: bool = True, on_shadowed: Callable[[str], None] | None = None
+    ) -> None:
         """Remember the folder's path, without creating or opening it. `root` itself may be a link. Without `exact`,
-        the user has chosen the names of the files, so SPELLING-1 does not apply to them."""
+        the user has named a single file, so SPELLING-1 does not apply to it. With `on_shadowed`, a folder replaces an
+        empty file, whose path is then passed to that function."""
         self._exact = exact
+        self._on_shadowed = on_shadowed
+        self._clean_once = lru_cache(MAX_CLEANED)(self._clean)
         self.spellings = Spellings()
         self._path = root
         self._lock = threading.Lock()
@@ -286,6 +324,7 @@ class LocalTree:
         Unmappable if something else is in the way."""
         folder = self._open_for_file(parts[:-1])
         try:
+            self._clean_once(folder.path)
             return PartFile(folder, parts[-1], self.spellings if self._exact else None, permissions)
         except OSError as problem:
             folder.close()
@@ -295,10 +334,39 @@ class LocalTree:
             folder.close()
             raise
 
-    def make_folder(self, parts: list[str]) -> None:
-        """Create the folder with the path `parts` and those above it, unless they exist. Raises Unmappable if a file or
-        a link is in the way."""
-        self._open_folder(parts).close()
+    def _clean(self, path: str) -> None:
+        # Also the top is opened anew, because copies of a descriptor share their position in a listing.
+        parts = list(Path(path).relative_to(self._path).parts) or [os.curdir]
+        with suppress(OSError, Unmappable), closing(self.open_folder(parts, make=False)) as folder:
+            remove_abandoned(
+                folder.path if folder.fd is None else folder.fd, None if self._exact else MAX_SEARCHED
+            )
+
+    def make_link(self, parts: list[str], target: bytes) -> None:
+        """Create or replace a symbolic link. Raises Unmappable if anything else has its name."""
+        if not target or b"\0" in target:
+            raise Unmappable("no link can have its content as a target")
+        name = parts[-1]
+        with closing(self.open_folder(parts[:-1])) as folder, _creating(folder, name, self.spellings):
+            if (old := folder.status(name)) and not is_link(old):
+                raise Unmappable(f"a file or folder called {name!r} is in the way of this link")
+            if old:
+                os.unlink(folder.at(name), dir_fd=folder.fd)
+            os.symlink(os.fsdecode(target), folder.at(name), dir_fd=folder.fd)
+
+    def status(self, parts: list[str]) -> os.stat_result | None:
+        """Of what is listed under exactly this path, and is reached through no link. Raises OSError or Unmappable."""
+        if not self._path.joinpath(*parts).exists(follow_symlinks=False):  # quicker, and creates no folder
+            return None
+        if why := clash(self._path, "/".join(parts), self.spellings):
+            raise Unmappable(why)
+        with self._above(parts) as folder:
+            return folder.status(parts[-1])
+
+    def read(self, parts: list[str]) -> BinaryIO:
+        with self._above(parts) as folder:
+            flags = os.O_RDONLY if sys.platform == "win32" else os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
+            return os.fdopen(os.open(folder.at(parts[-1]), flags, dir_fd=folder.fd), "rb")
 
     def remove(self, parts: list[str]) -> None:
         """Remove the file or link at `parts`. Raises Unmappable if the path leads through a link or a file. Raises
@@ -330,6 +398,7 @@ class LocalTree:
 
     def set_permissions(self, parts: list[str], permissions: int) -> None:
         """Raises OSError or Unmappable if `parts` is a link or leads through one. Not for Windows."""
+        parts = parts or [os.curdir]
         with self._above(parts) as folder:
             handle = os.open(parts[-1], os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=folder.fd)
             try:
@@ -341,7 +410,7 @@ class LocalTree:
         """Rename the entries of a folder that the disk takes for a wanted name. `above` is the folder's path: "" or ending
         in `/`. `wanted` has the names by their `folded` form. `may_rename` gets the path of an entry."""
         self.spellings.known.cache_clear()
-        with closing(self._open_folder(above.split("/")[:-1], make=False)) as folder:
+        with closing(self.open_folder(above.split("/")[:-1], make=False)) as folder:
             listed, renamed = set(folder.names()), {}
             for old in listed:
                 new = wanted.get(folded(old), old)
@@ -357,14 +426,14 @@ class LocalTree:
     @contextmanager
     def _above(self, parts: list[str]) -> Iterator[Folder]:
         """The existing folder that has the file or folder at `parts`."""
-        folder = self._open_folder(parts[:-1], make=False)
+        folder = self.open_folder(parts[:-1], make=False)
         try:
             yield folder
         finally:
             folder.close()
 
     def _open_for_file(self, parts: list[str]) -> Folder:
-        """Like `_open_folder`, but opens nothing if the path still leads to the last folder, and through no link."""
+        """Like `open_folder`, but opens nothing if the path still leads to the last folder, and through no link."""
         path = "/".join(parts)
         parents = ("/".join(parts[:depth]) for depth in range(1, len(parts)))
         with self._lock, suppress(OSError):
@@ -376,7 +445,7 @@ class LocalTree:
                 and os.path.samestat(last.status, os.lstat(path, dir_fd=self._root))
             ):
                 return Folder(last.whole_path, os.dup(last.fd))
-        folder = self._open_folder(parts)
+        folder = self.open_folder(parts)
         if parts and folder.fd is not None:
             with suppress(OSError):
                 status = os.fstat(folder.fd)
@@ -389,7 +458,7 @@ class LocalTree:
         if before:
             os.close(before.fd)
 
-    def _open_folder(self, parts: list[str], *, make: bool = True) -> Folder:
+    def open_folder(self, parts: list[str], *, make: bool = True) -> Folder:
         """Open the folder at `parts`, which the caller must close. With `make`, missing
         folders are created; the root is created in any case. Raises Unmappable if a file or a link is in the way."""
         root = self.make()
@@ -411,9 +480,17 @@ class LocalTree:
 
     def _make_in(self, folder: Folder, name: str) -> Folder:
         if name in self.spellings.known(folder.path):
-            with suppress(FileNotFoundError):
+            with suppress(FileNotFoundError, NotADirectoryError):
                 return folder.enter(name)
         with _creating(folder, name, self.spellings, is_folder=True), suppress(FileExistsError):
+            if (
+                self._on_shadowed
+                and (old := folder.status(name))
+                and stat.S_ISREG(old.st_mode)
+                and not old.st_size
+            ):
+                os.unlink(folder.at(name), dir_fd=folder.fd)
+                self._on_shadowed(Path(folder.path, name).relative_to(self._path).as_posix())
             os.mkdir(folder.at(name), dir_fd=folder.fd)
         return folder.enter(name)
 
@@ -481,7 +558,7 @@ class PartFile:
         except OSError as problem:
             self.discard()
             if problem.errno in (errno.EISDIR, errno.ENOTEMPTY, errno.EEXIST):
-                raise Unmappable(f"a folder called {self._name!r} is in the way") from None
+                raise FolderInTheWay(self._name) from None
             raise
         self._close()
 
@@ -508,7 +585,7 @@ def _file_before(folder: Folder, name: str) -> os.stat_result | None:
     if stat.S_ISREG(found.st_mode):
         return found
     if stat.S_ISDIR(found.st_mode):
-        raise Unmappable(f"a folder called {name!r} is in the way")
+        raise FolderInTheWay(name)
     if stat.S_ISLNK(found.st_mode):
         return None
     raise Unmappable(f"{name!r} is a device, a pipe or a socket there")

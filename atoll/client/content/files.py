@@ -11,6 +11,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
+from atoll.client.content.partfiles import MAX_SEARCHED, remove_abandoned, temporary_name
+
 MOST_LINKS = 40
 """The most symbolic links that are followed, as in the kernel."""
 
@@ -30,7 +32,8 @@ def output_file(path: Path, *, overwrite: bool = True) -> Iterator[BinaryIO]:
             yield stream
         return
     target = through_links(path) if overwrite else path
-    part = target.absolute().parent / f".atoll-{os.urandom(8).hex()}.part"
+    part = target.absolute().parent / temporary_name()
+    remove_abandoned(str(part.parent), MAX_SEARCHED)
     handle = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if os.path.exists(target) else 0o666)
     try:
         with os.fdopen(handle, "wb", buffering=0) as file:

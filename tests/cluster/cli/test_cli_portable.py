@@ -333,7 +333,7 @@ def test_listings_do_not_grow_with_the_folders_and_deletions_of_a_long_sync(
     )
     for number in range(5):
         Path(f"out/top/old{number}").touch()
-    assert atoll("sync", "--delete", "--jobs", "1", "box", "./out").code == 0
+    assert atoll("sync", "--delete", "-y", "--jobs", "1", "box", "./out").code == 0
     assert listings.count("top") <= 1 and sorted(os.listdir("out/top")) == list("01234")
 
 

@@ -181,7 +181,7 @@ def read(cluster: FakeCluster, place: str) -> Tree:
             int(one.meta[META_PREFIX + "mode"], 8) & 0o7777,
         )
         for key, one in cluster.buckets["box"].items()
-        if key.startswith(prefix)
+        if key.startswith(prefix) and not key.endswith("/")
     }
 
 
@@ -196,8 +196,24 @@ def check_law(case: Case, direction: str, after: Tree) -> None:
     for name, file in copied.items():
         copy = case.disk.keeps(after[name])
         assert (copy.content, copy.time_ns) == (file.content, file.time_ns), name
-        may_be_masked = direction == "down"
-        assert copy.mode == file.mode or (may_be_masked and copy.mode == file.mode & ~0o022), name
+        if case.disk.has_modes:
+            respelled = [
+                old
+                for key, old in case.target.items()
+                if case.disk.ignores_case and key.lower() == name.lower()
+            ]
+            modes = {mode_after(direction, file.mode, old) for old in (case.target.get(name), *respelled)}
+            assert copy.mode in modes, name
+
+
+def mode_after(direction: str, source: int, before: File | None) -> int:
+    if direction != "down":
+        is_only_masked = direction == "up" and before and source == before.mode & ~0o022
+        return before.mode if is_only_masked else source
+    if before is None:
+        return source & ~0o022
+    others = before.mode & source & 0o066
+    return source & 0o700 | others | source & (others & 0o044) >> 2
 
 
 def may_fail(case: Case, direction: str) -> bool:

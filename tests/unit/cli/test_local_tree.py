@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import io
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from peer.objects.heads import INLINE, Found, Head
+from tools.cli.machine.recover import _Written
 from tools.clikit.localtree import LocalTree, Unmappable
 
 
@@ -47,3 +51,11 @@ def test_no_descriptor_stays_open(tmp_path: Path) -> None:
         for name in ("a/1", "a/2", "b/1", "top", "a/3"):
             tree.create(name.split("/")).commit()
     assert len(os.listdir("/proc/self/fd")) <= len(before)
+
+
+def test_an_export_keeps_a_folder_private(tmp_path):
+    with LocalTree(tmp_path) as tree:
+        for key, mode in ((b".atoll-top/", "040710"), (b"d/", "040500")):
+            head = Head(0, "", 1, "", {"mode": mode}, b"", INLINE, b"")
+            _Written(tree, io.StringIO()).object(Found(head, b"", "box", key), Mock())
+    assert [(tmp_path / name).stat().st_mode & 0o767 for name in ("box", "box/d")] == [0o700, 0o700]

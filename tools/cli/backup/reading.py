@@ -12,6 +12,7 @@ import click
 
 from atoll.client.content.files import open_stream, through_links
 from tools.cli.backup.restore import from_options, opened, reads_target, utf8_name
+from tools.cli.data.describing import keeping_links
 from tools.cli.data.get import explain_broken_pipe, path_for
 from tools.clikit.common_options import lists
 from tools.clikit.moments import PastTime
@@ -55,14 +56,17 @@ def ls(wanted: str | None, at: datetime | None, recursive: bool, **target: Any) 
     "-r", "--recursive", is_flag=True, help="Take the name for a folder, even if a file has it, too."
 )
 @click.option("--version", metavar="ID", help="This version of a file, as `atoll backup ls` shows it.")
+@keeping_links
 @lists
 def get(
-    wanted: str, path: str | None, at: datetime | None, recursive: bool, version: str | None, **target: Any
-) -> int:
+    wanted: str, path: str | None, at: datetime | None, recursive: bool, version: str | None, links: str | None,
+    **target: Any,
+) -> int:  # fmt: skip
     """Write a file or folder from a backup to PATH; `-` is stdout. You need no cluster.
 
     As with `atoll get`, each file is verified before it replaces one, and gets its modification time. Nothing is written
-    outside PATH. The exit code is 7 if a file was left out, or may be missing from the backup.
+    outside PATH. The exit code is 7 if a file was left out, or may be missing from the backup. Run it again to continue a
+    folder: files that have the right contents already are not fetched.
 
     \b
       atoll backup get photos/2026/ ./2026 --from /mnt/usb/atoll --identity backup.key
@@ -75,7 +79,7 @@ def get(
         if scope.folder:
             if not path or path == "-":
                 raise click.UsageError("this is a folder; give the local folder to write to as PATH")
-            return work.get_folder(scope, Path(path), from_options(source, **target))
+            return work.get_folder(scope, Path(path), from_options(source, **target), keeps_links=bool(links))
         with explain_broken_pipe(wanted):
             if path == "-":
                 return work.get_file(scope, sys.stdout.buffer)

@@ -25,11 +25,13 @@ from tools.clikit.audience import Audience
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import confirms, connects, current, lists
 from tools.clikit.limits import paced
+from tools.clikit.localtree import LINKS
 from tools.clikit.output import Records, clean, size_text
 from tools.clikit.parallel import Tally, run_parallel, terminable
 from tools.clikit.progress import Steps, has_terminal
-from tools.clikit.rules import Case, excludes
+from tools.clikit.rules import Case, excludes, needs
 from tools.clikit.session import connect, explain_folder, need_key, note, resolve, split_target
+from tools.clikit.tree_writer import key_in, name_in
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,11 +69,17 @@ def _shared_options(command: Callable[..., int]) -> Callable[..., int]:
 
 
 @click.command()
+@needs("--links", "--recursive")
 @excludes("--version", "--recursive", Case("several objects", lambda given: len(given["names"]) > 2))
 @of_version("Copy this version")
 @click.option("--content-type", metavar="TYPE", help="The copy's type.  [default: that of the source]")
 @click.option(
     "--meta", metavar="NAME=VALUE", multiple=True, help="User metadata of the copy, in place of the source's."
+)
+@click.option(
+    "--links",
+    type=click.Choice(LINKS),
+    help="With -r and a local folder: as for `atoll put` and `atoll get`.",
 )
 @paced
 @_shared_options
@@ -83,6 +91,7 @@ def cp(
     version: str | None,
     content_type: str | None,
     meta: tuple[str, ...],
+    links: str | None,
 ) -> int:
     """Upload, download, or copy within the cluster. An existing target is replaced.
 
@@ -103,6 +112,7 @@ def cp(
             "if_none_match": if_none_match,
             "content_type": content_type,
             "meta": meta,
+            "links": links,
         }
         return _transfer(names, local, {"recursive": recursive, "jobs": jobs, **options})
     metadata = pairs_in("--meta", meta) or None
@@ -190,6 +200,8 @@ def _transfer(names: tuple[str, ...], local: list[bool], options: dict[str, Any]
         command, what, arguments = put, "an upload", {"names": names}
     elif local == [False, True]:
         command, what, arguments = get, "a download", {"source": names[0], "target": names[1]}
+        if options["links"] not in (None, "keep"):
+            raise click.UsageError(f"--links {options['links']} cannot be used with a download")
     else:
         raise click.UsageError(
             "cp uploads local files to s3://BUCKET/, or downloads one object or, with -r, one folder; "
@@ -342,6 +354,6 @@ def _tree_pairs(client: Client, source: Below, target: Below) -> Iterator[Pair]:
         key, public = name_of(info), isinstance(info, ObjectInfo) and bool(info.public)
         yield Pair(
             (source.bucket, key),
-            (target.bucket, target.prefix + key[len(source.prefix) :]),
+            (target.bucket, key_in(target.prefix, name_in(source.prefix, key))),
             public,
         )

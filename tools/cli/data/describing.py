@@ -39,3 +39,10 @@ def headers_in(lines: tuple[str, ...]) -> dict[str, str]:
             raise click.UsageError(f"--header {line!r}: write 'NAME: VALUE'; possible names are {known}")
         headers[argument] = value.strip()
     return headers
+
+
+keeping_links = click.option(
+    "--links",
+    type=click.Choice(["keep"]),
+    help="For a folder: make symbolic links of the objects NAME.rclonelink, which an upload with `--links keep` stores.",
+)

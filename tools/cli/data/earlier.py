@@ -56,10 +56,12 @@ class Earlier:
         delimiter: str | None = None,
         after: str | None = None,
         page_limit: int | None = None,
+        *,
+        metadata: bool = False,
     ) -> Iterator[ObjectInfo | Prefix]:
         """List like `Client.list`, and print warnings and missing objects. A second listing does not repeat them."""
         while True:
-            page = self._page(prefix, delimiter, after, page_limit)
+            page = self._page(prefix, delimiter, after, page_limit, metadata)
             for key, why in page.missing.items():
                 if key > self._last_missing_key:
                     self.missing, self._last_missing_key = self.missing + 1, key
@@ -83,9 +85,17 @@ class Earlier:
             f"there was no {name} then; `atoll versions` lists what is kept of it", code="NoSuchKey"
         )
 
-    def _page(self, prefix: str, delimiter: str | None, after: str | None, limit: int | None) -> Page:
+    def _page(
+        self, prefix: str, delimiter: str | None, after: str | None, limit: int | None, metadata: bool = False
+    ) -> Page:
         page = self._client.list_page(
-            self._bucket, prefix, delimiter=delimiter, after=after, limit=limit, at=self._at
+            self._bucket,
+            prefix,
+            delimiter=delimiter,
+            after=after,
+            limit=limit,
+            metadata=metadata,
+            at=self._at,
         )
         self._warnings.tell(page.warnings)
         return page

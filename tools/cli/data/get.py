@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, closing, contextmanager
+from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -16,14 +16,13 @@ import click
 
 from atoll.client.content.filenames import is_reserved
 from atoll.client.content.files import open_stream, through_links, write_all
-from atoll.client.model import ObjectInfo, Prefix
+from atoll.client.model import ObjectInfo, Prefix, name_of
 from atoll.client.sync import Client
 from atoll.client.transfers.batches import Batches, SmallObject
 from atoll.client.transfers.download import Download
 from atoll.errors import AtollError, NotFound
-from peer.base.filetimes import modified_ns, permissions_of
 from peer.base.system import is_dir
-from tools.cli.data.describing import of_version
+from tools.cli.data.describing import keeping_links, of_version
 from tools.cli.data.earlier import Earlier, at_time
 from tools.cli.data.measure import COUNT_S, measure
 from tools.cli.data.places import below
@@ -32,28 +31,30 @@ from tools.clikit.common_options import connects, lists
 from tools.clikit.exits import PARTLY
 from tools.clikit.folders import Spellings
 from tools.clikit.limits import paced
-from tools.clikit.localtree import LocalTree, Shadows, Unmappable, clash, parts_of
+from tools.clikit.localtree import Shadows, Unmappable, clash
 from tools.clikit.output import Records
-from tools.clikit.parallel import Tally, run_batched, terminable
+from tools.clikit.parallel import JobResult, Tally, run_batched, terminable
 from tools.clikit.progress import Transfers, has_terminal
-from tools.clikit.rules import excludes
+from tools.clikit.rules import excludes, needs
 from tools.clikit.session import connect, explain_folder, need_key
+from tools.clikit.tree_writer import Kind, Place, TreeWriter, links_last, name_in, top_first
 
 
 @dataclass(frozen=True, slots=True)
 class Fetch:
-    """One object to fetch to the path `parts`, or a folder to create there. `size` is known only from a listing."""
+    """One object to fetch. `size` and `metadata` are known only from a listing."""
 
     key: str
-    parts: list[str]
+    place: Place
     size: int | None
-    folder: bool = False
+    metadata: Mapping[str, str] = field(default_factory=dict)
     version: str | None = None
     now: tuple[str, str] | None = None
     """The bucket and key under which the object is stored now; they differ from the requested ones after a rename."""
 
 
 @click.command()
+@needs("--links", "--recursive")
 @excludes("--version", "--recursive", "--at")
 @click.argument("source", metavar="BUCKET/KEY", shell_complete=objects)
 @click.argument("target", metavar="[PATH]", required=False)
@@ -61,14 +62,16 @@ class Fetch:
 @click.option(
     "--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Transfers in parallel."
 )
+@keeping_links
 @of_version("This version of a single object")
 @at_time
 @paced
 @lists
 @connects
 def get(
-    source: str, target: str | None, recursive: bool, jobs: int, version: str | None, at: datetime | None
-) -> int:
+    source: str, target: str | None, recursive: bool, jobs: int, links: str | None, version: str | None,
+    at: datetime | None,
+) -> int:  # fmt: skip
     """Download an object to PATH. By default the file has the object's name; `-` is stdout.
 
     The data is verified in a temporary file, which is then renamed to PATH. Objects that were uploaded in parts through
@@ -77,11 +80,12 @@ def get(
     keeps its own, except for rights of others that the stored ones lack. Without -r, links are followed, and devices and
     pipes are written to. Like stdout, they get the data before it is verified.
 
-    With -r nothing is ever written outside PATH: keys that cannot be files below it are listed, and the exit code is 7.
+    With -r, folders get their stored permissions, too. Nothing is ever written outside PATH: keys that cannot be files below
+    it are listed, and the exit code is 7.
     """
     with terminable():
         if recursive:
-            return _get_tree(source, target, jobs, at)
+            return _get_tree(source, target, jobs, at, keeps_links=bool(links))
         return _get_object(source, target, version, at)
 
 
@@ -107,13 +111,14 @@ def _get_object(source: str, target: str | None, version: str | None, at: dateti
     with (
         connect() as client,
         explain_folder(client, bucket, key),
-        LocalTree(path.parent, exact=False) as tree,
         Transfers("fetched") as transfers,
+        TreeWriter(path.parent, transfers.say, is_one_file=True) as writer,
     ):
         client.on_trouble(transfers.say)
         name, wanted = locate(client)
         if stream is None:
-            fetch(client, bucket, Fetch(key, [path.name], None, version=wanted, now=name), tree, transfers)
+            job = Fetch(key, Place(Kind.FILE, [path.name]), None, version=wanted, now=name)
+            fetch(client, bucket, job, writer, transfers)
         else:
             download = client.get(*name, prefer_owner=True, version=wanted)
             with explain_broken_pipe(source), stream, download, _progress(download, key, transfers):
@@ -156,15 +161,19 @@ def path_for(key: str, target: str | None) -> Path:
     return folder / name
 
 
-def _get_tree(source: str, target: str | None, jobs: int, at: datetime | None) -> int:
+def _get_tree(source: str, target: str | None, jobs: int, at: datetime | None, *, keeps_links: bool) -> int:
     if target is None or target == "-":
         raise click.UsageError("give the folder to write to: get -r BUCKET/KEY DIR")
     folder, unmappable = below(source), 0
     bucket, prefix = folder.bucket, folder.prefix
-    with connect() as client, LocalTree(Path(target)) as tree, Transfers("fetched") as transfers:
+    with (
+        connect() as client,
+        Transfers("fetched") as transfers,
+        TreeWriter(Path(target), transfers.say, keeps_links=keeps_links) as writer,
+    ):
         client.on_trouble(transfers.say)
         earlier = None if at is None else Earlier(client, bucket, at, transfers.say)
-        listing = partial(client.list, bucket) if earlier is None else earlier.entries
+        listing = partial(partial(client.list, bucket) if earlier is None else earlier.entries, metadata=True)
         extent = measure(listing(prefix), COUNT_S if has_terminal() else 0.0)
         if prefix and not extent.objects and not (earlier and earlier.missing):
             raise NotFound(
@@ -172,7 +181,7 @@ def _get_tree(source: str, target: str | None, jobs: int, at: datetime | None) -
             )
         if extent.whole:
             transfers.expect(extent.objects, extent.size)
-        tree.make()
+        writer.tree.make()
         tally, batches = Tally(jobs, transfers.say), Batches(client)
 
         def refuse(key: str, why: Unmappable) -> None:
@@ -180,26 +189,31 @@ def _get_tree(source: str, target: str | None, jobs: int, at: datetime | None) -
             unmappable += 1
             tally.fail(f"{key}: not written", why)
 
-        entries = listing(prefix)
-        fetches = _plan(entries, prefix, None if extent.whole else transfers, refuse)
+        entries = top_first(prefix, listing, name_of)
+        fetches = _plan(entries, prefix, writer, None if extent.whole else transfers, refuse)
 
         def work(job: Fetch, batched: SmallObject | None) -> None:
-            fetch(client, bucket, job, tree, transfers, batched)
+            fetch(client, bucket, job, writer, transfers, batched)
 
         def send(batch: Sequence[Fetch]) -> Sequence[SmallObject | None]:
             return batches.get(bucket, [(job.key, job.version) for job in batch])
 
         def size_of(job: Fetch) -> int | None:
-            return None if job.folder or job.now else job.size
+            return None if job.place.kind is Kind.FOLDER or job.now else job.size
 
-        outcomes = run_batched(fetches, work, size_of, send, workers=jobs, stop=client.close)
+        def run(some: Iterable[Fetch]) -> Generator[JobResult[Fetch, None]]:
+            return run_batched(some, work, size_of, send, workers=jobs, stop=client.close)
+
+        outcomes = links_last(fetches, lambda job: job.place.kind is Kind.LINK, run)
         with closing(outcomes), Records(transfers.write) as records:
             for outcome in outcomes:
+                job = outcome.job
                 if outcome.error is None:
-                    _record(records, bucket, outcome.job.key, Path(target, *outcome.job.parts))
+                    _record(records, bucket, job.key, Path(target, *job.place.parts))
                 if isinstance(outcome.error, Unmappable):
-                    refuse(outcome.job.key, outcome.error)
-                elif not tally.count(outcome.job.key, outcome.error):
+                    if not writer.excuses(outcome.error, name_in(prefix, job.key), job.size):
+                        refuse(job.key, outcome.error)
+                elif not tally.count(job.key, outcome.error):
                     break
     missing = earlier.missing if earlier else 0
     transfers.summary(tally.failed + missing, f" to the local folder {Path(target).absolute()}")
@@ -209,6 +223,7 @@ def _get_tree(source: str, target: str | None, jobs: int, at: datetime | None) -
 def _plan(
     entries: Iterable[ObjectInfo | Prefix],
     prefix: str,
+    writer: TreeWriter,
     growing: Transfers | None,
     refuse: Callable[[str, Unmappable], None],
 ) -> Iterator[Fetch]:
@@ -217,36 +232,39 @@ def _plan(
     shadows = Shadows()
     for entry in entries:
         assert isinstance(entry, ObjectInfo)  # without a delimiter there are no prefixes
-        relative = entry.key[len(prefix) :]
-        is_folder = entry.size == 0 and entry.key.endswith("/")  # how S3 tools mark a folder
-        if is_folder and not relative:
-            continue  # the object that stands for the folder itself
         try:
-            parts = parts_of(relative.removesuffix("/") if is_folder else relative)
-            shadows.check(entry.key)
+            place = writer.place_of(name_in(prefix, entry.key), entry.size)
+            shadows.check(entry.key, is_empty=not entry.size)
         except Unmappable as why:
             refuse(entry.key, why)
             continue
+        if place.kind is Kind.FOLDER:
+            writer.prepare_folder(place.parts, entry.metadata)
         if growing is not None:
             growing.expect(1, entry.size)
-        yield Fetch(entry.key, parts, entry.size, is_folder, entry.version, entry.now)
+        yield Fetch(entry.key, place, entry.size, entry.metadata, entry.version, entry.now)
 
 
 def fetch(
-    client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: Transfers, batched: SmallObject | None = None
+    client: Client, bucket: str, job: Fetch, writer: TreeWriter, transfers: Transfers,
+    batched: SmallObject | None = None,
 ) -> None:  # fmt: skip
     """Fetch one object into a temporary file, verify it if its ETag allows that, and rename it into place.
 
     Raises Unmappable if something in the tree is in the way. If `job.size` is known, the totals of `transfers` must
     already include it. `batched` is the object, if a batch has fetched it.
     """
-    if job.folder:
-        tree.make_folder(job.parts)
+
+    def writing(info: ObjectInfo) -> AbstractContextManager[BinaryIO]:
+        return writer.writing(job.place, info.metadata, int(info.modified.timestamp()))
+
+    if job.place.kind is Kind.FOLDER:
+        writer.write_folder(job.place.parts, job.metadata)
         transfers.begin(job.key, 0).end(worked=True)
         return
     if batched is not None:
         info, data = batched.result()
-        with transfers.begin(job.key, len(data)) as item, _new_file(tree, job, info) as file:
+        with transfers.begin(job.key, len(data)) as item, writing(info) as file:
             write_all(file, memoryview(data))
             item.moved(len(data))
         return
@@ -257,20 +275,9 @@ def fetch(
     with (
         response as download,
         _progress(download, job.key, transfers, expected=not single),
-        _new_file(tree, job, download.info) as file,
+        writing(download.info) as file,
     ):
         download.write_to(file)
-
-
-@contextmanager
-def _new_file(tree: LocalTree, job: Fetch, info: ObjectInfo) -> Iterator[BinaryIO]:
-    """A temporary file that gets its name and the object's time unless the block raises."""
-    temporary = tree.create(job.parts, permissions_of(info.metadata))
-    try:
-        yield temporary.file
-        temporary.commit(modified_ns(info.metadata, int(info.modified.timestamp()) * 10**9))
-    finally:
-        temporary.discard()
 
 
 @contextmanager

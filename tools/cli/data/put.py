@@ -9,8 +9,9 @@ from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
+from itertools import chain, pairwise
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, NamedTuple
 
 import click
 
@@ -21,27 +22,39 @@ from atoll.client.content.parts import worth_parts
 from atoll.client.model import Stored
 from atoll.client.sync import Client
 from atoll.client.transfers.batches import Batches, SmallPut
-from atoll.errors import AtollError, Invalid, NotFound
+from atoll.errors import AtollError, Invalid, NotFound, Unavailable
 from peer.base.filetimes import MODE, MTIME, mode_text, mtime_text, with_entry
+from peer.base.stated_md5 import MD5
 from peer.base.system import is_dir, is_file
 from tools.cli.data.describing import headers_in, pairs_in
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import files_then_objects
 from tools.clikit.common_options import connects, lists
+from tools.clikit.exits import sentence
+from tools.clikit.filetimes import Disks
 from tools.clikit.limits import paced
 from tools.clikit.localtree import LINKS, LocalFile, Skipped, Unmappable, permissions_in, walk
 from tools.clikit.output import Records
 from tools.clikit.parallel import Tally, check_stopped, map_in_turn, run_batched, terminable
+from tools.clikit.permissions import UNMARKED, is_private
 from tools.clikit.progress import Transfers
 from tools.clikit.rules import needs
 from tools.clikit.session import connect, note, split_target
+from tools.clikit.tree_writer import TOP_MARKER, key_in
 
 PARTS_SINGLE_FILE, PARTS_SEVERAL_FILES = 4, 2
 """How many parts of a large file are sent at once: if it is the only file, and if there are several."""
 TRIES = 3
 """Attempts for a file that shrinks while it is read, as logs do."""
-MD5 = "md5chksum"
-"""The metadata entry in which rclone looks for the MD5 sum, in base64, if the ETag is none."""
+FOLDER_TYPE = "application/x-directory"
+
+
+class Made(NamedTuple):
+    """The object that stands for a link, or the marker of a folder."""
+
+    data: bytes
+    content_type: str
+    metadata: dict[str, str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +65,17 @@ class Upload:
     key: str
     size: int | None
     modified_ns: int | None
+    made: Made | None = None
+
+    @classmethod
+    def of(cls, file: LocalFile, key: str) -> Upload:
+        made = None
+        if file.target is not None:
+            made = Made(file.target, "application/octet-stream", {MTIME: mtime_text(file.modified_ns)})
+        elif file.is_folder:
+            mode = {} if file.permissions is None else {MODE: mode_text(file.permissions, is_folder=True)}
+            made = Made(b"", FOLDER_TYPE, mode)
+        return cls(file.path, key, file.size, file.modified_ns, made)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,14 +102,14 @@ class PutOptions:
     "-r",
     "--recursive",
     is_flag=True,
-    help="Upload the content of the folder PATH, except empty folders.",
+    help="Upload the content of the folder PATH.",
 )
 @click.option(
     "--links",
     type=click.Choice(LINKS),
     default="follow",
     show_default=True,
-    help="With -r: upload the targets of symbolic links, skip the links, or report them as errors.",
+    help="With -r: upload the targets of symbolic links, keep them as links, skip them, or report them as errors.",
 )
 @click.option(
     "--resume/--no-resume",
@@ -127,8 +151,8 @@ def put(
     keep their names below KEY/. Existing objects are replaced.
 
     Each upload is verified. A file's modification time, permissions and MD5 sum are kept in the metadata entries `mtime`,
-    `mode` and `md5chksum`, unless --meta sets such an entry or leaves no room for it. Exit code 7 if only some files could
-    be uploaded.
+    `mode` and `md5chksum`, unless --meta sets such an entry or leaves no room for it. An empty or private folder is
+    stored as an empty object whose name ends in `/`. Exit code 7 if only some files could be uploaded.
     """
     if len(names) < 2:
         raise click.UsageError("give at least one PATH and then BUCKET[/KEY]")
@@ -154,7 +178,7 @@ def put(
 
         batches = Batches(client)
 
-        def work(upload: Upload, batched: SmallPut | None) -> Stored:
+        def work(upload: Upload, batched: SmallPut | None) -> Stored | None:
             return store(client, bucket, upload, options, transfers, batched)
 
         def send(batch: Sequence[Upload]) -> Sequence[SmallPut | None]:
@@ -205,6 +229,7 @@ class _Plan:
         self._key = key
         self._sources = sources
         self._links = links
+        self._disks = Disks()
         self.largest = 0
         """The size of the largest file in bytes, known after `totals`."""
         # A single file is stored as KEY itself. Everything else keeps its name below KEY.
@@ -227,7 +252,8 @@ class _Plan:
                 if isinstance(item, LocalFile):
                     files, size = files + 1, size + item.size
                     self.largest = max(self.largest, item.size)
-                    self._check_unique_key(item, earlier)
+                    if not item.is_folder:
+                        self._check_unique_key(item, earlier)
         return files, size
 
     def _check_unique_key(self, item: LocalFile, earlier: tuple[str, ...]) -> None:
@@ -247,6 +273,8 @@ class _Plan:
             for item in self._files(source):
                 if isinstance(item, Unmappable):
                     refused(item)
+                elif item.is_folder or item.target is not None:
+                    yield Upload.of(item, key_in(self._folder, item.relative))
                 else:
                     key = self._folder + item.relative if self._into_folder else self._key
                     known = (item.size, item.modified_ns) if is_file(item.path) else (None, None)
@@ -257,10 +285,25 @@ class _Plan:
         if source == "-":
             return
         if is_dir(path):
-            yield from (item for item in walk(path, self._links) if not isinstance(item, Skipped))
+            yield from self._tree(path)
         else:
             status = path.stat()
             yield LocalFile(path, path.name, status.st_size, status.st_mtime_ns)
+
+    def _tree(self, top: Path) -> Iterator[LocalFile | Unmappable]:
+        """With those folders that need a marker. An empty top may be a disk that is not mounted, and gets none."""
+        items = (item for item in walk(top, self._links) if not isinstance(item, Skipped))
+        for item, following in pairwise(chain(items, [None])):
+            assert item is not None
+            if isinstance(item, Unmappable) or not item.is_folder:
+                yield item
+            elif self._folder or item.relative != TOP_MARKER:
+                is_empty = not (following and following.relative.startswith(item.relative))
+                needs_marker = bool(item.relative) if is_empty else is_private(item.permissions or UNMARKED)
+                if needs_marker and self._disks.of(item.path).has_modes:
+                    yield item
+                elif needs_marker and is_empty:
+                    yield replace(item, permissions=None)
 
 
 def store_batch(
@@ -275,6 +318,10 @@ def store_batch(
 def _small_put(bucket: str, upload: Upload, options: PutOptions) -> SmallPut | None:
     """Read a small file. Returns None if that fails, if the file changes meanwhile, or if it cannot be sent."""
     assert upload.path is not None
+    if upload.made:
+        with suppress(Invalid):
+            return SmallPut(bucket, upload.key, *upload.made, options.tags, {})
+        return None
     with suppress(OSError, Invalid), open(upload.path, "rb", buffering=0) as file:
         data = file.read(MAX_OBJECT_BYTES + 1)
         status = os.fstat(file.fileno())
@@ -289,13 +336,34 @@ def _small_put(bucket: str, upload: Upload, options: PutOptions) -> SmallPut | N
 def store(
     client: Client, bucket: str, upload: Upload, options: PutOptions, transfers: Transfers,
     batched: SmallPut | None = None,
+) -> Stored | None:  # fmt: skip
+    """Store one object. Returns None, with a warning, if it is a folder's marker and the cluster refuses it."""
+    try:
+        return _store_unchanged(client, bucket, upload, options, transfers, batched)
+    except AtollError as error:
+        if not upload.made or upload.made.data or isinstance(error, Unavailable) or _has_no_bucket(error):
+            raise
+        transfers.expect(-1, 0)
+        transfers.say(
+            f"warning: the empty or private folder {upload.path} is not stored as such: {sentence(error)}"
+        )
+        return None
+
+
+def _store_unchanged(
+    client: Client, bucket: str, upload: Upload, options: PutOptions, transfers: Transfers, batched: SmallPut | None
 ) -> Stored:  # fmt: skip
-    """Store one file or stream. A file that shrinks meanwhile is retried; after any other change the object may be
-    torn, which raises AtollError."""
+    """A file that shrinks meanwhile is retried; after any other change the object may be torn, which raises AtollError."""
     if batched is not None:
         with transfers.begin(upload.key, upload.size) as item:
             item.moved(len(batched.data))
             return batched.result(client)
+    if made := upload.made:
+        with transfers.begin(upload.key, upload.size) as item:
+            return client.put(
+                bucket, upload.key, made.data, content_type=made.content_type, metadata=made.metadata, tags=options.tags,
+                if_match=options.if_match, if_none_match=options.if_none_match, progress=item.moved,
+            )  # fmt: skip
     for tries_left in reversed(range(TRIES)):
         before = _size_and_mtime(upload)
         try:

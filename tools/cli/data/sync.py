@@ -5,10 +5,8 @@ from __future__ import annotations
 import os
 import re
 import shlex
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass
-from itertools import chain, islice
 from pathlib import Path
 from typing import Any
 
@@ -18,35 +16,24 @@ from click.core import ParameterSource
 from atoll.client.model import ObjectInfo
 from atoll.errors import AtollError
 from tools.cli.data.places import Below, resolve
-from tools.cli.data.sync_patterns import is_excluded, refuse_ambiguous, refuse_whole_paths
-from tools.cli.data.sync_ways import Across, Direction, Down, Up, in_the_way
+from tools.cli.data.sync_comparison import Comparison, Report, Spared, Step, SyncOptions
+from tools.cli.data.sync_patterns import refuse_ambiguous, refuse_whole_paths
+from tools.cli.data.sync_ways import UPDATE, Across, Direction, Down, Up, in_the_way
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import files_or_objects
 from tools.clikit.common_options import confirms, connects, lists
-from tools.clikit.differences import Entry, Protected, pairs, readable
+from tools.clikit.differences import Entry
 from tools.clikit.exits import PARTLY
 from tools.clikit.limits import paced
-from tools.clikit.localtree import LINKS, Skipped, Unmappable
+from tools.clikit.localtree import LINKS, Unmappable
 from tools.clikit.output import Records, clean, count_text, size_text
-from tools.clikit.parallel import Batched, Tally, pages, run_batched, run_parallel, terminable
+from tools.clikit.parallel import Batched, JobResult, Tally, pages, run_batched, run_parallel, terminable
 from tools.clikit.progress import Transfers
 from tools.clikit.session import confirm, connect
+from tools.clikit.tree_writer import key_in, links_last
 
 MAX_KEPT = 20_000
 """Differences kept in memory between the comparison and the transfer. With more, the trees are compared again."""
-UPDATE = "update"
-"""The action for an entry that has the right contents, but another time or other permissions."""
-
-
-@dataclass(frozen=True, slots=True)
-class SyncOptions:
-    delete: bool
-    dry_run: bool
-    checksum: bool
-    exclude: tuple[str, ...]
-
-    def is_excluded(self, path: str) -> bool:
-        return is_excluded(self.exclude, path)
 
 
 def _refuse_joined_patterns(
@@ -88,7 +75,7 @@ def _refuse_joined_patterns(
     type=click.Choice(LINKS),
     default="follow",
     show_default=True,
-    help="Follow symbolic links, leave their names alone on both sides, or report them as errors.",
+    help="Follow symbolic links, keep them as links, leave their names alone on both sides, or report them as errors.",
 )
 @click.option(
     "--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Transfers in parallel."
@@ -118,9 +105,10 @@ def sync(
 
     A file of TARGET that differs is replaced, even if it is newer. Files that SOURCE lacks are deleted only with
     --delete, and only if nothing else failed. Without --checksum, files of the same size and modification time are
-    assumed to be the same. Files keep their times and, within the umask, their permissions. Run an interrupted sync again
-    to continue it. Empty local folders are not stored. Nothing is ever written outside the folder: keys that cannot be
-    files below it are listed, and the exit code is 7.
+    assumed to be the same. Files keep their times. Files and folders keep their permissions, within the umask, but a
+    download never lets others read or write an existing one if they could not before. Run an interrupted sync again to
+    continue it. Nothing is ever written outside the folder: keys that cannot be files below it are listed, and the exit
+    code is 7.
     """
     options = SyncOptions(
         delete, dry_run, checksum, tuple(pattern.replace(os.sep, "/") for pattern in exclude)
@@ -129,49 +117,29 @@ def sync(
         origin, destination = resolve(client, source, target)
         for side in (origin, destination):
             refuse_whole_paths(options.exclude, side)
-        if isinstance(origin, Path):
-            assert not isinstance(destination, Path)
-            direction: Direction[Any, Any] = Up(client, origin, destination, links)
-        elif isinstance(destination, Path):
-            direction = Down(client, origin, destination, links)
-        elif origin.overlaps(destination):
-            raise click.UsageError(f"{origin} and {destination} overlap: neither may contain the other")
-        else:
-            direction = Across(client, origin, destination, links)
-        with direction, Transfers(direction.verb) as transfers:
+        kind = _direction_between(origin, destination)
+        with (
+            Transfers(kind.verb) as transfers,
+            kind(client, origin, destination, links, transfers.say) as direction,
+        ):
             client.on_trouble(transfers.say)
             audience = Audience(client, transfers.say)
 
-            def announce(step: _Step) -> None:
+            def announce(step: Step) -> None:
                 if isinstance(destination, Below) and step.new:
-                    audience.stores(destination.bucket, destination.prefix + step.name)
+                    audience.stores(destination.bucket, key_in(destination.prefix, step.entry.name))
 
             return _Sync(direction, options, transfers, jobs, client.close).run(announce)
 
 
-@dataclass(frozen=True, slots=True)
-class _Step:
-    """A name that differs between the two sides. `new` is None if the source lacks it, `old` if the target does."""
-
-    new: Entry | None
-    old: Entry | None
-
-    @property
-    def name(self) -> str:
-        entry = self.new or self.old
-        return entry.name if entry is not None else ""
-
-    @property
-    def size(self) -> int:
-        return self.new.size if self.new is not None else 0
-
-
-class _Spared(Unmappable):
-    """An entry that the source lacks, but that is not deleted. This does not stop other deletions."""
-
-
-def _needs_key(entry: Entry) -> bool:
-    return isinstance(entry.origin, ObjectInfo) and entry.origin.needs_key
+def _direction_between(origin: Path | Below, destination: Path | Below) -> type[Direction[Any, Any]]:
+    if isinstance(origin, Path):
+        return Up
+    if isinstance(destination, Path):
+        return Down
+    if origin.overlaps(destination):
+        raise click.UsageError(f"{origin} and {destination} overlap: neither may contain the other")
+    return Across
 
 
 def _is_public(entry: Entry) -> bool:
@@ -197,19 +165,20 @@ class _Sync:
         self._stop = stop
         self._tally = Tally(jobs, transfers.say)
         self._records = Records(transfers.write)
-        self._kept_steps: list[_Step] = []
+        self._kept_steps: list[Step] = []
         self._kept_all = True
         """Whether `_kept_steps` has all differences. If there are too many, each use compares the trees again."""
         self._source_empty = False
-        """Whether the latest comparison found no usable entry in the source."""
+        """Whether the latest comparison found no usable file in the source."""
         self._confirmed = False
         self._surplus = 0
+        self._has_surplus_folders = False
         self._updated = 0
         self._deleted = 0
         self._unmapped = 0
         self._spared = 0
 
-    def run(self, announce: Callable[[_Step], None]) -> int:
+    def run(self, announce: Callable[[Step], None]) -> int:
         """Compare, transfer and delete, and return the exit code. Nothing is deleted once something of the source has
         failed to arrive. If the source is empty, deleting needs a confirmation.
         """
@@ -220,9 +189,11 @@ class _Sync:
             self._confirm_if_empty(count_text(self._surplus, self._direction.noun))
         blocked = self._transfer(self._steps())
         if blocked and self._may_delete:
-            self._make_room([step.name for step, _ in blocked])
+            self._make_room([step.entry.path for step, _ in blocked])
             if not self._tally.gave_up:
-                blocked = self._transfer(step for step, _ in blocked)
+                blocked = self._transfer(
+                    sorted((step for step, _ in blocked), key=lambda step: step.entry.place)
+                )
         for step, why in blocked:
             self._refuse(Unmappable(f"{step.name}: not written: {why}"))
         if self._surplus and self._may_delete:
@@ -250,78 +221,34 @@ class _Sync:
 
     # Comparing
 
-    def _compare(self, announce: Callable[[_Step], None]) -> None:
-        for step in self._differences(self._refuse, self._transfers.unchanged):
+    def _compare(self, announce: Callable[[Step], None]) -> None:
+        report = Report(
+            self._refuse, self._transfers.unchanged, self._transfers.say, self._direction.note_shadowed
+        )
+        for step in self._differences(report):
             # To fetch a new file exposes nothing and loses nothing.
-            if step.old or not isinstance(self._direction, Down):
-                refuse_ambiguous(self._options.exclude, step.name)
+            if not step.entry.is_folder and (step.old or not isinstance(self._direction, Down)):
+                refuse_ambiguous(self._options.exclude, step.entry.path)
             announce(step)
             self._kept_all = self._kept_all and len(self._kept_steps) < MAX_KEPT
             if self._kept_all:
                 self._kept_steps.append(step)
-            if step.new is None:
-                self._surplus += 1
-            else:
+            if step.new is not None:
                 self._transfers.expect(1, step.size)
-
-    def _steps(self) -> Iterator[_Step]:
-        return iter(self._kept_steps) if self._kept_all else self._differences(lambda _: None, lambda: None)
-
-    def _differences(
-        self, refused: Callable[[Unmappable], None], unchanged: Callable[[], None]
-    ) -> Iterator[_Step]:
-        """Compare both sides by name, size, time and mode. With --checksum, entries that look equal are yielded, too."""
-        direction = self._direction
-        for new, old in self._pairs(refused):
-            if new is None:
-                assert old is not None
-                if self._options.delete and not direction.source_has_folder(old):
-                    if why := direction.why_kept(old):
-                        refused(_Spared(f"{old.name}: not deleted: {why}; use `atoll rm`"))
-                    else:
-                        yield _Step(None, old)
-            elif old is None:
-                if direction.has_folder(new):
-                    unchanged()
-                else:
-                    yield _Step(new, None)
-            elif self._looks_same(new, old):
-                unchanged()
-            elif _needs_key(old) and not _needs_key(new):
-                why = "it would lose its SSE-C encryption; to replace it, first run `atoll rm` on it"
-                refused(Unmappable(f"{new.name}: not written: {why}"))
             else:
-                yield _Step(new, old)
+                self._surplus += not step.is_implicit
+                self._has_surplus_folders |= step.entry.is_folder
 
-    def _pairs(self, refused: Callable[[Unmappable], None]) -> Iterator[tuple[Entry | None, Entry | None]]:
-        """The entries of both sides by name, without those that are excluded, or at or below something that is skipped or
-        unusable. Sets `_source_empty` before it yields the first pair.
-        """
-        protected, is_excluded = Protected(), self._options.is_excluded
+    def _steps(self) -> Iterator[Step]:
+        return iter(self._kept_steps) if self._kept_all else self._differences(Report())
 
-        def refuse(problem: Unmappable) -> None:
-            protected.add(problem.relative)
-            excluded = problem.relative and is_excluded(problem.relative + "/" * problem.is_folder)
-            if not excluded and not isinstance(problem, Skipped):
-                refused(problem)
-
-        source, target = (
-            (entry for entry in readable(side, refuse) if not is_excluded(entry.name))
-            for side in (self._direction.source(), self._direction.target())
-        )
-        first = list(islice(source, 1))
-        self._source_empty = not first
-        for new, old in pairs(chain(first, source), target):
-            if (entry := new or old) and not protected.covers(entry.place):
-                yield new, old
-
-    def _looks_same(self, new: Entry, old: Entry) -> bool:
-        if new.size != old.size or self._options.checksum:
-            return False
-        return self._direction.same_time(new, old) and self._direction.same_mode(new, old)
+    def _differences(self, report: Report) -> Iterator[Step]:
+        comparison = Comparison(self._direction, self._options, report)
+        self._source_empty = comparison.is_source_empty
+        return comparison.steps()
 
     def _refuse(self, problem: Unmappable) -> None:
-        if isinstance(problem, _Spared):
+        if isinstance(problem, Spared):
             self._spared += 1
         else:
             self._unmapped += 1
@@ -329,13 +256,24 @@ class _Sync:
 
     # Transferring and deleting
 
-    def _transfer(self, steps: Iterator[_Step]) -> list[tuple[_Step, str]]:
+    def _transfer(self, steps: Iterable[Step]) -> list[tuple[Step, str]]:
         """Transfer what is new or changed. Returns the steps that something at the target has blocked, with the reason."""
-        blocked: list[tuple[_Step, str]] = []
-        pending = (step for step in steps if step.new is not None)
-        outcomes = run_batched(
-            pending, self._transfer_one, self._size_in_batch, self._send_batch, workers=self._jobs, stop=self._stop
-        )  # fmt: skip
+        blocked: list[tuple[Step, str]] = []
+
+        def pending() -> Iterator[Step]:
+            for step in steps:
+                if step.new is not None:
+                    if step.new.is_folder:
+                        self._direction.prepare(step.new)
+                    yield step
+
+        def run(some: Iterable[Step]) -> Generator[JobResult[Step, str | None]]:
+            return run_batched(
+                some, self._transfer_one, self._size_in_batch, self._send_batch, workers=self._jobs, stop=self._stop
+            )  # fmt: skip
+
+        is_download = isinstance(self._direction, Down)
+        outcomes = links_last(pending(), lambda step: is_download and step.entry.is_link, run)
         with closing(outcomes):
             for outcome in outcomes:
                 step = outcome.job
@@ -349,16 +287,16 @@ class _Sync:
                     self._record(outcome.result, step)
         return blocked
 
-    def _size_in_batch(self, step: _Step) -> int | None:
+    def _size_in_batch(self, step: Step) -> int | None:
         """None also if the entries have the same size, as `_action` must then compare them first."""
         assert step.new is not None
         is_certain = step.old is None or step.old.size != step.new.size
         return step.size if is_certain and self._direction.fits_batch(step.new) else None
 
-    def _send_batch(self, steps: Sequence[_Step]) -> Sequence[Batched | None]:
+    def _send_batch(self, steps: Sequence[Step]) -> Sequence[Batched | None]:
         return self._direction.send_batch([(step.new, step.old) for step in steps if step.new is not None])
 
-    def _transfer_one(self, step: _Step, batched: Batched | None) -> str | None:
+    def _transfer_one(self, step: Step, batched: Batched | None) -> str | None:
         """Returns the action that was taken; None if the entries turn out to be the same."""
         assert step.new is not None
         action = self._action(step.new, step.old)
@@ -372,18 +310,21 @@ class _Sync:
                 self._direction.copy_attributes(step.new, step.old)
                 self._transfers.expect(-1, -step.size)
                 return UPDATE
-        self._direction.transfer(step.new, step.old, self._transfers, batched)
+        if not self._direction.transfer(step.new, step.old, self._transfers, batched):
+            return None
         self._warn_of_replaced(step)
         return self._direction.action
 
-    def _warn_of_replaced(self, step: _Step) -> None:
+    def _warn_of_replaced(self, step: Step) -> None:
         if step.old and _is_public(step.old):
             self._transfers.say(f"warning: {step.name} loses its public ACL")
 
     def _action(self, new: Entry, old: Entry | None) -> str | None:
         """What the target needs: the direction's transfer, UPDATE, or nothing. May read the contents."""
         direction, checksum = self._direction, self._options.checksum
-        if old is None or new.size != old.size:
+        if new.is_folder and (old is None or old.is_folder):
+            return direction.folder_action(new, old)
+        if old is None or new.size != old.size or new.is_link:
             return direction.action
         same_time = direction.same_time(new, old)
         if (checksum or not same_time) and not direction.same_bytes(new, old, download=checksum):
@@ -398,30 +339,40 @@ class _Sync:
         self._direction.respell(names, self._options.is_excluded)
         self._kept_all = False  # the names have changed
         self._delete(in_the_way(names))
-        self._direction.make_room(names, self._options.is_excluded)
 
     def _delete(self, chosen: Callable[[str], bool] = lambda name: True) -> None:
-        def surplus() -> Iterator[Sequence[_Step]]:
-            for page in pages(step for step in self._steps() if step.new is None and chosen(step.name)):
+        """Folders go last, so that none loses its marker while it has files. They go in order, the inner ones first."""
+
+        def surplus(*, of_folders: bool) -> Iterator[Step]:
+            steps = (step for step in self._steps() if step.new is None and chosen(step.entry.path))
+            return (step for step in steps if step.entry.is_folder == of_folders)
+
+        self._remove(surplus(of_folders=False), self._jobs)
+        if self._has_surplus_folders and not self._tally.failed:
+            self._remove(surplus(of_folders=True), 1)
+
+    def _remove(self, steps: Iterator[Step], workers: int) -> None:
+        def surplus() -> Iterator[Sequence[Step]]:
+            for page in pages(steps):
                 self._confirm_if_empty(f"all {self._direction.noun}s")
                 yield page
 
-        def remove(page: Sequence[_Step]) -> Sequence[Exception | None]:
+        def remove(page: Sequence[Step]) -> Sequence[Exception | None]:
             return self._direction.remove([step.old for step in page if step.old is not None])
 
-        with closing(run_parallel(surplus(), remove, workers=self._jobs, stop=self._stop)) as outcomes:
+        with closing(run_parallel(surplus(), remove, workers=workers, stop=self._stop)) as outcomes:
             for outcome in outcomes:
                 errors = outcome.result or [outcome.error] * len(outcome.job)
                 may_continue = [self._count_deletion(*pair) for pair in zip(outcome.job, errors, strict=True)]
                 if not all(may_continue):
                     return
 
-    def _count_deletion(self, step: _Step, error: Exception | None) -> bool:
+    def _count_deletion(self, step: Step, error: Exception | None) -> bool:
         """Returns False if the run should give up because no peer answers."""
         if isinstance(error, Unmappable):
-            self._refuse(_Spared(f"{step.name}: not deleted: {error}"))
+            self._refuse(Spared(f"{step.name}: not deleted: {error}"))
             return True
-        if error is None:
+        if error is None and not step.is_implicit:
             self._deleted += 1
             self._record("delete", step)
         return self._tally.count(step.name, error)
@@ -431,7 +382,7 @@ class _Sync:
         surplus = self._surplus if self._may_delete else 0
         for step in self._steps():
             if step.new is None:
-                if surplus:
+                if surplus and not step.is_implicit:
                     self._record("delete", step)
                 continue
             try:
@@ -466,7 +417,7 @@ class _Sync:
         self._transfers.say(f"dry run: would {' and '.join(steps) or 'change nothing'}{same}{failed}")
         return PARTLY if refused or self._tally.failed else 0
 
-    def _record(self, action: str, step: _Step) -> None:
+    def _record(self, action: str, step: Step) -> None:
         line = ""
         if self._options.dry_run:
             line = f"{action:<6}  {size_text(step.size) if step.new else '':>10}  {clean(step.name)}"

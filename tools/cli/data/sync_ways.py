@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import stat
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -17,18 +18,31 @@ from atoll.client.protocol.wire import quote_key
 from atoll.client.sync import Client
 from atoll.client.transfers.batches import Batches, SmallObject, SmallPut
 from atoll.errors import Invalid
-from peer.base.filetimes import MODE, MTIME, mode_text, modified_ns, mtime_text, permissions_of, precision_ns
+from peer.base.filetimes import MODE, MTIME, mode_text, mtime_text
+from peer.base.stated_md5 import MD5
 from peer.base.system import is_dir
 from tools.cli.data.get import Fetch, fetch
 from tools.cli.data.places import Below
-from tools.cli.data.put import MD5, PutOptions, Upload, md5_of, store, store_batch
+from tools.cli.data.put import PutOptions, Upload, md5_of, store, store_batch
+from tools.cli.data.sync_entries import files_below, objects_below
 from tools.clikit.differences import Entry, look_alikes
-from tools.clikit.filetimes import COARSEST_NS, Disk, probe, same_time
-from tools.clikit.folders import Folder, Spellings, file_system, folded, refusal
-from tools.clikit.localtree import LocalFile, LocalTree, Shadows, Skipped, Unmappable, clash, parts_of, walk
+from tools.clikit.filetimes import COARSEST_NS, EXACT, Disk, Disks, same_time
+from tools.clikit.folders import Folder, Spellings, file_system, folded, is_link, refusal
+from tools.clikit.localtree import LocalFile, Shadows, Skipped, Unmappable, clash
 from tools.clikit.parallel import Batched
+from tools.clikit.permissions import (
+    after_download,
+    is_private,
+    is_read_only,
+    is_unchanged,
+    marker_is_outdated,
+    umask,
+)
 from tools.clikit.progress import Transfers
+from tools.clikit.tree_writer import TOP_MARKER, Kind, TreeWriter, key_in, shadow_notice
 
+UPDATE = "update"
+"""The action for an entry that has the right contents, but another time or other permissions."""
 From = TypeVar("From", Path, Below)
 
 _PLAIN = PutOptions(content_type=None, metadata={}, headers={}, tags={}, if_match=None, if_none_match=None)
@@ -47,14 +61,18 @@ class Direction[From: (Path, Below), To: (Path, Below)](ABC):
     noun: str
     """What an entry of the target is called: "file" or "object"."""
 
-    def __init__(self, client: Client, origin: From, destination: To, links: str) -> None:
+    def __init__(
+        self, client: Client, origin: From, destination: To, links: str, say: Callable[[str], None]
+    ) -> None:
         self.origin: From = origin
         self.destination: To = destination
         self._client = client
         self._batches = Batches(client)
         self._links = links
+        self._say = say
         self._spellings = Spellings()
-        self._disks: dict[int, Disk] = {}
+        self._disks = Disks()
+        self._umask = umask()
 
     def __enter__(self) -> Self:
         """Begin a run. Raises OSError if the source is a local folder that cannot be read."""
@@ -71,18 +89,24 @@ class Direction[From: (Path, Below), To: (Path, Below)](ABC):
     def target(self) -> Iterator[Entry | Unmappable]:
         """The entries of the target, ordered by `Entry.place`. Of what a local folder cannot list, only Skipped is told."""
 
-    def has_folder(self, entry: Entry) -> bool:
-        """Whether the entry is a folder marker whose folder exists on this machine. Always False between buckets."""
-        return _is_folder_marker(entry) and any(
-            isinstance(side, Path)
-            and not clash(side, entry.name, self._spellings)
-            and is_dir(side / entry.name)
-            for side in (self.origin, self.destination)
-        )
+    def folder_action(self, new: Entry, old: Entry | None) -> str | None:
+        """What the target needs for a folder of the source: the direction's transfer, UPDATE, or nothing. This is for a
+        source in a bucket."""
+        if new.origin is None:
+            return None
+        if old is None or old.origin is None:
+            return self.action
+        return None if self.same_mode(new, old) else UPDATE
 
-    def source_has_folder(self, old: Entry) -> bool:
-        """Whether an entry that only the target has marks a folder of the source. Deleting it would end its shares."""
-        return self.has_folder(old)
+    def note_shadowed(self, entry: Entry) -> None:
+        self._say(shadow_notice(entry.name))
+
+    def must_prepare(self, new: Entry) -> bool:
+        """Whether `prepare` must be called for a folder even if it is unchanged."""
+        return False
+
+    def prepare(self, new: Entry) -> None:  # noqa: B027 - optional
+        """Called for a folder before the transfers of its contents begin."""
 
     def why_kept(self, old: Entry) -> str | None:
         """Why an entry that the source lacks must not be deleted: the source is a folder that could not have it."""
@@ -104,15 +128,12 @@ class Direction[From: (Path, Below), To: (Path, Below)](ABC):
         return not self._disk(new, old).has_modes
 
     def _disk(self, *entries: Entry) -> Disk:
-        """The disk of the entry that is a file. It is probed once."""
+        """The disk of the entry that is on this machine."""
         for entry in entries:
             if isinstance(entry.origin, LocalFile):
-                folder = Path(os.path.realpath(entry.origin.path)).parent
-                with suppress(OSError):  # the folder may be gone
-                    if (device := folder.stat().st_dev) not in self._disks:
-                        self._disks[device] = probe(folder)
-                    return self._disks[device]
-        return Disk(precision_ns=1, has_modes=True)
+                path = Path(os.path.realpath(entry.origin.path))
+                return self._disks.of(path if entry.is_folder else path.parent)
+        return EXACT
 
     def same_bytes(self, new: Entry, old: Entry, *, download: bool = False) -> bool | None:
         """Whether both have the same content. If the ETag cannot tell, the result is None, or with `download` the object
@@ -120,9 +141,14 @@ class Direction[From: (Path, Below), To: (Path, Below)](ABC):
         other, stored = (
             (new.origin, old.origin) if isinstance(old.origin, ObjectInfo) else (old.origin, new.origin)
         )
-        assert isinstance(stored, ObjectInfo), "at most one side is a folder"
+        assert isinstance(stored, ObjectInfo) and other is not None, "at most one side is a folder"
         if not isinstance(other, LocalFile):
             return other.etag == stored.etag  # if the ETags differ, a copy is cheap enough
+        if other.target is not None:
+            same = self._client.same_bytes(other.target, stored)
+            return same or (
+                same is None and self._client.get(stored.bucket, stored.key).read() == other.target
+            )
         same = self._client.same_bytes(other.path, stored)
         if same is not None or not download:
             return same
@@ -131,9 +157,6 @@ class Direction[From: (Path, Below), To: (Path, Below)](ABC):
 
     def respell(self, names: Sequence[str], is_excluded: Callable[[str], bool]) -> None:  # noqa: B027 - optional
         """Where the disk has these entries or their folders in a spelling that the source lacks, rename them."""
-
-    def make_room(self, names: Sequence[str], is_excluded: Callable[[str], bool]) -> None:  # noqa: B027 - optional
-        """Remove the empty local folders that are in the way of these entries, unless they are excluded."""
 
     @abstractmethod
     def copy_attributes(self, new: Entry, old: Entry) -> None:
@@ -148,31 +171,13 @@ class Direction[From: (Path, Below), To: (Path, Below)](ABC):
         raise NotImplementedError
 
     @abstractmethod
-    def transfer(self, entry: Entry, old: Entry | None, transfers: Transfers, batched: Any = None) -> None:
-        """Copy the entry to the target. Raises Unmappable if something in a target folder is in the way."""
+    def transfer(self, entry: Entry, old: Entry | None, transfers: Transfers, batched: Any = None) -> bool:
+        """Copy the entry to the target. Raises Unmappable if something in a target folder is in the way. Returns False if
+        it has only printed a warning."""
 
     @abstractmethod
     def remove(self, entries: Sequence[Entry]) -> Sequence[Exception | None]:
         """Remove entries from the target, and return the error of each. If it raises, some entries may already be gone."""
-
-
-def objects_below(client: Client, place: Below) -> Iterator[Entry]:
-    """The objects of a place, each named by its key without the prefix."""
-    for info in client.list(place.bucket, place.prefix, metadata=True):
-        name = info.key[len(place.prefix) :]
-        if name:  # the key that equals the prefix stands for the folder itself
-            time_ns = modified_ns(info.metadata, round(info.modified.timestamp() * 10**6) * 1000)
-            yield Entry(
-                name, info.size, time_ns, info, permissions_of(info.metadata), precision_ns(info.metadata)
-            )
-
-
-def files_below(folder: Path, links: str) -> Iterator[Entry | Unmappable]:
-    for file in walk(folder, links):
-        if isinstance(file, Unmappable):
-            yield file
-        else:
-            yield Entry(file.relative, file.size, file.modified_ns, file, file.permissions)
 
 
 class _IntoBucket(Direction[From, Below]):
@@ -181,7 +186,7 @@ class _IntoBucket(Direction[From, Below]):
     noun = "object"
 
     def target(self) -> Iterator[Entry]:
-        return objects_below(self._client, self.destination)
+        return objects_below(self._client, self.destination, self._links)
 
     def copy_attributes(self, new: Entry, old: Entry) -> None:
         """Copy the object onto itself with new metadata. This adds a version if the bucket keeps them. A copy loses the
@@ -189,17 +194,18 @@ class _IntoBucket(Direction[From, Below]):
         """
         assert isinstance(old.origin, ObjectInfo)
         metadata = dict(old.origin.metadata)
-        if not self.same_time(new, old):
+        if not (new.is_folder or self.same_time(new, old)):
             metadata[MTIME] = mtime_text(new.modified_ns)
             if isinstance(new.origin, LocalFile):  # the sum is wrong if the file changed during its upload
                 metadata[MD5] = md5_of(new.origin.path)
-        if new.permissions is not None and self._disk(new).has_modes:
-            metadata[MODE] = mode_text(new.permissions)
+        is_outdated = old.permissions is None or not self.same_mode(new, old)
+        if new.permissions is not None and is_outdated and self._disk(new).has_modes:
+            metadata[MODE] = mode_text(new.permissions, is_folder=new.is_folder)
         target = self.destination.bucket, old.origin.key
         self._client.copy(*target, *target, metadata=metadata, source_if_match=old.origin.etag)
 
     def remove(self, entries: Sequence[Entry]) -> Sequence[Exception | None]:
-        keys = [self.destination.prefix + entry.name for entry in entries]
+        keys = [key_in(self.destination.prefix, entry.name) for entry in entries]
         errors = {done.key: done.error for done in self._client.delete_many(self.destination.bucket, keys)}
         return [errors[key] for key in keys]
 
@@ -209,8 +215,10 @@ class Up(_IntoBucket[Path]):
 
     action, verb = "store", "stored"
 
-    def __init__(self, client: Client, origin: Path, destination: Below, links: str) -> None:
-        super().__init__(client, origin, destination, links)
+    def __init__(
+        self, client: Client, origin: Path, destination: Below, links: str, say: Callable[[str], None]
+    ) -> None:
+        super().__init__(client, origin, destination, links, say)
         self._refusal = lru_cache(1024)(refusal)
         self._folds: dict[int, bool] = {}
 
@@ -221,15 +229,39 @@ class Up(_IntoBucket[Path]):
     def source(self) -> Iterator[Entry | Unmappable]:
         for entry in files_below(self.origin, self._links):
             if isinstance(entry, Entry):
+                if entry.name and key_in(self.destination.prefix, entry.name) == TOP_MARKER:
+                    continue  # another program has downloaded that marker as a folder
                 try:
-                    quote_key(self.destination.prefix + entry.name)
+                    quote_key(key_in(self.destination.prefix, entry.name))
                 except Invalid as why:
-                    yield Unmappable(f"{self.origin / entry.name}: {why}", entry.name)
+                    if not entry.is_folder:  # its files are reported
+                        yield Unmappable(f"{self.origin / entry.name}: {why}", entry.name)
                     continue
             yield entry
 
+    def same_mode(self, new: Entry, old: Entry) -> bool:
+        if new.permissions is None or old.permissions is None:
+            return True
+        return is_unchanged(new.permissions, old.permissions, self._umask) or super().same_mode(new, old)
+
+    def folder_action(self, new: Entry, old: Entry | None) -> str | None:
+        """Only a folder that is empty or private needs a marker. One that is there already keeps the folder's mode."""
+        if new.is_empty and (old is None or old.origin is None):
+            return self.action
+        if new.permissions is None:
+            return None
+        if old is None:
+            is_due = is_private(new.permissions)
+        elif new.is_empty and not old.is_empty and old.permissions is None:
+            is_due = True  # a marker that sharing has stored would go with the last file
+        else:
+            is_due = marker_is_outdated(new.permissions, old.permissions, self._umask)
+        if not (is_due and self._disk(new).has_modes):
+            return None
+        return self.action if old is None or old.origin is None or new.is_empty else UPDATE
+
     def why_kept(self, old: Entry) -> str | None:
-        if why := clash(self.origin, old.name, self._spellings):
+        if why := clash(self.origin, old.path, self._spellings):
             return why
         if old.name.endswith("/") and old.size:
             return "it has content, but the name of a folder"
@@ -244,7 +276,7 @@ class Up(_IntoBucket[Path]):
         """Why the disk could not have held this object. Of several keys that the disk treats as one name, it has held
         at most one, and once that file is gone there is no way to know which.
         """
-        paths = _paths_to(old.name.removesuffix("/"))
+        paths = _paths_to(old.path.removesuffix("/"))
         present = [path for path in paths[:-1] if os.path.isdir(self.origin / path)]
         folder = Folder(str(self.origin.joinpath(*present[-1:])))
         if old.size > FAT_MAX_BYTES and file_system(folder.path) in ("vfat", "msdos"):
@@ -263,7 +295,7 @@ class Up(_IntoBucket[Path]):
 
     @cached_property
     def _look_alikes(self) -> dict[str, set[str]]:
-        return look_alikes(entry.name for entry in self.target())
+        return look_alikes(entry.path for entry in self.target() if entry.name and entry.origin)
 
     @cached_property
     def _shadowing(self) -> set[str]:
@@ -281,17 +313,20 @@ class Up(_IntoBucket[Path]):
 
     def transfer(
         self, entry: Entry, old: Entry | None, transfers: Transfers, batched: SmallPut | None = None
-    ) -> None:
-        store(self._client, self.destination.bucket, *self._upload(entry, old), transfers, batched)
+    ) -> bool:
+        return bool(
+            store(self._client, self.destination.bucket, *self._upload(entry, old), transfers, batched)
+        )
 
     def _upload(self, entry: Entry, old: Entry | None) -> tuple[Upload, PutOptions]:
         assert isinstance(entry.origin, LocalFile)
-        upload = Upload(
-            entry.origin.path, self.destination.prefix + entry.name, entry.size, entry.modified_ns
-        )
+        file = entry.origin
+        if entry.is_folder and not self._disk(entry).has_modes:
+            file = replace(file, permissions=None)
+        upload = Upload.of(file, key_in(self.destination.prefix, entry.name))
         options = _PLAIN
         if old and old.permissions is not None and self.same_mode(entry, old):
-            # A disk without modes shows every file as readable by all, which must not replace the stored mode.
+            # Neither the umask nor a disk without modes must change the stored mode.
             options = replace(options, metadata={MODE: mode_text(old.permissions)})
         return upload, options
 
@@ -301,23 +336,28 @@ class Down(Direction[Below, Path]):
 
     action, verb, noun = "fetch", "fetched", "file"
 
-    def __init__(self, client: Client, origin: Below, destination: Path, links: str) -> None:
+    def __init__(
+        self, client: Client, origin: Below, destination: Path, links: str, say: Callable[[str], None]
+    ) -> None:
         """The folder is created only when something is written into it."""
-        super().__init__(client, origin, destination, links)
-        self._tree = LocalTree(destination)
-        self._umask = os.umask(0o077)  # it can be read only by setting it
-        os.umask(self._umask)
+        super().__init__(client, origin, destination, links, say)
+        self._writer = TreeWriter(destination, say, keeps_links=links == "keep")
+        self._tree = self._writer.tree
         self._spellings = self._tree.spellings  # it knows the new folders without a listing
 
     def __exit__(self, *_: object) -> None:
-        self._tree.__exit__()
+        self._writer.__exit__()
+
+    def note_shadowed(self, entry: Entry) -> None:
+        self._writer.note_shadowed(entry.name)
 
     def source(self) -> Iterator[Entry | Unmappable]:
         shadows = Shadows()
-        for entry in objects_below(self._client, self.origin):
+        for entry in objects_below(self._client, self.origin, self._links):
             try:
-                parts_of(entry.name.removesuffix("/") if _is_folder_marker(entry) else entry.name)
-                shadows.check(entry.name)
+                if entry.origin is not None:
+                    self._writer.place_of(entry.name, entry.size)
+                    shadows.check(entry.name, is_empty=not entry.size)
             except Unmappable as why:
                 yield Unmappable(f"{self.origin}{entry.name}: not written: {why}", entry.name)
             else:
@@ -330,18 +370,33 @@ class Down(Direction[Below, Path]):
                     yield entry
 
     def same_mode(self, new: Entry, old: Entry) -> bool:
-        if new.permissions is not None and old.permissions == new.permissions & ~self._umask:
+        if new.permissions is None or old.permissions is None:
             return True
-        return super().same_mode(new, old)
+        return after_download(old.permissions, new.permissions) == old.permissions or super().same_mode(
+            new, old
+        )
+
+    def must_prepare(self, new: Entry) -> bool:
+        return new.permissions is not None and is_read_only(new.permissions)
+
+    def prepare(self, new: Entry) -> None:
+        job = self._job(new)
+        self._writer.prepare_folder(job.place.parts, job.metadata)
 
     def copy_attributes(self, new: Entry, old: Entry) -> None:
+        job = self._job(new)
+        if new.is_folder:
+            self._writer.write_folder(job.place.parts, job.metadata)
+            return
         if not self.same_time(new, old):
-            self._tree.set_time(old.name.split("/"), new.modified_ns)
-        self._copy_mode(new, old)
+            self._tree.set_time(job.place.parts, new.modified_ns)
+        if not self.same_mode(new, old):
+            self._writer.update_mode(job.place.parts, old.permissions, new.permissions)
 
-    def _copy_mode(self, new: Entry, old: Entry) -> None:
-        if new.permissions is not None and not self.same_mode(new, old):
-            self._tree.set_permissions(old.name.split("/"), new.permissions & ~self._umask)
+    def _job(self, entry: Entry) -> Fetch:
+        assert isinstance(entry.origin, ObjectInfo)
+        place = self._writer.place_of(entry.name, entry.size)
+        return Fetch(entry.origin.key, place, entry.size, entry.origin.metadata)
 
     def respell(self, names: Sequence[str], is_excluded: Callable[[str], bool]) -> None:
         wanted: dict[str, dict[str, str]] = {}  # by folder, parents first, and by folded name
@@ -365,17 +420,8 @@ class Down(Direction[Below, Path]):
             return False
         return not self._has_object(key)
 
-    def make_room(self, names: Sequence[str], is_excluded: Callable[[str], bool]) -> None:
-        for name in names:
-            if clash(self.destination, name, self._spellings):
-                continue
-            for folder, _, _ in os.walk(self.destination / name, topdown=False):
-                parts = list(Path(folder).relative_to(self.destination).parts)
-                if not is_excluded("/".join(parts) + "/") and not self._must_keep_folder(parts):
-                    self._tree.remove_empty(parts)
-
     def fits_batch(self, entry: Entry) -> bool:
-        return not _is_folder_marker(entry)
+        return not entry.is_folder
 
     def send_batch(self, pairs: Sequence[tuple[Entry, Entry | None]]) -> Sequence[SmallObject | None]:
         keys = [(self.origin.prefix + entry.name, None) for entry, _ in pairs]
@@ -383,42 +429,37 @@ class Down(Direction[Below, Path]):
 
     def transfer(
         self, entry: Entry, old: Entry | None, transfers: Transfers, batched: SmallObject | None = None
-    ) -> None:
-        folder = _is_folder_marker(entry)
-        parts = entry.name.removesuffix("/").split("/")
-        job = Fetch(self.origin.prefix + entry.name, parts, entry.size, folder)
-        fetch(self._client, self.origin.bucket, job, self._tree, transfers, batched)
-        if entry.precision_ns is None and not folder:  # or an overwrite within that second would go unnoticed
-            self._tree.set_time(parts, entry.modified_ns)
-        if old:  # a download keeps the mode of the file that it replaces
-            self._copy_mode(entry, old)
+    ) -> bool:
+        job = self._job(entry)
+        fetch(self._client, self.origin.bucket, job, self._writer, transfers, batched)
+        if job.place.kind is Kind.FILE:
+            if entry.precision_ns is None:  # or an overwrite within that second would go unnoticed
+                self._tree.set_time(job.place.parts, entry.modified_ns)
+            if old and not self.same_mode(entry, old):  # it has kept the mode of the file that it replaces
+                self._writer.update_mode(job.place.parts, old.permissions, entry.permissions)
+        return True
 
     def remove(self, entries: Sequence[Entry]) -> Sequence[Exception | None]:
-        """Also removes the folders that become empty, except for the root and those with a marker at the source."""
         errors: list[Exception | None] = []
         for entry in entries:
             try:
-                self._remove(entry.name.split("/"))
+                self._remove(entry)
                 errors.append(None)
             except (Unmappable, OSError) as problem:
                 errors.append(problem)
         return errors
 
-    def _remove(self, parts: list[str]) -> None:
+    def _remove(self, entry: Entry) -> None:
+        """A folder stays if something is left in it. So does what this run has put in the entry's place."""
+        parts = entry.path.removesuffix("/").split("/")
+        if entry.is_folder:
+            self._tree.remove_empty(parts)
+            return
         with suppress(FileNotFoundError):
-            self._tree.remove(parts)
-        # If a folder is missing, another thread has removed it, and goes on with those above it.
-        with suppress(FileNotFoundError):
-            while len(parts) > 1 and not self._must_keep_folder(parts := parts[:-1]):
-                if not self._tree.remove_empty(parts):
-                    return
-
-    def _must_keep_folder(self, parts: list[str]) -> bool:
-        """Whether the folder must stay: it is not empty, or the source has an object that stands for it."""
-        with os.scandir(self.destination.joinpath(*parts)) as entries:  # `iterdir` would read them all
-            if any(entries):
-                return True
-        return self._has_object(f"{self.origin.prefix}{'/'.join(parts)}/")
+            status = os.lstat(self.destination / entry.path)
+            is_replaced = self._writer.keeps_links and is_link(status) != entry.is_link
+            if not (is_replaced or stat.S_ISDIR(status.st_mode)):
+                self._tree.remove(parts)
 
     def _has_object(self, key: str) -> bool:
         return any(
@@ -432,12 +473,12 @@ class Across(_IntoBucket[Below]):
     action, verb = "copy", "copied"
 
     def source(self) -> Iterator[Entry | Unmappable]:
-        return objects_below(self._client, self.origin)
+        return objects_below(self._client, self.origin, self._links)
 
-    def source_has_folder(self, old: Entry) -> bool:
-        return _is_folder_marker(old) and any(
-            True for _ in self._client.list(self.origin.bucket, self.origin.prefix + old.name, page_limit=1)
-        )
+    def same_mode(self, new: Entry, old: Entry) -> bool:
+        if new.is_folder and old.permissions is None:  # which would leave a private folder open
+            return new.permissions is None
+        return super().same_mode(new, old)
 
     def same_time(self, new: Entry, old: Entry) -> bool:
         """The time at which an object was stored is not copied, and says nothing about the copy. Then the ETags decide."""
@@ -446,13 +487,17 @@ class Across(_IntoBucket[Below]):
             return new.origin.etag == old.origin.etag
         return super().same_time(new, old)
 
-    def transfer(self, entry: Entry, old: Entry | None, transfers: Transfers, batched: None = None) -> None:
+    def transfer(self, entry: Entry, old: Entry | None, transfers: Transfers, batched: None = None) -> bool:
         source, target = self.origin, self.destination
         with transfers.begin(entry.name, entry.size) as item:
             self._client.copy(
-                source.bucket, source.prefix + entry.name, target.bucket, target.prefix + entry.name
+                source.bucket,
+                key_in(source.prefix, entry.name),
+                target.bucket,
+                key_in(target.prefix, entry.name),
             )
             item.moved(entry.size)
+        return True
 
 
 def _paths_to(name: str) -> list[str]:
@@ -464,8 +509,3 @@ def in_the_way(names: Sequence[str]) -> Callable[[str], bool]:
     """A test for whether a file is where one of `names` needs a folder, or is in a folder where one must be a file."""
     files, folders = set(names), {path for name in names for path in _paths_to(name)[:-1]}
     return lambda file: file in folders or not files.isdisjoint(_paths_to(file)[:-1])
-
-
-def _is_folder_marker(entry: Entry) -> bool:
-    """Whether this is the empty object by which S3 tools mark a folder."""
-    return entry.size == 0 and entry.name.endswith("/")

@@ -4,6 +4,7 @@ disks of stopped peers; `root` is in `root_key`."""
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, TextIO
 
@@ -19,7 +20,9 @@ from tools.clikit.common_options import lists
 from tools.clikit.exits import NOT_FOUND, PARTLY, UnsafeRefusal
 from tools.clikit.localtree import LocalTree, Unmappable, parts_of
 from tools.clikit.output import clean, count_text, emit_one, size_text
+from tools.clikit.permissions import umask
 from tools.clikit.session import note
+from tools.clikit.tree_writer import TOP_MARKER
 
 LIST = "objects.jsonl"
 UNNAMED = "_unnamed"
@@ -115,6 +118,7 @@ class _Written:
         """`tree`: the folder OUT. `listing`: the open file LIST, which gets a line of JSON for each object."""
         self._tree = tree
         self._listing = listing
+        self._umask = umask()
         self.objects = self.bytes = self.lost = self.encrypted = self._unnamed = 0
 
     def lose(self, why: str) -> None:
@@ -133,7 +137,8 @@ class _Written:
             if top:
                 more["sse_c"] = list(export.streams(found))
             if key.endswith("/") and not head.size:  # how S3 tools mark a folder
-                file: str | None = self._make_folder([found.bucket, *parts_of(key[:-1])])
+                parts = [] if key == TOP_MARKER else parts_of(key[:-1])
+                file: str | None = self._make_folder([found.bucket, *parts], head.metadata or {})
             else:
                 file = self._write(found, [*top, found.bucket, *parts_of(key)], export)
         except Unmappable:
@@ -149,9 +154,12 @@ class _Written:
         }  # fmt: skip
         self._listing.write(json.dumps(record | more, ensure_ascii=False) + "\n")
 
-    def _make_folder(self, parts: list[str]) -> str:
+    def _make_folder(self, parts: list[str], metadata: dict[str, str]) -> str:
         """Create a folder, count it as an object, and return its path below OUT. Raises Unmappable."""
-        self._tree.make_folder(parts)
+        self._tree.open_folder(parts).close()
+        if (stored := permissions_of(metadata, is_folder=True)) is not None:
+            with suppress(OSError):  # some file systems have no modes
+                self._tree.set_permissions(parts, stored & ~self._umask | 0o700)
         self.objects += 1
         return "/".join(parts) + "/"
 

@@ -7,23 +7,26 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from itertools import chain, islice
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
+
+from blake3 import blake3
 
 from atoll.base.batches import MAX_OBJECT_BYTES, in_batches
 from atoll.client.content.files import write_all
 from atoll.errors import AtollError, Invalid, NotFound
-from peer.base.filetimes import modified_ns, permissions_of
 from peer.services.backup.target.names import Record
 from peer.services.backup.target.records import VersionDescription
 from tools.clikit.exits import PARTLY
-from tools.clikit.localtree import LocalTree, Unmappable, parts_of
+from tools.clikit.localtree import Unmappable, parts_of
 from tools.clikit.output import Records
-from tools.clikit.parallel import JobResult, Tally, check_stopped, run_parallel
+from tools.clikit.parallel import JobResult, Tally, check_stopped, pages, run_parallel
 from tools.clikit.progress import Item, Transfers
+from tools.clikit.tree_writer import Kind, Place, TreeWriter, links_last, name_in
 from tools.restoring.base_command import print_notes
 from tools.restoring.lagging_backup import missing_rename_notes
 from tools.restoring.offline.offline_command import JOBS, OfflineCommand
@@ -36,6 +39,19 @@ MAX_COMMANDS = 100
 NEEDS_KEY = (
     "it is encrypted with a key of its client (SSE-C); use `atoll backup restore`, and then that client"
 )
+
+
+type _Outcomes = list[JobResult[Record, tuple[str, Path]]]
+"""For each record, the key and path of what was written, if anything."""
+
+
+class _Folder(NamedTuple):
+    """A folder that is being fetched."""
+
+    scope: Scope
+    root: Path
+    writer: TreeWriter
+    progress: Transfers
 
 
 class GetCommand(OfflineCommand):
@@ -77,8 +93,9 @@ class GetCommand(OfflineCommand):
             progress.expect(1, description.size or 0)
             if isinstance(destination, Path):
                 self._refuse_path_in_backup(destination)
-                with LocalTree(destination.parent, exact=False) as tree, Records(progress.write) as output:
-                    self._save(record, description, tree, [destination.name], progress)
+                writer = TreeWriter(destination.parent, progress.say, is_one_file=True)
+                with writer, Records(progress.write) as output:
+                    self._save(record, description, writer, Place(Kind.FILE, [destination.name]), progress)
                     _report_written(output, scope.bucket, scope.name, destination)
             else:
                 with progress.begin(scope.name, description.size) as item:
@@ -89,38 +106,51 @@ class GetCommand(OfflineCommand):
         )
         return self._finish()
 
-    def get_folder(self, scope: Scope, root: Path, from_options: Sequence[str]) -> int:
+    def get_folder(
+        self, scope: Scope, root: Path, from_options: Sequence[str], *, keeps_links: bool = False
+    ) -> int:
         """`from_options` open this backup, for the commands that a message suggests."""
         part = self._plan.parts[0]
         if part.amount.versions and not (part.amount.objects or part.deleted_us):
             raise self._only_old_versions(scope, root, from_options)
         self._refuse_path_in_backup(root)
-        self._is_backup_below_root = bool(folder := self._source.address.folder) and _lies_in(folder, root)
+        self._is_backup_below_root = bool(backup := self._source.address.folder) and _lies_in(backup, root)
         amount, is_damaged = part.amount, False
-        with LocalTree(root) as tree, Transfers("fetched", counted=True) as progress:
-            tree.make()
+        with (
+            Transfers("fetched", counted=True) as progress,
+            TreeWriter(root, progress.say, keeps_links=keeps_links) as writer,
+        ):
+            writer.tree.make()
             progress.expect(amount.objects, amount.current_size)
-            tally = Tally(JOBS, progress.say)
-            records = self._current_records(self._plan.histories(scope))
-            prefetched = self._source.prefetched(records, lambda record: [record], contents=True, keeps=True)
-            groups = run_parallel(
-                in_batches(prefetched, stored_size),
-                lambda group: self._fetch_group(group, scope, root, tree, progress),
-                workers=JOBS,
-                stop=self._source.stop,
-            )
+            tally, folder = Tally(JOBS, progress.say), _Folder(scope, root, writer, progress)
+            self._prepare_folders(folder)
+
+            def run(records: Iterable[Record]) -> Generator[JobResult[list[Record], _Outcomes]]:
+                prefetched = self._source.prefetched(
+                    records, lambda record: [record], contents=True, keeps=True
+                )
+                fetch = partial(self._fetch_group, folder)
+                return run_parallel(
+                    in_batches(prefetched, stored_size), fetch, workers=JOBS, stop=self._source.stop
+                )
+
+            def is_link(record: Record) -> bool:
+                return keeps_links and writer.is_link(self._source.names.label(record.folder))
+
+            groups = links_last(self._current_records(self._plan.histories(scope)), is_link, run)
             with closing(groups), Records(progress.write) as output:
                 for outcome in chain.from_iterable(map(_outcomes_of, groups)):
                     record = outcome.job
-                    if key := outcome.result:
-                        _report_written(output, scope.bucket, key, root / key.removeprefix(scope.name))
+                    if written := outcome.result:
+                        _report_written(output, scope.bucket, *written)
                     else:
                         progress.expect(-1, -stored_size(record))  # take it out of the totals
                     is_damaged |= isinstance(outcome.error, Damaged)
                     name = self._source.names.label(record.folder)  # BUCKET/KEY, from the path of the record
                     if not tally.count(f"{name}: not written", outcome.error):
                         break
-        progress.summary(tally.failed, f" to the local folder {root.absolute()}")
+        same = f", {progress.same:,} unchanged" if progress.same else ""
+        progress.summary(tally.failed, f" to the local folder {root.absolute()}{same}")
         if tally.gave_up:
             return tally.exit_code()
         code = self._finish(is_damaged=is_damaged)
@@ -147,51 +177,71 @@ class GetCommand(OfflineCommand):
             f" the commands above get them{more}"
         )
 
-    def _fetch_group(
-        self, group: list[Record], scope: Scope, root: Path, tree: LocalTree, progress: Transfers
-    ) -> list[JobResult[Record, str]]:
+    def _prepare_folders(self, folder: _Folder) -> None:
+        """A backup lists a marker among its folder's files, so the markers need a pass of their own (TREE-3)."""
+
+        def may_be_marker(history: History) -> bool:
+            _, key, is_complete = self._source.names.key_of(history.name)
+            return key.endswith(b"/") or not is_complete
+
+        histories = filter(may_be_marker, self._plan.histories(folder.scope))
+        for records in pages(filter(None, (history.current(self._plan.at_us) for history in histories))):
+            for description in self._source.read_records(records):
+                with suppress(AtollError):  # the next pass reports it
+                    place = self._place_of(folder, description := _or_raise(description))
+                    if place and place.kind is Kind.FOLDER:
+                        folder.writer.prepare_folder(place.parts, _metadata_of(description))
+
+    def _fetch_group(self, folder: _Folder, group: list[Record]) -> _Outcomes:
         """Read small files together, as a switch to the thread that reads costs more than such a file."""
-        descriptions = list(zip(group, self._source.read_records(group), strict=True))
-        small = {
-            record: description
-            for record, description in descriptions
-            if isinstance(description, VersionDescription) and stored_size(record) <= MAX_OBJECT_BYTES
-        }
-        contents = dict(zip(small, self._source.read_contents(list(small.items())), strict=True))
-        outcomes: list[JobResult[Record, str]] = []
-        for record, description in descriptions:
+        outcomes: _Outcomes = []
+        due: list[tuple[Record, VersionDescription, Place]] = []
+        for record, description in zip(group, self._source.read_records(group), strict=True):
             check_stopped()
             try:
-                key = ""
-                if self._is_wanted(scope, description := _or_raise(description)):
-                    key = self._fetch(record, description, contents.get(record), scope, root, tree, progress)
-                outcomes.append(JobResult(record, key, None))
+                place = self._place_of(folder, description := _or_raise(description))
+                if place and not _keep_if_same(folder, record, description, place):
+                    due.append((record, description, place))
+                else:
+                    outcomes.append(JobResult(record, None, None))
             except (AtollError, OSError) as error:
                 outcomes.append(JobResult(record, None, error))
+        small = {
+            record: description for record, description, _ in due if stored_size(record) <= MAX_OBJECT_BYTES
+        }
+        contents = dict(zip(small, self._source.read_contents(list(small.items())), strict=True))
+        for record, description, place in due:
+            check_stopped()
+            try:
+                written = self._fetch(folder, record, description, place, _or_raise(contents.get(record)))
+                outcomes.append(JobResult(record, written, None))
+            except (AtollError, OSError) as error:
+                is_excused = folder.writer.excuses(error, "/".join(place.parts), description.size or 0)
+                outcomes.append(JobResult(record, None, None if is_excused else error))
         return outcomes
 
+    def _place_of(self, folder: _Folder, description: VersionDescription) -> Place | None:
+        """None if the object is not wanted."""
+        if not self._is_wanted(folder.scope, description):
+            return None
+        name = name_in(folder.scope.name, description.key.decode())
+        place = folder.writer.place_of(name, description.size or 0)
+        if self._is_backup_below_root:  # else no path leads there, as the writer follows no links
+            self._refuse_path_in_backup(folder.root.joinpath(*place.parts))
+        return place
+
     def _fetch(
-        self, record: Record, description: VersionDescription, content: bytes | AtollError | None, scope: Scope,
-        root: Path, tree: LocalTree, progress: Transfers,
-    ) -> str:  # fmt: skip
-        """Write one object of a folder and return its key, or "" if there is nothing to write."""
-        key = description.key.decode()
-        # S3 tools mark a folder with an empty object. The mark of the requested folder itself is `root`.
-        if key == scope.name and not description.size:
-            return ""
-        is_folder = not description.size and key.endswith("/")
-        relative = key.removeprefix(scope.name)
-        parts = parts_of(relative.removesuffix("/") if is_folder else relative)
-        if self._is_backup_below_root:  # else no path leads there, as `tree` follows no links
-            self._refuse_path_in_backup(root.joinpath(*parts))
-        if is_folder:
-            tree.make_folder(parts)
-            progress.end(None, worked=True)
+        self, folder: _Folder, record: Record, description: VersionDescription, place: Place, content: bytes | None
+    ) -> tuple[str, Path]:  # fmt: skip
+        """Write one object of a folder, and return its key and path."""
+        if place.kind is Kind.FOLDER:
+            folder.writer.write_folder(place.parts, _metadata_of(description))
+            folder.progress.end(None, worked=True)
         else:
-            self._save(record, description, tree, parts, progress, _or_raise(content))
+            self._save(record, description, folder.writer, place, folder.progress, content)
         # `expect` adds to the totals, which so far counted this file with its size in the backup.
-        progress.expect(0, (description.size or 0) - stored_size(record))
-        return key
+        folder.progress.expect(0, (description.size or 0) - stored_size(record))
+        return description.key.decode(), folder.root.joinpath(*place.parts)
 
     def _current_records(self, histories: Iterable[History]) -> Iterator[Record]:
         for history in histories:
@@ -218,25 +268,21 @@ class GetCommand(OfflineCommand):
         self,
         record: Record,
         description: VersionDescription,
-        tree: LocalTree,
-        parts: list[str],
+        writer: TreeWriter,
+        place: Place,
         progress: Transfers,
         content: bytes | None = None,
     ) -> None:
         """Without `content`, the bytes are streamed from the backup."""
-        metadata = description.state.get("metadata", {})
-        temporary = tree.create(parts, permissions_of(metadata))
-        try:
-            with progress.begin(description.key.decode(), description.size) as item:
-                if content is None:
-                    self._copy_content(record, description, temporary.file, item)
-                else:
-                    write_all(temporary.file, memoryview(content))
-                    item.moved(len(content))
-                stored_s = description.state.get("modified_us", record.time_us) // 10**6
-                temporary.commit(modified_ns(metadata, stored_s * 10**9))
-        finally:
-            temporary.discard()
+        with (
+            progress.begin(description.key.decode(), description.size) as item,
+            writer.writing(place, _metadata_of(description), _stored_s(record, description)) as file,
+        ):
+            if content is None:
+                self._copy_content(record, description, file, item)
+            else:
+                write_all(file, memoryview(content))
+                item.moved(len(content))
 
     def _copy_content(
         self, record: Record, description: VersionDescription, file: BinaryIO, item: Item
@@ -247,13 +293,35 @@ class GetCommand(OfflineCommand):
                 item.moved(len(block))
 
 
+def _keep_if_same(folder: _Folder, record: Record, description: VersionDescription, place: Place) -> bool:
+    """Size and time are not enough here: a restore must also replace a file that has rotted or was tampered with."""
+
+    def is_same(file: BinaryIO) -> bool:
+        digest = blake3()
+        while block := file.read(2**20):
+            check_stopped()
+            digest.update(block)
+        return digest.hexdigest() == description.hash
+
+    size, stored_s = description.size or 0, _stored_s(record, description)
+    if is_kept := folder.writer.keep_if_same(place, size, _metadata_of(description), stored_s, is_same):
+        folder.progress.unchanged()
+    return is_kept
+
+
+def _metadata_of(description: VersionDescription) -> Mapping[str, str]:
+    return description.state.get("metadata") or {}
+
+
+def _stored_s(record: Record, description: VersionDescription) -> int:
+    return int(description.state.get("modified_us", record.time_us)) // 10**6
+
+
 def _lies_in(path: Path | str, folder: Path | str) -> bool:
     return Path(os.path.realpath(path)).is_relative_to(os.path.realpath(folder))
 
 
-def _outcomes_of(
-    group: JobResult[list[Record], list[JobResult[Record, str]]],
-) -> list[JobResult[Record, str]]:
+def _outcomes_of(group: JobResult[list[Record], _Outcomes]) -> _Outcomes:
     return group.result or [JobResult(record, None, group.error) for record in group.job]
 
 

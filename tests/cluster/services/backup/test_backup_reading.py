@@ -18,11 +18,13 @@ from peer.services.backup.target import listings
 from peer.services.backup.target.folder_store import FolderStore
 from peer.services.backup.target.names import time_to_name
 from tests.support.backup.drills import ODD_KEYS, Target, backed_up, s3_of, site, succeed
+from tests.support.cli import trees
 from tests.support.cli.foreign.tour import files
 from tests.support.cli.runner import Atoll, Ran
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
+from tools.clikit.localtree import LocalTree
 from tools.restoring.formatting import datetime_to_us
 from tools.restoring.offline import folder_rows
 
@@ -31,6 +33,10 @@ LONG = "l" * 150
 NAMES = (*ODD_KEYS, f"{LONG}/a", f"{LONG}/{LONG}", f"{LONG}/d/{LONG}", f"{LONG}x/{LONG}", "x.versions/a")
 BEFORE = {"changed": b"old", "gone": b"gone", "kept/a": b"a", "kept/b": b"", "left/a": b"left"}
 AFTER = {"changed": b"newer", "kept/a": b"a", "kept/b": b"", "new/large": bytes(range(256)) * 9000}
+TREE = {
+    ".atoll-top/": (b"", "040750"), "private/": (b"", "040700"), "private/0": (b"0", "33188"), "item": (b"", ""),
+    "item/a": (b"a", "33152"), "link.rclonelink": (b"item/a", ""),
+}  # fmt: skip
 both_buckets = pytest.mark.parametrize("bucket", ["simple", "versioned"])
 
 
@@ -64,7 +70,7 @@ def made(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
             target = Target.bucket(home, Account(store.place(0).s3_url, *store.credentials))
         with site(home / "site") as world, world.client() as client:
             s3 = s3_of(world)
-            for bucket in ("simple", "versioned", "odd", "removed", "secret"):
+            for bucket in ("simple", "versioned", "odd", "removed", "secret", "tree"):
                 client.create_bucket(bucket, shards=1)
             s3.put_bucket_versioning(Bucket="versioned", VersioningConfiguration={"Status": "Enabled"})
             s3.put_object(
@@ -73,6 +79,8 @@ def made(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
             for bucket, key in (*(("odd", name) for name in NAMES), ("removed", "a"), ("secret", "open")):
                 client.put(bucket, key, key.encode())
             client.put("odd", "empty/", b"")
+            for key, (data, mode) in TREE.items():
+                client.put("tree", key, data, metadata={"mode": mode})
             for bucket in ("simple", "versioned"):
                 for key, data in BEFORE.items():
                     client.put(bucket, key, data, metadata={"mtime": "1000000000.5"})
@@ -157,6 +165,32 @@ def test_a_folder_is_written_with_its_times(run: Run, made: Made, bucket: str) -
     assert (files("now"), files("then")) == (AFTER, BEFORE)
     assert Path("now/kept/a").stat().st_mtime == 1000000000.5
     run("get", bucket, code=2)
+
+
+def test_a_tree_comes_back_with_its_modes_and_links(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    create, was_private = LocalTree.create, []
+
+    def creating(tree, parts, permissions):
+        was_private.append(os.stat("out").st_mode & 0o007 == os.stat("out/private").st_mode & 0o077 == 0)
+        return create(tree, parts, permissions)
+
+    monkeypatch.setattr(LocalTree, "create", creating)
+    with trees.under_umask(0o022):
+        assert run("get", "tree", "out", "--links", "keep").err.count("item is both a folder") == 1
+    assert set(was_private) == {True} and trees.read_tree("out") == {
+        ".": trees.folder(0o750), "private": trees.folder(0o700), "private/0": trees.file(b"0"), "item": trees.folder(),
+        "item/a": trees.file(b"a", 0o600), "link": trees.link("item/a"),
+    }  # fmt: skip
+
+
+def test_a_repeated_get_fetches_only_what_is_missing_or_damaged(run: Run) -> None:
+    run("get", "simple", "out")
+    os.unlink("out/changed")
+    Path("out/kept/a").write_bytes(b"x")
+    os.utime("out/kept/a", (1000000000.5, 1000000000.5))
+    ran = run("get", "simple", "out", "-o", "json")
+    assert sorted(row["key"] for row in ran.json) == ["changed", "kept/a"] and "2 unchanged" in ran.err
+    assert files("out") == AFTER
 
 
 def test_a_removed_bucket_is_listed_and_can_be_fetched(run: Run, made: Made) -> None:

@@ -171,7 +171,7 @@ def dav_transfer(
                 ref.copy(version, target, key)
     if is_done and replaces_twin:
         _remove(run, who, target, _twin(to_name))
-    if is_done and not exists:
+    if is_done and not (exists or is_folder(to_name)):
         _saved(run, who, target, to_name)
     if is_done:
         _keep_parent(run, who, bucket, name)

@@ -1,0 +1,228 @@
+"""Writes objects into a folder as files, folders and symbolic links. All commands that download a tree use this.
+
+An empty object whose key ends in `/` is a folder's *marker*, as with s3fs. An object whose key ends in LINK_SUFFIX holds
+the target of a link, as with rclone.
+
+TREE-3  A folder gets its stored mode before anything is written into it. Only its owner's rights wait until the end.
+TREE-4  Links are made only on request, after everything else, and never in place of a file or folder. Nothing is written
+    through a link (`localtree`).
+TREE-5  A folder wins over an empty object or file of its name. That is named once, and is no failure.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import stat
+import threading
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
+from enum import Enum, auto
+from itertools import islice
+from pathlib import Path
+from typing import BinaryIO, NamedTuple, Self
+
+from peer.base.filetimes import modified_ns, permissions_of
+from tools.clikit.localtree import (
+    LINK_SUFFIX,
+    FolderInTheWay,
+    LocalTree,
+    Unmappable,
+    parts_of,
+    permissions_in,
+)
+from tools.clikit.permissions import after_download, is_private, is_read_only
+
+TOP_MARKER = ".atoll-top/"
+"""The key of the marker for a bucket's top, which has no key of its own."""
+MAX_LINK_BYTES = 4095
+
+
+class Kind(Enum):
+    FILE = auto()
+    FOLDER = auto()
+    LINK = auto()
+
+
+class Place(NamedTuple):
+    """What an object becomes, and where. The top of the tree has no `parts`."""
+
+    kind: Kind
+    parts: list[str]
+
+
+def key_in(prefix: str, name: str) -> str:
+    """The key for a path below a tree's top. The path of the top itself is ""."""
+    return prefix + name or TOP_MARKER
+
+
+def name_in(prefix: str, key: str) -> str:
+    return "" if key == key_in(prefix, "") else key[len(prefix) :]
+
+
+def top_first[T](
+    prefix: str, listing: Callable[[str], Iterable[T]], key_of: Callable[[T], str]
+) -> Iterator[T]:
+    """List the objects of a tree in the order of their paths, in which TOP_MARKER comes first."""
+    if not prefix:
+        yield from (one for one in islice(listing(TOP_MARKER), 1) if key_of(one) == TOP_MARKER)
+    yield from (one for one in listing(prefix) if prefix or key_of(one) != TOP_MARKER)
+
+
+def is_marker(name: str, size: int | None) -> bool:
+    return size == 0 and (not name or name.endswith("/"))
+
+
+def shadow_notice(path: str) -> str:
+    return f"{path} is both a folder and an empty file or object; the folder is used"
+
+
+def links_last[J, R](
+    jobs: Iterable[J], is_link: Callable[[J], bool], run: Callable[[Iterable[J]], Generator[R]]
+) -> Generator[R]:
+    """Run the jobs in two turns (TREE-4)."""
+    links: list[J] = []
+
+    def others() -> Iterator[J]:
+        for job in jobs:
+            if is_link(job):
+                links.append(job)
+            else:
+                yield job
+
+    yield from run(others())
+    if links:
+        yield from run(links)
+
+
+class TreeWriter:
+    """Thread-safe. Leaving it finishes the modes of folders, and names the new links that lead out of the tree."""
+
+    def __init__(
+        self, root: Path, say: Callable[[str], None], *, keeps_links: bool = False, is_one_file: bool = False
+    ) -> None:
+        """`is_one_file`: the user has named a single file in `root`."""
+        self.tree = LocalTree(root, exact=not is_one_file, on_shadowed=self.note_shadowed)
+        self.keeps_links = keeps_links
+        self._root = root
+        self._has_existed = os.path.lexists(root)
+        self._say = say
+        self._lock = threading.Lock()
+        self._said: set[str] = set()
+        self._read_only: dict[tuple[str, ...], int] = {}
+        """The folders that are writable only for now, with their final modes."""
+        self._links: list[Path] = []
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with self.tree:
+            for parts in sorted(self._read_only, reverse=True):
+                with suppress(OSError, Unmappable):  # it was removed or replaced
+                    self.tree.set_permissions(list(parts), self._read_only[parts])
+        top = os.path.realpath(self._root)
+        for link in self._links:  # only now, since a link may lead through later ones
+            if not Path(target := os.path.realpath(link)).is_relative_to(top):
+                self._say(f"the link {link} leads out of the tree, to {target}; an upload needs --links keep")
+
+    def place_of(self, name: str, size: int | None) -> Place:
+        """`name`: the object's path below the top. Raises Unmappable if it cannot be written."""
+        if is_marker(name, size):
+            return Place(Kind.FOLDER, parts_of(name[:-1]) if name else [])
+        if not self.is_link(name):
+            return Place(Kind.FILE, parts_of(name))
+        if not 0 < (size or 0) <= MAX_LINK_BYTES:
+            raise Unmappable("it is empty or too large for a link")
+        return Place(Kind.LINK, parts_of(name.removesuffix(LINK_SUFFIX)))
+
+    def is_link(self, name: str) -> bool:
+        return self.keeps_links and name.endswith(LINK_SUFFIX)
+
+    # --- folders
+
+    def prepare_folder(self, parts: list[str], metadata: Mapping[str, str]) -> None:
+        """Call it before any thread writes into the folder (TREE-3). `write_folder` reports the errors."""
+        with suppress(OSError, Unmappable):
+            self.write_folder(parts, metadata)
+
+    def write_folder(self, parts: list[str], metadata: Mapping[str, str]) -> None:
+        """Make the folder of a marker with this metadata, or update its mode."""
+        stored = permissions_of(metadata, is_folder=True)
+        with closing(self.tree.open_folder(parts)) as folder:
+            if stored is None or folder.fd is None:
+                return
+            mode = stat.S_IMODE(os.fstat(folder.fd).st_mode)
+            wanted = mode & ~0o777 | after_download(mode & 0o777, stored)
+            if mode & stat.S_ISVTX and mode & stat.S_IWOTH and not parts:  # others need a folder such as /tmp
+                wanted = mode
+            with suppress(OSError):  # it is another user's, or the disk has no modes
+                if wanted | 0o700 != mode:
+                    os.fchmod(folder.fd, wanted | 0o700)
+                if self._has_existed and not parts and mode & ~wanted & 0o055:
+                    self._say_once(
+                        f"{self._root} is now private (mode {wanted:03o}), as the stored folder is"
+                    )
+            if is_read_only(wanted):
+                self._read_only[tuple(parts)] = wanted
+            if is_private(stored) and os.fstat(folder.fd).st_mode & 0o055 & ~stored:
+                self._say_once(
+                    f"warning: {self._root.joinpath(*parts)} could not be made private (mode {stored:03o})"
+                )
+
+    def note_shadowed(self, path: str) -> None:
+        self._say_once(shadow_notice(path))
+
+    def excuses(self, error: Exception | None, name: str, size: int | None) -> bool:
+        """Whether an object was not written only because a folder has won (TREE-5). If so, it is named."""
+        if is_shadowed := isinstance(error, FolderInTheWay) and size == 0:
+            self.note_shadowed(name)
+        return is_shadowed
+
+    # --- files and links
+
+    @contextmanager
+    def writing(self, place: Place, metadata: Mapping[str, str], stored_s: int) -> Iterator[BinaryIO]:
+        """A file for the object's bytes. Unless the block raises, they then appear at the place, with the object's time.
+        `stored_s`: when the object was stored."""
+        if place.kind is Kind.LINK:
+            yield (target := io.BytesIO())
+            self.tree.make_link(place.parts, target.getvalue())
+            self._links.append(self._root.joinpath(*place.parts))
+            return
+        temporary = self.tree.create(place.parts, permissions_of(metadata))
+        try:
+            yield temporary.file
+            temporary.commit(modified_ns(metadata, stored_s * 10**9))
+        finally:
+            temporary.discard()
+
+    def update_mode(self, parts: list[str], local: int | None, stored: int | None) -> None:
+        """Give an existing file the stored permissions, within TREE-1."""
+        if local is not None and stored is not None and (wanted := after_download(local, stored)) != local:
+            self.tree.set_permissions(parts, wanted)
+
+    def keep_if_same(
+        self, place: Place, size: int, metadata: Mapping[str, str], stored_s: int, is_same: Callable[[BinaryIO], bool]
+    ) -> bool:  # fmt: skip
+        """If a file with the object's bytes is there already, give it the object's time and mode, and return True."""
+        with suppress(OSError, Unmappable):
+            if place.kind is not Kind.FILE or (status := self.tree.status(place.parts)) is None:
+                return False
+            if not stat.S_ISREG(status.st_mode) or status.st_size != size:
+                return False
+            with self.tree.read(place.parts) as file:
+                if not is_same(file):
+                    return False
+            if status.st_mtime_ns != (time_ns := modified_ns(metadata, stored_s * 10**9)):
+                self.tree.set_time(place.parts, time_ns)
+            self.update_mode(place.parts, permissions_in(status), permissions_of(metadata))
+            return True
+        return False
+
+    def _say_once(self, text: str) -> None:
+        with self._lock:
+            is_new = text not in self._said
+            self._said.add(text)
+        if is_new:
+            self._say(text)
