@@ -144,6 +144,9 @@ def without_payload(value: bytes) -> bytes:
 def operations_since(value: bytes, last: bytes) -> list[bytes] | None:
     """The ids of the operations since a value with these `last_operations`; None if that is not in the history."""
     ids, with_digest = _history(value), len(last) > 2 * OP_ID_BYTES
+    if not _digest(value) and b"".join(ids[-2:]) == last:
+        # The first two operations have no digest, so two late repeats would pass for them.
+        return ids[:-2]
     starts = range(min(len(ids) + 1, OP_IDS_KEPT - 1))
     return next((ids[:at] for at in starts if _fingerprint_at(value, at, with_digest) == last), None)
 

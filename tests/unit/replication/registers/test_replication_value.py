@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from atoll.errors import Corrupt
@@ -103,6 +103,7 @@ REPEATS = st.integers(0, 40).flatmap(lambda count: st.lists(REPEATED_IDS, min_si
 
 @given(REPEATS, REPEATS)
 @settings(deadline=None, max_examples=examples(200))
+@example([bytes(8)] * 2, [bytes(8)] * 2)
 def test_with_a_digest_no_repeats_hide_a_dropped_operation(earlier: list[bytes], later: list[bytes]) -> None:
     base = _with_digest(b"", earlier)
     made = _with_digest(base, [b"this one", *later])
