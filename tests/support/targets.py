@@ -7,7 +7,7 @@ import re
 import signal
 
 import pytest
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, Phase, settings
 from hypothesis.internal.conjecture import providers
 
 from tests import ROOT
@@ -29,6 +29,8 @@ settings.register_profile(
     suppress_health_check=[HealthCheck.too_slow],
     max_examples=examples(100),
     derandomize=not FULL,
+    # That phase runs git, which unit tests refuse; the refusal would hide the failure.
+    phases=[phase for phase in Phase if phase is not Phase.explain],
 )
 settings.load_profile("atoll")
 if not FULL:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import combinations
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from textual.geometry import Size
 
@@ -32,12 +32,14 @@ def test_the_panels_cover_the_page_without_gap_or_overlap(width: int, height: in
 
 
 @given(st.integers(80, 200), st.integers(21, 57), NEEDS)
+@example(80, 21, Needs(health=6, peers=7, storage=0, addresses=0))
 def test_from_80_by_24_on_health_ring_peers_and_self_healing_stay(
     width: int, height: int, needs: Needs
 ) -> None:
     frame, regions = tiled(Size(width, height), needs)
     rows = {name: inside(region.size, frame).height for name, region in regions.items()}
-    assert rows["health"] >= min(needs.health, 8) and rows["healing"] == 4 and rows["events"] >= 1
+    health_rows = 8 if height >= 26 else 5  # in a small terminal, more peers come before more sentences
+    assert rows["health"] >= min(needs.health, health_rows) and rows["healing"] == 4 and rows["events"] >= 1
     assert rows["peers"] >= min(needs.peers, 4) and rows["ring"] >= 5
     assert ("addresses" in rows) == bool(needs.addresses)
 

@@ -100,11 +100,13 @@ class Story:
         files = {name: version.data for name, version in cluster.objects().items()}
         return files | {(name, ""): bucket.public for name, bucket in cluster.buckets.items()}
 
-    def allowed(self, bucket, key, last, places):
-        """What the key has been since one of these backups last copied its bucket, up to the step `last`."""
+    def allowed(self, bucket, key, last, places, is_full=False):
+        """What the key has been since one of these backups last copied its bucket, up to the step `last`.
+
+        In a full restore, the later removal of a bucket ends its public access, too."""
         steps = [n for n in range(last + 1) if any((place, bucket) in self.copied[n] for place in places)]
         values = {state.get((bucket, key)) for state in self.states[max(steps, default=0) : last + 1]}
-        if key == "" and not all(state.get((bucket, key), True) for state in self.states[last + 1 :]):
+        if key == "" and not all(state.get((bucket, key), not is_full) for state in self.states[last + 1 :]):
             values.add(False)  # public access that was ended later is left out
         return values if steps else {*values, None}
 
@@ -119,7 +121,9 @@ def check(scopes, steps, at, bucket, lost):
     names = [(one, key) for one in BUCKETS if bucket in (None, one) for key in ("", *KEYS)]
     state = story.state()
     for name in names if ran.code == 0 else ():
-        assert state.get(name) in story.allowed(*name, last, readable), f"complete: {name}\n{ran.said}"
+        assert state.get(name) in story.allowed(*name, last, readable, bucket is None), (
+            f"complete: {name}\n{ran.said}"
+        )
         if name[1] == "" and story.states[last].get(name) is not None and name not in state:
             is_lost = None not in story.allowed(*name, last, PLACES)
             assert not is_lost or f"{lost} cannot be read" in ran.said, f"complete: {name}\n{ran.said}"
@@ -150,6 +154,7 @@ def in_memory(tmp_path, monkeypatch):
 @example(((), ("photos",), ("photos",)), [("away", "/a"), ("put", "photos", "y")], None, None, None)
 @example(((), ("photos",), ("photos",)), [("away", "/a"), ("policy", "photos")], None, None, None)
 @example((("docs",), (), ("docs",)), [("scope", "/a", ()), ("away", "/b"), ("rb", "docs")], 0, None, None)
+@example(((), (), ()), [("rb", "docs")], 0, None, None)
 @example(((), (), ()), [("policy", "docs")], 0, None, None)
 @example((("docs",), ("photos",), ("docs",)), [("put", "docs", "y")], None, None, "/b")
 def test_a_restore_from_several_backups_is_complete_advised_and_quiet(scopes, steps, at, bucket, lost):
