@@ -28,9 +28,11 @@ from atoll.client.content.partfiles import MAX_SEARCHED, is_temporary, remove_ab
 from atoll.errors import Invalid
 from tools.clikit.filetimes import set_modified
 from tools.clikit.folders import Folder, Spellings, folded, is_link, refusal
+from tools.clikit.permissions import after_replacing
 
 NAME_MAX = 255
 _RESERVED = "Windows allows no file called {!r}"
+_FROM_DOWNLOAD = "remove it if a download without --links keep has made it, and otherwise rename it"
 _ALIAS = "this disk takes {!r} for a name that is there in another spelling"
 LINK_SUFFIX = ".rclonelink"
 MAX_CLEANED = 4096
@@ -71,6 +73,8 @@ class LocalFile:
     permissions: int | None = None
     target: bytes | None = None
     """Where a link leads."""
+    is_linked: bool = False
+    """For a folder: whether a link was followed to reach it."""
 
     @property
     def is_folder(self) -> bool:
@@ -105,7 +109,7 @@ def _walk(folder: Path, before: str, real: tuple[str, ...], links: str) -> Itera
     except OSError as problem:
         yield Unmappable(f"{folder}: {problem.strerror}", before.removesuffix("/"), is_folder=True)
         return
-    yield LocalFile(folder, before, 0, status.st_mtime_ns, permissions_in(status))
+    yield LocalFile(folder, before, 0, status.st_mtime_ns, permissions_in(status), is_linked=len(real) > 1)
     for entry in entries:
         path, relative = folder / entry.name, before + entry.name
         if is_temporary(entry.name):
@@ -123,7 +127,9 @@ def _walk(folder: Path, before: str, real: tuple[str, ...], links: str) -> Itera
             continue
         if stat.S_ISREG(status.st_mode):
             if links == "keep" and relative.endswith(LINK_SUFFIX):
-                yield Unmappable(f"{path}: not stored, as it would come back as a link; rename it", relative)
+                yield Unmappable(
+                    f"{path}: not stored, as it would come back as a link; {_FROM_DOWNLOAD}", relative
+                )
             else:
                 yield LocalFile(path, relative, status.st_size, status.st_mtime_ns, permissions_in(status))
         elif not stat.S_ISDIR(status.st_mode):
@@ -133,7 +139,7 @@ def _walk(folder: Path, before: str, real: tuple[str, ...], links: str) -> Itera
             yield from _walk(path, f"{before}{entry.name}/", inner, links)
         elif _contains(target := os.path.realpath(path), real):
             yield Unmappable(
-                f"{path}: a loop: this link leads to {target}, which contains it; not stored",
+                f"{path}: a loop: this link leads to {target}, which contains it; not stored without `--links keep`",
                 relative,
                 is_folder=True,
             )
@@ -375,13 +381,11 @@ class LocalTree:
             os.unlink(folder.at(parts[-1]), dir_fd=folder.fd)
             self.spellings.forget(folder, parts[-1])
 
-    def remove_empty(self, parts: list[str]) -> bool:
-        """Remove the folder at `parts` if it is empty. Returns whether it was removed."""
+    def remove_empty(self, parts: list[str]) -> None:
+        """Remove the folder at `parts` if it is empty."""
         with suppress(Unmappable, OSError), self._above(parts) as folder:
             os.rmdir(folder.at(parts[-1]), dir_fd=folder.fd)
             self.spellings.forget(folder, parts[-1])
-            return True
-        return False
 
     def set_time(self, parts: list[str], modified: int) -> None:
         """Set the modification time of the file at `parts` (ns since 1970). Raises Unmappable if the path leads through
@@ -527,11 +531,12 @@ class PartFile:
         fresh = 0o666 if permissions is None or sys.platform == "win32" else permissions
         handle = os.open(self._part, flags, fresh if before is None else 0o600, dir_fd=folder.fd)
         if sys.platform != "win32" and before is not None:
-            allowed = 0o777 if permissions is None else permissions | 0o700
             with suppress(OSError):
                 os.fchown(handle, before.st_uid, before.st_gid)
             with suppress(OSError):  # some file systems have no modes
-                os.fchmod(handle, before.st_mode & allowed)
+                os.fchmod(
+                    handle, after_replacing(before.st_mode, 0o777 if permissions is None else permissions)
+                )
         self._folder = folder
         self._open = True
         self.file: BinaryIO = os.fdopen(handle, "wb", buffering=0)

@@ -1,7 +1,7 @@
 """The rules for the permissions of files and folders between a disk and a bucket. Pure functions, but for `umask`.
 
-TREE-1  A download gives the group and others no right that the stored mode lacks. It gives an existing file or folder no
-    right to read or write for them, either.
+TREE-1  A download gives the group and others no right that the stored mode lacks. It never lets them read or write an
+    existing file or folder if they could not before.
 TREE-2  A mode that only the umask has narrowed is no change, so machines with different umasks agree on a tree.
 """
 
@@ -24,10 +24,22 @@ def is_unchanged(local: int, stored: int, mask: int) -> bool:
     return local in (stored, stored & ~mask)
 
 
-def after_download(local: int, stored: int) -> int:
-    """The permissions for an existing file or folder. Whoever may read it gets the stored right to execute."""
+def shows_more(mode: int, than: int) -> bool:
+    """Whether the group or others may read or enter where `than` does not let them."""
+    return bool(mode & ~than & 0o055)
+
+
+def after_replacing(local: int, stored: int) -> int:
+    """A file that a download replaces keeps its permissions, but for rights of the group and others that `stored` lacks."""
+    return local & (stored | 0o700)
+
+
+def after_mirroring(local: int, stored: int, *, is_folder: bool) -> int:
+    """The permissions of an existing folder after any download, and of an existing file after `sync`. Whoever may read a
+    file gets the stored right to execute it. For a folder, that right would open its files."""
     kept = local & stored
-    return kept | stored & 0o700 | stored & (kept & 0o044) >> 2
+    may_execute = 0 if is_folder else stored & ((kept & 0o044) >> 2)
+    return (stored & 0o700) | kept | may_execute
 
 
 def is_private(folder: int) -> bool:
@@ -37,6 +49,11 @@ def is_private(folder: int) -> bool:
 
 def is_read_only(folder: int) -> bool:
     return folder & 0o700 != 0o700
+
+
+def needs_marker(permissions: int | None, *, is_empty: bool) -> bool:
+    """For a folder that the bucket lacks."""
+    return is_empty or (permissions is not None and is_private(permissions))
 
 
 def marker_is_outdated(local: int, stored: int | None, mask: int) -> bool:

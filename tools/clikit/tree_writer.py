@@ -22,6 +22,7 @@ from itertools import islice
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, Self
 
+from atoll.errors import Denied
 from peer.base.filetimes import modified_ns, permissions_of
 from tools.clikit.localtree import (
     LINK_SUFFIX,
@@ -31,7 +32,7 @@ from tools.clikit.localtree import (
     parts_of,
     permissions_in,
 )
-from tools.clikit.permissions import after_download, is_private, is_read_only
+from tools.clikit.permissions import after_mirroring, after_replacing, is_read_only, shows_more
 
 TOP_MARKER = ".atoll-top/"
 """The key of the marker for a bucket's top, which has no key of its own."""
@@ -44,7 +45,7 @@ class Kind(Enum):
     LINK = auto()
 
 
-class Place(NamedTuple):
+class Destination(NamedTuple):
     """What an object becomes, and where. The top of the tree has no `parts`."""
 
     kind: Kind
@@ -65,7 +66,8 @@ def top_first[T](
 ) -> Iterator[T]:
     """List the objects of a tree in the order of their paths, in which TOP_MARKER comes first."""
     if not prefix:
-        yield from (one for one in islice(listing(TOP_MARKER), 1) if key_of(one) == TOP_MARKER)
+        with suppress(Denied):  # a policy may allow only some prefixes
+            yield from (one for one in islice(listing(TOP_MARKER), 1) if key_of(one) == TOP_MARKER)
     yield from (one for one in listing(prefix) if prefix or key_of(one) != TOP_MARKER)
 
 
@@ -124,17 +126,19 @@ class TreeWriter:
         top = os.path.realpath(self._root)
         for link in self._links:  # only now, since a link may lead through later ones
             if not Path(target := os.path.realpath(link)).is_relative_to(top):
-                self._say(f"the link {link} leads out of the tree, to {target}; an upload needs --links keep")
+                self._say(
+                    f"the link {link} leads out of the tree; an upload without --links keep would store {target}"
+                )
 
-    def place_of(self, name: str, size: int | None) -> Place:
+    def place_of(self, name: str, size: int | None) -> Destination:
         """`name`: the object's path below the top. Raises Unmappable if it cannot be written."""
         if is_marker(name, size):
-            return Place(Kind.FOLDER, parts_of(name[:-1]) if name else [])
+            return Destination(Kind.FOLDER, parts_of(name[:-1]) if name else [])
         if not self.is_link(name):
-            return Place(Kind.FILE, parts_of(name))
+            return Destination(Kind.FILE, parts_of(name))
         if not 0 < (size or 0) <= MAX_LINK_BYTES:
             raise Unmappable("it is empty or too large for a link")
-        return Place(Kind.LINK, parts_of(name.removesuffix(LINK_SUFFIX)))
+        return Destination(Kind.LINK, parts_of(name.removesuffix(LINK_SUFFIX)))
 
     def is_link(self, name: str) -> bool:
         return self.keeps_links and name.endswith(LINK_SUFFIX)
@@ -153,27 +157,39 @@ class TreeWriter:
             if stored is None or folder.fd is None:
                 return
             mode = stat.S_IMODE(os.fstat(folder.fd).st_mode)
-            wanted = mode & ~0o777 | after_download(mode & 0o777, stored)
-            if mode & stat.S_ISVTX and mode & stat.S_IWOTH and not parts:  # others need a folder such as /tmp
-                wanted = mode
+            wanted = self.folder_mode(parts, self._read_only.get(tuple(parts), mode), stored)
+            self._set_mode(parts, folder.fd, mode, wanted)
+            if shows_more(os.fstat(folder.fd).st_mode, than=stored):
+                path = self._root.joinpath(*parts)
+                self._say_once(f"warning: {path} could not be made private (mode {stored:03o})")
+            elif self._has_existed and not parts and shows_more(mode, than=wanted):
+                self._say_once(f"{self._root} is now private (mode {wanted:03o}), as the stored folder is")
+
+    def folder_mode(self, parts: list[str], mode: int, stored: int) -> int:
+        """The mode that a folder gets. A top that was there already may be used for other things."""
+        if self._has_existed and not parts:
+            if mode & stat.S_ISVTX and mode & stat.S_IWOTH:  # such as /tmp
+                return mode
+            stored = (stored & 0o077) | (mode & 0o700)
+        return (mode & ~0o777) | after_mirroring(mode & 0o777, stored, is_folder=True)
+
+    def make_writable(self, parts: list[str]) -> None:
+        """Let the owner change a read-only folder until the end."""
+        with suppress(OSError, Unmappable), closing(self.tree.open_folder(parts, make=False)) as folder:
+            if folder.fd is not None and is_read_only(mode := stat.S_IMODE(os.fstat(folder.fd).st_mode)):
+                self._set_mode(parts, folder.fd, mode, mode)
+
+    def _set_mode(self, parts: list[str], descriptor: int, mode: int, wanted: int) -> None:
+        if is_read_only(wanted):
+            self._read_only[tuple(parts)] = wanted
+        if wanted | 0o700 != mode:
             with suppress(OSError):  # it is another user's, or the disk has no modes
-                if wanted | 0o700 != mode:
-                    os.fchmod(folder.fd, wanted | 0o700)
-                if self._has_existed and not parts and mode & ~wanted & 0o055:
-                    self._say_once(
-                        f"{self._root} is now private (mode {wanted:03o}), as the stored folder is"
-                    )
-            if is_read_only(wanted):
-                self._read_only[tuple(parts)] = wanted
-            if is_private(stored) and os.fstat(folder.fd).st_mode & 0o055 & ~stored:
-                self._say_once(
-                    f"warning: {self._root.joinpath(*parts)} could not be made private (mode {stored:03o})"
-                )
+                os.fchmod(descriptor, wanted | 0o700)
 
     def note_shadowed(self, path: str) -> None:
         self._say_once(shadow_notice(path))
 
-    def excuses(self, error: Exception | None, name: str, size: int | None) -> bool:
+    def note_if_shadowed(self, error: Exception | None, name: str, size: int | None) -> bool:
         """Whether an object was not written only because a folder has won (TREE-5). If so, it is named."""
         if is_shadowed := isinstance(error, FolderInTheWay) and size == 0:
             self.note_shadowed(name)
@@ -182,7 +198,7 @@ class TreeWriter:
     # --- files and links
 
     @contextmanager
-    def writing(self, place: Place, metadata: Mapping[str, str], stored_s: int) -> Iterator[BinaryIO]:
+    def writing(self, place: Destination, metadata: Mapping[str, str], stored_s: int) -> Iterator[BinaryIO]:
         """A file for the object's bytes. Unless the block raises, they then appear at the place, with the object's time.
         `stored_s`: when the object was stored."""
         if place.kind is Kind.LINK:
@@ -197,26 +213,26 @@ class TreeWriter:
         finally:
             temporary.discard()
 
-    def update_mode(self, parts: list[str], local: int | None, stored: int | None) -> None:
-        """Give an existing file the stored permissions, within TREE-1."""
-        if local is not None and stored is not None and (wanted := after_download(local, stored)) != local:
-            self.tree.set_permissions(parts, wanted)
-
     def keep_if_same(
-        self, place: Place, size: int, metadata: Mapping[str, str], stored_s: int, is_same: Callable[[BinaryIO], bool]
+        self, place: Destination, size: int, metadata: Mapping[str, str], stored_s: int, is_same: Callable[[BinaryIO], bool]
     ) -> bool:  # fmt: skip
-        """If a file with the object's bytes is there already, give it the object's time and mode, and return True."""
+        """Return whether the file or link is there already. If so, a file gets the time and mode that writing would give."""
         with suppress(OSError, Unmappable):
-            if place.kind is not Kind.FILE or (status := self.tree.status(place.parts)) is None:
+            status = None if place.kind is Kind.FOLDER else self.tree.status(place.parts)
+            if status is None or status.st_size != size:
                 return False
-            if not stat.S_ISREG(status.st_mode) or status.st_size != size:
+            if place.kind is Kind.LINK:
+                return is_same(io.BytesIO(os.fsencode(os.readlink(self._root.joinpath(*place.parts)))))
+            if not stat.S_ISREG(status.st_mode):
                 return False
             with self.tree.read(place.parts) as file:
                 if not is_same(file):
                     return False
             if status.st_mtime_ns != (time_ns := modified_ns(metadata, stored_s * 10**9)):
                 self.tree.set_time(place.parts, time_ns)
-            self.update_mode(place.parts, permissions_in(status), permissions_of(metadata))
+            local, stored = permissions_in(status), permissions_of(metadata)
+            if local is not None and stored is not None and after_replacing(local, stored) != local:
+                self.tree.set_permissions(place.parts, after_replacing(local, stored))
             return True
         return False
 

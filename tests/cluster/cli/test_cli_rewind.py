@@ -360,3 +360,14 @@ def test_the_marker_of_a_rename_stays_above_a_version_that_cannot_be_removed(
     ran = atoll("rm", "-r", "--versions", "-y", f"{bucket}/d")
     assert ran.code == 7 and "retention" in ran.err
     assert _stored(api, bucket) == [("a", None), ("a", b"first")]
+
+
+def test_a_private_top_stays_private_when_it_is_renamed_to_a_bucket_and_back(
+    atoll: Atoll, api: Client, bucket: str
+) -> None:
+    api.create_bucket(other := f"{bucket}-top")
+    api.put(bucket, "d/", b"", metadata={"mode": "040700"})
+    api.put(bucket, "d/a", b"a")
+    for source, target in ((f"{bucket}/d", other), (other, f"{bucket}/e")):
+        assert atoll("mv", "-r", "--rename", "-y", source, target).code == 0
+    assert [one.key for one in api.list(bucket)] == ["e/", "e/a"]

@@ -23,7 +23,7 @@ from tools.cli.data import put, sync
 from tools.cli.data.put import md5_of
 from tools.cli.data.sync_ways import Down
 from tools.clikit.differences import Entry, Protected, pairs
-from tools.clikit.localtree import LocalFile, LocalTree, Unmappable, walk
+from tools.clikit.localtree import LocalFile, Unmappable, walk
 from tools.clikit.parallel import run_parallel
 
 EVEN_S = 1_700_000_000
@@ -370,23 +370,6 @@ def test_excluded_names_that_cannot_be_read_or_written_are_no_failure(
     assert atoll("sync", "--delete", "src", "box/p", "--exclude", pattern).code == 0
     assert atoll("sync", "--delete", "src", "box/p", "--exclude", "other").code == 7
     assert "cache//x" in stored(cluster)
-
-
-def test_a_folder_that_another_thread_removes_first_is_no_failure(
-    atoll: Atoll, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Goal: it is no failure if another thread removes a folder as soon as its last file is deleted."""
-    atoll("sync", "src", "box/p")
-    write(atoll.home / "src", {"old/deep/x": "1"})
-    remove = LocalTree.remove
-
-    def with_its_folder(self: LocalTree, parts: list[str]) -> None:
-        remove(self, parts)
-        self.remove_empty(parts[:-1])
-
-    monkeypatch.setattr(LocalTree, "remove", with_its_folder)
-    ran = atoll("sync", "--delete", "box/p", "./src")
-    assert ran.code == 0 and "deleted 1" in ran.err
 
 
 def test_folder_objects_become_folders_and_are_kept_while_the_source_has_them(

@@ -37,8 +37,8 @@ UMASKS = st.sampled_from([0o022, 0o002, 0o027, 0o077])
 
 
 @st.composite
-def trees(draw) -> Tree:
-    tree = draw(st.dictionaries(st.sampled_from(NAMES), NODES, max_size=6)) | {"kept": file()}
+def trees(draw, names=NAMES) -> Tree:
+    tree = draw(st.dictionaries(st.sampled_from(names), NODES, max_size=6)) | {"kept": file()}
     return tree | {
         str(above): draw(FOLDERS) for name in sorted(tree) for above in PurePosixPath(name).parents
     }
@@ -108,7 +108,7 @@ def test_two_machines_agree_on_a_tree(cluster, tmp_path_factory, data):
             if node.kind == "folder":
                 Path("two", name).chmod(node.mode | 0o700)
         remove("one")
-        write_tree("one", source := data.draw(trees()))
+        write_tree("one", source := data.draw(trees([*(name for name in NAMES if name in first), "d/x"])))
         umasks["./one"] = data.draw(st.sampled_from([umasks["./one"], 0o000]))
         run("./one", place)
         run(place, "./two")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import signal
 import subprocess
@@ -16,7 +17,9 @@ from tests.support.api.fake_api import with_box
 from tests.support.cli.foreign.disks import usual_umask, without_modes
 from tests.support.cli.runner import Atoll
 from tests.support.cli.trees import file, folder, link, read_tree, under_umask, write_tree
+from tools.cli.data import sync_entries
 from tools.clikit.localtree import LocalTree
+from tools.clikit.permissions import after_mirroring
 
 cluster = pytest.fixture(with_box)
 umask = pytest.fixture(usual_umask, autouse=True)
@@ -108,16 +111,73 @@ def test_an_existing_top_is_made_private_unless_all_users_share_it(atoll):
         assert ran.code == 0 and ran.err.count(said) == 1 and read_tree(top)["."].mode == wanted
 
 
-def test_an_edit_under_a_narrow_umask_keeps_the_stored_mode(atoll):
+@pytest.mark.parametrize(("mask", "edited"), [(0o022, 0o664), (0o077, 0o600)])
+def test_the_umask_changes_a_stored_mode_only_to_keep_new_contents_private(atoll, mask, edited):
     write_tree("src", {".": folder(), "a": file(b"1", 0o664), "b": file(b"1", 0o664)})
     atoll("sync", "src", "box/p")
-    with under_umask(0o077):
+    with under_umask(mask):
         atoll("sync", "box/p", "./other")
         Path("other/a").write_text("edited")
         os.utime("other/b", (5, 5))
         assert atoll("sync", "other", "box/p").code == 0
-    atoll("sync", "box/p", "./back")
-    assert read_tree("back") == {".": folder(), "a": file(b"edited"), "b": file(b"1")}
+    with under_umask(0o002):
+        atoll("sync", "box/p", "./back")
+    assert read_tree("back") == {".": folder(0o775), "a": file(b"edited", edited), "b": file(b"1", 0o664)}
+
+
+@pytest.mark.parametrize(
+    ("local", "stored", "of_file", "of_folder"),
+    [(0o600, 0o755, 0o700, 0o700), (0o644, 0o755, 0o755, 0o744), (0o644, 0o600, 0o600, 0o600), (0o640, 0o555, 0o550, 0o540)],
+)  # fmt: skip
+def test_a_mirror_gets_no_new_reader(local, stored, of_file, of_folder):
+    assert [after_mirroring(local, stored, is_folder=kind) for kind in (False, True)] == [of_file, of_folder]
+
+
+@UPLOADS
+def test_an_empty_mount_point_does_not_open_the_stored_folder(atoll, cluster, upload):
+    write_tree("src", {"a": file(), "disk": folder(0o700), "disk/a": file()})
+    write_tree("unmounted", {"a": file(), "disk": folder()})
+    for top in ("./src", "./unmounted"):
+        ran = atoll(*upload, top, "s3://box/p")
+        assert ran.code == 0 and "warning" not in ran.err
+    assert cluster.buckets["box"]["p/disk/"].meta[META_PREFIX + "mode"] == "040700"
+
+
+@DOWNLOADS
+def test_an_existing_top_stays_writable(atoll, download):
+    write_tree("src", {".": folder(0o555), "a": file()})
+    write_tree("home", {".": folder()})
+    atoll("sync", "src", "box/p")
+    assert atoll(*download, "s3://box/p", "./home").code == 0 and read_tree("home")["."] == folder()
+
+
+def test_deleting_makes_a_read_only_folder_writable_and_removes_no_folder_through_a_link(atoll, monkeypatch):
+    write_tree("src", {"a": file()})
+    write_tree("outside", {"empty": folder()})
+    write_tree("back", {"fixed": folder(0o555), "fixed/a": file(), "out": link("../outside")})
+    atoll("sync", "src", "box/p")
+    remove, modes = LocalTree.remove, []
+    monkeypatch.setattr(
+        LocalTree, "remove", lambda *given: modes.append(read_tree("back")["fixed"]) or remove(*given)
+    )
+    assert atoll("sync", "--delete", "box/p", "back").err.endswith("deleted 1\n")
+    assert modes == [folder()] and not os.path.exists("back/fixed") and os.path.isdir("outside/empty")
+
+
+def test_a_bucket_that_a_sync_has_emptied_can_be_removed(atoll):
+    write_tree("src", {".": folder(0o700), "a": file()})
+    atoll("sync", "src", "box")
+    os.unlink("src/a")
+    assert atoll("sync", "--delete", "-y", "src", "box").code == atoll("rb", "box").code == 0
+
+
+@pytest.mark.parametrize(("old", "new"), [*itertools.permutations([file(), folder(), link("kept")], 2)])
+def test_with_delete_each_kind_replaces_each_other(atoll, old, new):
+    write_tree("src", {"kept": file(), "a": new})
+    write_tree("back", {"a": old})
+    for places in (("back", "box/p"), ("src", "box/p"), ("box/p", "back")):
+        assert atoll("sync", "--delete", "--links", "keep", *places).code == 0
+    assert read_tree("back") == read_tree("src")
 
 
 def test_a_disk_without_modes_changes_no_marker(atoll, cluster, monkeypatch):
@@ -134,7 +194,7 @@ def test_a_source_with_only_folders_is_empty(atoll, cluster):
     write_tree("mount", {".": folder(), "lost+found": folder(0o700)})
     ran = atoll("sync", "--delete", "mount", "box/p")
     assert ran.code == 6 and "mount is empty" in ran.err and sorted(cluster.buckets["box"]) == ["p/", "p/a"]
-    atoll("sync", "mount", "box/p")
+    assert atoll("sync", "mount", "box/p").code == 0
     assert cluster.buckets["box"]["p/"].meta[META_PREFIX + "mode"] == "040700"
 
 
@@ -210,7 +270,8 @@ def test_skipped_and_excluded_links_stay_in_the_bucket(atoll, cluster):
 
 @DOWNLOADS
 @pytest.mark.parametrize("is_there", [False, True])
-def test_a_folder_wins_over_an_empty_object_or_file(atoll, cluster, download, is_there):
+def test_a_folder_wins_over_an_empty_object_or_file(atoll, cluster, download, is_there, monkeypatch):
+    monkeypatch.setattr(sync_entries, "LOOK_AHEAD", 1 if is_there else 1000)
     write_tree("empty", {"item": file(b"")})
     write_tree("src", {"item/a.jpg": file(), "item.txt": file()})
     for top in ("empty", "src"):
@@ -228,12 +289,13 @@ def test_sync_names_a_look_alike_and_changes_no_name(atoll, cluster, rest):
     linux, mac = f"Caf\u00e9{rest}", f"Cafe\u0301{rest}"
     write_tree("linux", {linux: file(b"1"), "Cafz/b": file()})
     write_tree("mac", {mac: file(b"2")})
-    assert "look alike" not in atoll("sync", "linux", "box/p").err
+    assert atoll("sync", "linux", "box/p").err.startswith("stored 2")
     for places in (("mac", "box/p"), ("box/p", "linux")):
         ran = atoll("sync", *places)
         assert ran.code == 0 and ran.err.count("look alike") == 1
     assert Path("linux", linux).read_text() + Path("linux", mac).read_text() == "12"
-    assert "look alike" not in atoll("sync", "box/p", "linux").err
+    again = atoll("sync", "box/p", "linux")
+    assert again.code == 0 and "look alike" not in again.err
 
 
 # --- interruptions

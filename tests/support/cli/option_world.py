@@ -138,7 +138,7 @@ HANDED_TO: dict[str, dict[str, Any]] = {
             list_buckets=print, list_objects=lambda *given, **how: print(given, how)
         ),
         "tools.restoring.offline.fetching.GetCommand": SimpleNamespace(
-            resolve=lambda *given: SimpleNamespace(folder=given), get_folder=print
+            resolve=lambda *given: SimpleNamespace(folder=given), get_folder=lambda *given, **named: print(given, named)
         ),
     } for name in ("backup ls", "backup get")},
     "backup check": {

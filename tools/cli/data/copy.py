@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from functools import partial
-from itertools import compress
+from itertools import compress, islice
 from typing import Any
 
 import click
@@ -14,7 +14,7 @@ import click
 from atoll.client.model import Moved, ObjectInfo, Stored, name_of
 from atoll.client.protocol.wire import MAX_KEY_BYTES
 from atoll.client.sync import Client
-from atoll.errors import Conflict, Invalid, NotFound
+from atoll.errors import Conflict, Denied, Invalid, NotFound
 from tools.cli.data.describing import of_version, pairs_in
 from tools.cli.data.measure import COUNT_S, measure
 from tools.cli.data.move_folder import move_folder
@@ -170,8 +170,10 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
         source, target = _folders(names)
         current().resolved = current().resolved or resolve(current())
         with connect() as client:
-            if (code := move_folder(client, source, target, replace=not if_none_match)) is not None:
-                return code
+            if not _renames_top_marker(client, source, target):
+                code = move_folder(client, source, target, replace=not if_none_match)
+                if code is not None:
+                    return code
 
     def move(client: Client, pair: Pair) -> Moved:
         moved = client.move(*pair.source, *pair.target, if_none_match=if_none_match, rename=rename)
@@ -182,6 +184,16 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
         return moved
 
     return _run("moved", names, recursive, jobs, move, with_links=rename)
+
+
+def _renames_top_marker(client: Client, source: Below, target: Below) -> bool:
+    """Whether the source has a marker that needs another kind of key at the target. The cluster's move lacks that rule."""
+    if bool(source.prefix) == bool(target.prefix):
+        return False
+    key = key_in(source.prefix, "")
+    with suppress(Denied):
+        return any(info.key == key for info in islice(client.list(source.bucket, key, page_limit=1), 1))
+    return False
 
 
 def _local(names: tuple[str, ...], recursive: bool) -> list[bool]:

@@ -37,7 +37,7 @@ from tools.clikit.parallel import JobResult, Tally, run_batched, terminable
 from tools.clikit.progress import Transfers, has_terminal
 from tools.clikit.rules import excludes, needs
 from tools.clikit.session import connect, explain_folder, need_key
-from tools.clikit.tree_writer import Kind, Place, TreeWriter, links_last, name_in, top_first
+from tools.clikit.tree_writer import Destination, Kind, TreeWriter, links_last, name_in, top_first
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class Fetch:
     """One object to fetch. `size` and `metadata` are known only from a listing."""
 
     key: str
-    place: Place
+    place: Destination
     size: int | None
     metadata: Mapping[str, str] = field(default_factory=dict)
     version: str | None = None
@@ -117,7 +117,7 @@ def _get_object(source: str, target: str | None, version: str | None, at: dateti
         client.on_trouble(transfers.say)
         name, wanted = locate(client)
         if stream is None:
-            job = Fetch(key, Place(Kind.FILE, [path.name]), None, version=wanted, now=name)
+            job = Fetch(key, Destination(Kind.FILE, [path.name]), None, version=wanted, now=name)
             fetch(client, bucket, job, writer, transfers)
         else:
             download = client.get(*name, prefer_owner=True, version=wanted)
@@ -182,7 +182,7 @@ def _get_tree(source: str, target: str | None, jobs: int, at: datetime | None, *
         if extent.whole:
             transfers.expect(extent.objects, extent.size)
         writer.tree.make()
-        tally, batches = Tally(jobs, transfers.say), Batches(client)
+        tally = Tally(jobs, transfers.say)
 
         def refuse(key: str, why: Unmappable) -> None:
             nonlocal unmappable
@@ -192,32 +192,45 @@ def _get_tree(source: str, target: str | None, jobs: int, at: datetime | None, *
         entries = top_first(prefix, listing, name_of)
         fetches = _plan(entries, prefix, writer, None if extent.whole else transfers, refuse)
 
-        def work(job: Fetch, batched: SmallObject | None) -> None:
-            fetch(client, bucket, job, writer, transfers, batched)
-
-        def send(batch: Sequence[Fetch]) -> Sequence[SmallObject | None]:
-            return batches.get(bucket, [(job.key, job.version) for job in batch])
-
-        def size_of(job: Fetch) -> int | None:
-            return None if job.place.kind is Kind.FOLDER or job.now else job.size
-
-        def run(some: Iterable[Fetch]) -> Generator[JobResult[Fetch, None]]:
-            return run_batched(some, work, size_of, send, workers=jobs, stop=client.close)
-
-        outcomes = links_last(fetches, lambda job: job.place.kind is Kind.LINK, run)
+        outcomes = _fetch_all(client, bucket, fetches, writer, transfers, jobs)
         with closing(outcomes), Records(transfers.write) as records:
             for outcome in outcomes:
                 job = outcome.job
                 if outcome.error is None:
                     _record(records, bucket, job.key, Path(target, *job.place.parts))
                 if isinstance(outcome.error, Unmappable):
-                    if not writer.excuses(outcome.error, name_in(prefix, job.key), job.size):
+                    if not writer.note_if_shadowed(outcome.error, name_in(prefix, job.key), job.size):
                         refuse(job.key, outcome.error)
                 elif not tally.count(job.key, outcome.error):
                     break
     missing = earlier.missing if earlier else 0
     transfers.summary(tally.failed + missing, f" to the local folder {Path(target).absolute()}")
     return PARTLY if unmappable or missing else tally.exit_code()
+
+
+def _fetch_all(
+    client: Client,
+    bucket: str,
+    fetches: Iterable[Fetch],
+    writer: TreeWriter,
+    transfers: Transfers,
+    workers: int,
+) -> Generator[JobResult[Fetch, None]]:
+    batches = Batches(client)
+
+    def work(job: Fetch, batched: SmallObject | None) -> None:
+        fetch(client, bucket, job, writer, transfers, batched)
+
+    def send(batch: Sequence[Fetch]) -> Sequence[SmallObject | None]:
+        return batches.get(bucket, [(job.key, job.version) for job in batch])
+
+    def size_of(job: Fetch) -> int | None:
+        return None if job.place.kind is Kind.FOLDER or job.now else job.size
+
+    def run(some: Iterable[Fetch]) -> Generator[JobResult[Fetch, None]]:
+        return run_batched(some, work, size_of, send, workers=workers, stop=client.close)
+
+    return links_last(fetches, lambda job: job.place.kind is Kind.LINK, run)
 
 
 def _plan(

@@ -31,12 +31,11 @@ from tools.clikit.audience import Audience
 from tools.clikit.candidates import files_then_objects
 from tools.clikit.common_options import connects, lists
 from tools.clikit.exits import sentence
-from tools.clikit.filetimes import Disks
 from tools.clikit.limits import paced
 from tools.clikit.localtree import LINKS, LocalFile, Skipped, Unmappable, permissions_in, walk
 from tools.clikit.output import Records
 from tools.clikit.parallel import Tally, check_stopped, map_in_turn, run_batched, terminable
-from tools.clikit.permissions import UNMARKED, is_private
+from tools.clikit.permissions import needs_marker
 from tools.clikit.progress import Transfers
 from tools.clikit.rules import needs
 from tools.clikit.session import connect, note, split_target
@@ -49,7 +48,7 @@ TRIES = 3
 FOLDER_TYPE = "application/x-directory"
 
 
-class Made(NamedTuple):
+class GeneratedObject(NamedTuple):
     """The object that stands for a link, or the marker of a folder."""
 
     data: bytes
@@ -65,17 +64,22 @@ class Upload:
     key: str
     size: int | None
     modified_ns: int | None
-    made: Made | None = None
+    generated: GeneratedObject | None = None
+    is_open_folder: bool = False
+    """Whether it is the marker of a folder that is not private. `put` lets that replace no marker, which may be private."""
 
     @classmethod
     def of(cls, file: LocalFile, key: str) -> Upload:
-        made = None
+        generated = None
         if file.target is not None:
-            made = Made(file.target, "application/octet-stream", {MTIME: mtime_text(file.modified_ns)})
+            generated = GeneratedObject(
+                file.target, "application/octet-stream", {MTIME: mtime_text(file.modified_ns)}
+            )
         elif file.is_folder:
             mode = {} if file.permissions is None else {MODE: mode_text(file.permissions, is_folder=True)}
-            made = Made(b"", FOLDER_TYPE, mode)
-        return cls(file.path, key, file.size, file.modified_ns, made)
+            generated = GeneratedObject(b"", FOLDER_TYPE, mode)
+        is_open_folder = file.is_folder and not needs_marker(file.permissions, is_empty=False)
+        return cls(file.path, key, file.size, file.modified_ns, generated, is_open_folder)
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,14 +183,16 @@ def put(
         batches = Batches(client)
 
         def work(upload: Upload, batched: SmallPut | None) -> Stored | None:
-            return store(client, bucket, upload, options, transfers, batched)
+            chosen = replace(options, if_match=None, if_none_match="*") if upload.is_open_folder else options
+            return store(client, bucket, upload, chosen, transfers, batched)
 
         def send(batch: Sequence[Upload]) -> Sequence[SmallPut | None]:
             return store_batch(batches, bucket, [(upload, options) for upload in batch])
 
         def size_of(upload: Upload) -> int | None:
             # A conditional put cannot be repeated, so a lost answer would leave a whole batch in doubt.
-            return upload.size if if_match is None and if_none_match is None else None
+            is_conditional = if_match is not None or if_none_match is not None or upload.is_open_folder
+            return None if is_conditional else upload.size
 
         def uploads() -> Iterator[Upload]:
             audience = Audience(client, transfers.say)
@@ -229,7 +235,6 @@ class _Plan:
         self._key = key
         self._sources = sources
         self._links = links
-        self._disks = Disks()
         self.largest = 0
         """The size of the largest file in bytes, known after `totals`."""
         # A single file is stored as KEY itself. Everything else keeps its name below KEY.
@@ -299,11 +304,9 @@ class _Plan:
                 yield item
             elif self._folder or item.relative != TOP_MARKER:
                 is_empty = not (following and following.relative.startswith(item.relative))
-                needs_marker = bool(item.relative) if is_empty else is_private(item.permissions or UNMARKED)
-                if needs_marker and self._disks.of(item.path).has_modes:
+                is_empty_top = is_empty and not item.relative
+                if needs_marker(item.permissions, is_empty=is_empty) and not is_empty_top:
                     yield item
-                elif needs_marker and is_empty:
-                    yield replace(item, permissions=None)
 
 
 def store_batch(
@@ -318,9 +321,9 @@ def store_batch(
 def _small_put(bucket: str, upload: Upload, options: PutOptions) -> SmallPut | None:
     """Read a small file. Returns None if that fails, if the file changes meanwhile, or if it cannot be sent."""
     assert upload.path is not None
-    if upload.made:
+    if upload.generated:
         with suppress(Invalid):
-            return SmallPut(bucket, upload.key, *upload.made, options.tags, {})
+            return SmallPut(bucket, upload.key, *upload.generated, options.tags, {})
         return None
     with suppress(OSError, Invalid), open(upload.path, "rb", buffering=0) as file:
         data = file.read(MAX_OBJECT_BYTES + 1)
@@ -341,12 +344,18 @@ def store(
     try:
         return _store_unchanged(client, bucket, upload, options, transfers, batched)
     except AtollError as error:
-        if not upload.made or upload.made.data or isinstance(error, Unavailable) or _has_no_bucket(error):
+        if (
+            not upload.generated
+            or upload.generated.data
+            or isinstance(error, Unavailable)
+            or _has_no_bucket(error)
+        ):
             raise
         transfers.expect(-1, 0)
-        transfers.say(
-            f"warning: the empty or private folder {upload.path} is not stored as such: {sentence(error)}"
-        )
+        if error.code != "PreconditionFailed":  # it has a marker already
+            transfers.say(
+                f"warning: the empty or private folder {upload.path} is not stored as such: {sentence(error)}"
+            )
         return None
 
 
@@ -358,11 +367,11 @@ def _store_unchanged(
         with transfers.begin(upload.key, upload.size) as item:
             item.moved(len(batched.data))
             return batched.result(client)
-    if made := upload.made:
+    if generated := upload.generated:
         with transfers.begin(upload.key, upload.size) as item:
             return client.put(
-                bucket, upload.key, made.data, content_type=made.content_type, metadata=made.metadata, tags=options.tags,
-                if_match=options.if_match, if_none_match=options.if_none_match, progress=item.moved,
+                bucket, upload.key, generated.data, content_type=generated.content_type, metadata=generated.metadata,
+                tags=options.tags, if_match=options.if_match, if_none_match=options.if_none_match, progress=item.moved,
             )  # fmt: skip
     for tries_left in reversed(range(TRIES)):
         before = _size_and_mtime(upload)

@@ -235,9 +235,11 @@ class _Sync:
                 self._kept_steps.append(step)
             if step.new is not None:
                 self._transfers.expect(1, step.size)
-            else:
-                self._surplus += not step.is_implicit
-                self._has_surplus_folders |= step.entry.is_folder
+                continue
+            if not step.goes_with_contents:
+                self._surplus += 1
+            if step.entry.is_folder:
+                self._has_surplus_folders = True
 
     def _steps(self) -> Iterator[Step]:
         return iter(self._kept_steps) if self._kept_all else self._differences(Report())
@@ -372,7 +374,7 @@ class _Sync:
         if isinstance(error, Unmappable):
             self._refuse(Spared(f"{step.name}: not deleted: {error}"))
             return True
-        if error is None and not step.is_implicit:
+        if error is None and not step.goes_with_contents:
             self._deleted += 1
             self._record("delete", step)
         return self._tally.count(step.name, error)
@@ -382,7 +384,7 @@ class _Sync:
         surplus = self._surplus if self._may_delete else 0
         for step in self._steps():
             if step.new is None:
-                if surplus and not step.is_implicit:
+                if surplus and not step.goes_with_contents:
                     self._record("delete", step)
                 continue
             try:

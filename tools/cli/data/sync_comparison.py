@@ -12,6 +12,7 @@ from tools.cli.data.sync_patterns import is_excluded
 from tools.cli.data.sync_ways import Across, Direction
 from tools.clikit.differences import Accents, Entry, Protected, noting_empty, pairs, readable
 from tools.clikit.localtree import LINK_SUFFIX, LocalFile, Skipped, Unmappable
+from tools.clikit.tree_writer import TOP_MARKER
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,10 +48,12 @@ class Step:
         return self.new.size if self.new is not None else 0
 
     @property
-    def is_implicit(self) -> bool:
+    def goes_with_contents(self) -> bool:
         """Whether it removes a local folder together with its contents, which is neither counted nor shown."""
         old = self.entry
-        return self.new is None and old.is_folder and isinstance(old.origin, LocalFile) and not old.is_empty
+        if self.new or not (old.is_folder and isinstance(old.origin, LocalFile)):
+            return False
+        return not old.is_empty or old.origin.is_linked  # nothing is removed through a link
 
 
 class Spared(Unmappable):
@@ -105,7 +108,9 @@ class Comparison:
         self._protected.add(problem.relative)
         if isinstance(problem, Skipped):
             self._protected.add(problem.relative + LINK_SUFFIX)
-        elif not self._options.is_excluded(problem.relative and problem.relative + "/" * problem.is_folder):
+            return
+        path = f"{problem.relative}/" if problem.is_folder and problem.relative else problem.relative
+        if not self._options.is_excluded(path):
             self._report.refused(problem)
 
     def _judge(self, step: Step) -> Step | None:
@@ -160,8 +165,18 @@ class Comparison:
         return None
 
     def _judge_folder(self, step: Step, new: Entry) -> Step | None:
+        old = step.old
         if self.is_source_empty and not new.name:  # this may be the mount point of a missing disk
+            if (
+                self._options.delete
+                and old
+                and isinstance(old.origin, ObjectInfo)
+                and old.origin.key == TOP_MARKER
+            ):
+                self._surplus_folders.append(old)  # or the emptied bucket could not be removed
             return None
+        if new.is_empty and old and not (old.is_empty or old.permissions is None or self._options.delete):
+            return None  # so may this, and its mode must not open the files that stay
         if self._direction.folder_action(new, step.old) or self._direction.must_prepare(new):
             return step
         if isinstance(new.origin, ObjectInfo) and new.name:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
 from functools import partial
-from itertools import chain, pairwise
+from itertools import batched, islice
+from operator import attrgetter
 from pathlib import Path
 
 from atoll.client.model import ObjectInfo
@@ -14,6 +16,9 @@ from tools.cli.data.places import Below
 from tools.clikit.differences import Entry
 from tools.clikit.localtree import LINK_SUFFIX, Unmappable, walk
 from tools.clikit.tree_writer import is_marker, name_in, top_first
+
+LOOK_AHEAD = 1000
+_KEY = attrgetter("key")
 
 
 def files_below(folder: Path, links: str) -> Iterator[Entry | Unmappable]:
@@ -27,12 +32,9 @@ def files_below(folder: Path, links: str) -> Iterator[Entry | Unmappable]:
 
 
 def objects_below(client: Client, place: Below, links: str) -> Iterator[Entry]:
-    listing = top_first(
-        place.prefix, partial(client.list, place.bucket, metadata=True), lambda info: info.key
-    )
+    listing = top_first(place.prefix, partial(client.list, place.bucket, metadata=True), _KEY)
     last: str | None = None
-    for info, following in pairwise(chain(listing, [None])):
-        assert info is not None
+    for info, is_shadowed in _noting_shadowed(client, listing):
         name = name_in(place.prefix, info.key)
         if info.size and not name:
             continue
@@ -43,7 +45,7 @@ def objects_below(client: Client, place: Below, links: str) -> Iterator[Entry]:
         yield Entry(
             name, info.size, time_ns, info, permissions_of(info.metadata, is_folder=is_folder), precision_ns(info.metadata),
             is_link=links == "keep" and name.endswith(LINK_SUFFIX),
-            is_shadowed=not (info.size or is_folder) and _is_also_folder(client, info, following),
+            is_shadowed=is_shadowed,
         )  # fmt: skip
 
 
@@ -58,9 +60,18 @@ def _new_folders(name: str, last: str | None) -> list[str]:
     return folders[::-1]
 
 
-def _is_also_folder(client: Client, info: ObjectInfo, following: ObjectInfo | None) -> bool:
-    """The next key usually tells. But `a.txt` comes between `a` and `a/`."""
-    folder = f"{info.key}/"
-    if following is None or following.key >= folder:
-        return following is not None and following.key.startswith(folder)
-    return any(True for _ in client.list(info.bucket, folder, page_limit=1))
+def _noting_shadowed(client: Client, listing: Iterable[ObjectInfo]) -> Iterator[tuple[ObjectInfo, bool]]:
+    """Yield each object with whether it is empty and has the name of a folder. `a.txt` comes between `a` and `a/`, so the
+    next key does not tell."""
+    for page in batched(listing, LOOK_AHEAD, strict=False):
+        for at, info in enumerate(page):
+            if info.size or info.key.endswith("/"):
+                yield info, False
+                continue
+            folder = f"{info.key}/"
+            following: Iterable[ObjectInfo] = page[
+                (first := bisect_left(page, folder, at, key=_KEY)) : first + 1
+            ]
+            if not following and len(page) == LOOK_AHEAD:
+                following = islice(client.list(info.bucket, folder, page_limit=1), 1)
+            yield info, any(other.key.startswith(folder) for other in following)

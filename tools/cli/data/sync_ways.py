@@ -31,11 +31,12 @@ from tools.clikit.folders import Folder, Spellings, file_system, folded, is_link
 from tools.clikit.localtree import LocalFile, Shadows, Skipped, Unmappable, clash
 from tools.clikit.parallel import Batched
 from tools.clikit.permissions import (
-    after_download,
-    is_private,
+    after_mirroring,
     is_read_only,
     is_unchanged,
     marker_is_outdated,
+    needs_marker,
+    shows_more,
     umask,
 )
 from tools.clikit.progress import Transfers
@@ -246,19 +247,21 @@ class Up(_IntoBucket[Path]):
 
     def folder_action(self, new: Entry, old: Entry | None) -> str | None:
         """Only a folder that is empty or private needs a marker. One that is there already keeps the folder's mode."""
-        if new.is_empty and (old is None or old.origin is None):
-            return self.action
+        if old is None or (new.is_empty and old.origin is None):
+            return self.action if needs_marker(new.permissions, is_empty=new.is_empty) else None
         if new.permissions is None:
             return None
-        if old is None:
-            is_due = is_private(new.permissions)
-        elif new.is_empty and not old.is_empty and old.permissions is None:
-            is_due = True  # a marker that sharing has stored would go with the last file
-        else:
-            is_due = marker_is_outdated(new.permissions, old.permissions, self._umask)
+        # A marker that sharing has stored has no mode, and would go with the last file.
+        is_emptied = new.is_empty and not old.is_empty and old.permissions is None
+        local = new.permissions
+        if (
+            not new.name and old.permissions is not None
+        ):  # a download leaves the owner's rights at an existing top
+            local = (local & 0o077) | (old.permissions & 0o700)
+        is_due = is_emptied or marker_is_outdated(local, old.permissions, self._umask)
         if not (is_due and self._disk(new).has_modes):
             return None
-        return self.action if old is None or old.origin is None or new.is_empty else UPDATE
+        return self.action if old.origin is None or is_emptied else UPDATE
 
     def why_kept(self, old: Entry) -> str | None:
         if why := clash(self.origin, old.path, self._spellings):
@@ -320,15 +323,17 @@ class Up(_IntoBucket[Path]):
 
     def _upload(self, entry: Entry, old: Entry | None) -> tuple[Upload, PutOptions]:
         assert isinstance(entry.origin, LocalFile)
-        file = entry.origin
-        if entry.is_folder and not self._disk(entry).has_modes:
-            file = replace(file, permissions=None)
-        upload = Upload.of(file, key_in(self.destination.prefix, entry.name))
+        upload = Upload.of(entry.origin, key_in(self.destination.prefix, entry.name))
         options = _PLAIN
-        if old and old.permissions is not None and self.same_mode(entry, old):
-            # Neither the umask nor a disk without modes must change the stored mode.
+        if old and old.permissions is not None and self._keeps_mode(entry, old):
             options = replace(options, metadata={MODE: mode_text(old.permissions)})
         return upload, options
+
+    def _keeps_mode(self, new: Entry, old: Entry) -> bool:
+        """Neither a disk without modes nor the umask changes a stored mode, unless that would show private contents."""
+        if new.permissions is None or old.permissions is None or super().same_mode(new, old):
+            return True
+        return self.same_mode(new, old) and not shows_more(old.permissions, than=new.permissions)
 
 
 class Down(Direction[Below, Path]):
@@ -372,9 +377,13 @@ class Down(Direction[Below, Path]):
     def same_mode(self, new: Entry, old: Entry) -> bool:
         if new.permissions is None or old.permissions is None:
             return True
-        return after_download(old.permissions, new.permissions) == old.permissions or super().same_mode(
-            new, old
-        )
+        return self._mode_for(new, old) == old.permissions or super().same_mode(new, old)
+
+    def _mode_for(self, new: Entry, old: Entry) -> int:
+        assert new.permissions is not None and old.permissions is not None
+        if new.is_folder:
+            return self._writer.folder_mode(new.name.split("/")[:-1], old.permissions, new.permissions)
+        return after_mirroring(old.permissions, new.permissions, is_folder=False)
 
     def must_prepare(self, new: Entry) -> bool:
         return new.permissions is not None and is_read_only(new.permissions)
@@ -391,7 +400,7 @@ class Down(Direction[Below, Path]):
         if not self.same_time(new, old):
             self._tree.set_time(job.place.parts, new.modified_ns)
         if not self.same_mode(new, old):
-            self._writer.update_mode(job.place.parts, old.permissions, new.permissions)
+            self._tree.set_permissions(job.place.parts, self._mode_for(new, old))
 
     def _job(self, entry: Entry) -> Fetch:
         assert isinstance(entry.origin, ObjectInfo)
@@ -436,7 +445,7 @@ class Down(Direction[Below, Path]):
             if entry.precision_ns is None:  # or an overwrite within that second would go unnoticed
                 self._tree.set_time(job.place.parts, entry.modified_ns)
             if old and not self.same_mode(entry, old):  # it has kept the mode of the file that it replaces
-                self._writer.update_mode(job.place.parts, old.permissions, entry.permissions)
+                self._tree.set_permissions(job.place.parts, self._mode_for(entry, old))
         return True
 
     def remove(self, entries: Sequence[Entry]) -> Sequence[Exception | None]:
@@ -452,6 +461,7 @@ class Down(Direction[Below, Path]):
     def _remove(self, entry: Entry) -> None:
         """A folder stays if something is left in it. So does what this run has put in the entry's place."""
         parts = entry.path.removesuffix("/").split("/")
+        self._writer.make_writable(parts[:-1])
         if entry.is_folder:
             self._tree.remove_empty(parts)
             return
@@ -506,6 +516,7 @@ def _paths_to(name: str) -> list[str]:
 
 
 def in_the_way(names: Sequence[str]) -> Callable[[str], bool]:
-    """A test for whether a file is where one of `names` needs a folder, or is in a folder where one must be a file."""
-    files, folders = set(names), {path for name in names for path in _paths_to(name)[:-1]}
-    return lambda file: file in folders or not files.isdisjoint(_paths_to(file)[:-1])
+    """A test for whether a file is where one of `names` needs a folder, or is at or below one of them."""
+    files = {name for name in names if not name.endswith("/")}
+    folders = {path for name in names for path in _paths_to(name)[:-1]}
+    return lambda file: file in folders or not files.isdisjoint(_paths_to(file))

@@ -26,16 +26,18 @@ from tools.clikit.localtree import Unmappable, parts_of
 from tools.clikit.output import Records
 from tools.clikit.parallel import JobResult, Tally, check_stopped, pages, run_parallel
 from tools.clikit.progress import Item, Transfers
-from tools.clikit.tree_writer import Kind, Place, TreeWriter, links_last, name_in
+from tools.clikit.tree_writer import Destination, Kind, TreeWriter, links_last, name_in
 from tools.restoring.base_command import print_notes
 from tools.restoring.lagging_backup import missing_rename_notes
 from tools.restoring.offline.offline_command import JOBS, OfflineCommand
-from tools.restoring.parts import Scope, belongs_to, stored_size
+from tools.restoring.parts import Part, Scope, belongs_to, stored_size
 from tools.restoring.reading.deletions import last_deletion
 from tools.restoring.reading.history import History
 from tools.restoring.reading.source import Damaged
 
 MAX_COMMANDS = 100
+MAX_MARKERS = 100_000
+"""So many are remembered while a folder is counted. More take another listing."""
 NEEDS_KEY = (
     "it is encrypted with a key of its client (SSE-C); use `atoll backup restore`, and then that client"
 )
@@ -45,7 +47,7 @@ type _Outcomes = list[JobResult[Record, tuple[str, Path]]]
 """For each record, the key and path of what was written, if anything."""
 
 
-class _Folder(NamedTuple):
+class _FolderFetch(NamedTuple):
     """A folder that is being fetched."""
 
     scope: Scope
@@ -65,6 +67,8 @@ class GetCommand(OfflineCommand):
         self._version = version
         if version is not None:
             return Scope(bucket, name, folder=False)
+        self._markers: list[Record] = []
+        self._plan.on_key = self._note_marker
         self.prepare((bucket, name), into=None)  # this looks the name up, and prints or raises
         if not self._plan.parts:  # it found nothing, but did not raise, because files of the backup are lost
             self._finish(is_damaged=True)  # prints which ones
@@ -95,7 +99,9 @@ class GetCommand(OfflineCommand):
                 self._refuse_path_in_backup(destination)
                 writer = TreeWriter(destination.parent, progress.say, is_one_file=True)
                 with writer, Records(progress.write) as output:
-                    self._save(record, description, writer, Place(Kind.FILE, [destination.name]), progress)
+                    self._save(
+                        record, description, writer, Destination(Kind.FILE, [destination.name]), progress
+                    )
                     _report_written(output, scope.bucket, scope.name, destination)
             else:
                 with progress.begin(scope.name, description.size) as item:
@@ -122,7 +128,7 @@ class GetCommand(OfflineCommand):
         ):
             writer.tree.make()
             progress.expect(amount.objects, amount.current_size)
-            tally, folder = Tally(JOBS, progress.say), _Folder(scope, root, writer, progress)
+            tally, folder = Tally(JOBS, progress.say), _FolderFetch(scope, root, writer, progress)
             self._prepare_folders(folder)
 
             def run(records: Iterable[Record]) -> Generator[JobResult[list[Record], _Outcomes]]:
@@ -177,25 +183,31 @@ class GetCommand(OfflineCommand):
             f" the commands above get them{more}"
         )
 
-    def _prepare_folders(self, folder: _Folder) -> None:
-        """A backup lists a marker among its folder's files, so the markers need a pass of their own (TREE-3)."""
+    def _marker_in(self, history: History) -> Record | None:
+        """The current record, if the key may be a folder's marker. A listing has only the beginning of a long key."""
+        _, key, is_complete = self._source.names.key_of(history.name)
+        return history.current(self._plan.at_us) if key.endswith(b"/") or not is_complete else None
 
-        def may_be_marker(history: History) -> bool:
-            _, key, is_complete = self._source.names.key_of(history.name)
-            return key.endswith(b"/") or not is_complete
+    def _note_marker(self, part: Part, history: History) -> None:
+        if len(self._markers) < MAX_MARKERS and (record := self._marker_in(history)):
+            self._markers.append(record)
 
-        histories = filter(may_be_marker, self._plan.histories(folder.scope))
-        for records in pages(filter(None, (history.current(self._plan.at_us) for history in histories))):
+    def _prepare_folders(self, folder: _FolderFetch) -> None:
+        """A backup lists a marker among its folder's files, so the markers are read first (TREE-3)."""
+        markers: Iterable[Record | None] = self._markers
+        if len(self._markers) == MAX_MARKERS:
+            markers = map(self._marker_in, self._plan.histories(folder.scope))
+        for records in pages(filter(None, markers)):
             for description in self._source.read_records(records):
                 with suppress(AtollError):  # the next pass reports it
                     place = self._place_of(folder, description := _or_raise(description))
                     if place and place.kind is Kind.FOLDER:
                         folder.writer.prepare_folder(place.parts, _metadata_of(description))
 
-    def _fetch_group(self, folder: _Folder, group: list[Record]) -> _Outcomes:
+    def _fetch_group(self, folder: _FolderFetch, group: list[Record]) -> _Outcomes:
         """Read small files together, as a switch to the thread that reads costs more than such a file."""
         outcomes: _Outcomes = []
-        due: list[tuple[Record, VersionDescription, Place]] = []
+        due: list[tuple[Record, VersionDescription, Destination]] = []
         for record, description in zip(group, self._source.read_records(group), strict=True):
             check_stopped()
             try:
@@ -216,11 +228,13 @@ class GetCommand(OfflineCommand):
                 written = self._fetch(folder, record, description, place, _or_raise(contents.get(record)))
                 outcomes.append(JobResult(record, written, None))
             except (AtollError, OSError) as error:
-                is_excused = folder.writer.excuses(error, "/".join(place.parts), description.size or 0)
+                is_excused = folder.writer.note_if_shadowed(
+                    error, "/".join(place.parts), description.size or 0
+                )
                 outcomes.append(JobResult(record, None, None if is_excused else error))
         return outcomes
 
-    def _place_of(self, folder: _Folder, description: VersionDescription) -> Place | None:
+    def _place_of(self, folder: _FolderFetch, description: VersionDescription) -> Destination | None:
         """None if the object is not wanted."""
         if not self._is_wanted(folder.scope, description):
             return None
@@ -231,7 +245,8 @@ class GetCommand(OfflineCommand):
         return place
 
     def _fetch(
-        self, folder: _Folder, record: Record, description: VersionDescription, place: Place, content: bytes | None
+        self, folder: _FolderFetch, record: Record, description: VersionDescription, place: Destination,
+        content: bytes | None,
     ) -> tuple[str, Path]:  # fmt: skip
         """Write one object of a folder, and return its key and path."""
         if place.kind is Kind.FOLDER:
@@ -269,7 +284,7 @@ class GetCommand(OfflineCommand):
         record: Record,
         description: VersionDescription,
         writer: TreeWriter,
-        place: Place,
+        place: Destination,
         progress: Transfers,
         content: bytes | None = None,
     ) -> None:
@@ -293,7 +308,9 @@ class GetCommand(OfflineCommand):
                 item.moved(len(block))
 
 
-def _keep_if_same(folder: _Folder, record: Record, description: VersionDescription, place: Place) -> bool:
+def _keep_if_same(
+    folder: _FolderFetch, record: Record, description: VersionDescription, place: Destination
+) -> bool:
     """Size and time are not enough here: a restore must also replace a file that has rotted or was tampered with."""
 
     def is_same(file: BinaryIO) -> bool:

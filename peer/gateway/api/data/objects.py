@@ -117,7 +117,8 @@ class Object(Struct, gc=False):
     modified: Time
     content_type: str
     changed: Time | UnsetType = UNSET
-    """The file's own modification time, from the metadata entry mtime or s3cmd-attrs. If it is absent, use `stored`, or
+    """The file's own modification time, from the metadata entry mtime, s3cmd-attrs or mc-attrs. If it is absent, use
+    `stored`, or
     else `modified`."""
     stored: Time | UnsetType = UNSET
     """When the object was stored under its first name. Only after a rename."""

@@ -26,7 +26,7 @@ from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
 from tools.clikit.localtree import LocalTree
 from tools.restoring.formatting import datetime_to_us
-from tools.restoring.offline import folder_rows
+from tools.restoring.offline import fetching, folder_rows
 
 Run = Callable[..., Ran]
 LONG = "l" * 150
@@ -167,7 +167,11 @@ def test_a_folder_is_written_with_its_times(run: Run, made: Made, bucket: str) -
     run("get", bucket, code=2)
 
 
-def test_a_tree_comes_back_with_its_modes_and_links(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("max_markers", [1, 1000])
+def test_a_tree_comes_back_with_its_modes_and_links(
+    run: Run, monkeypatch: pytest.MonkeyPatch, max_markers: int
+) -> None:
+    monkeypatch.setattr(fetching, "MAX_MARKERS", max_markers)
     create, was_private = LocalTree.create, []
 
     def creating(tree, parts, permissions):
@@ -181,6 +185,7 @@ def test_a_tree_comes_back_with_its_modes_and_links(run: Run, monkeypatch: pytes
         ".": trees.folder(0o750), "private": trees.folder(0o700), "private/0": trees.file(b"0"), "item": trees.folder(),
         "item/a": trees.file(b"a", 0o600), "link": trees.link("item/a"),
     }  # fmt: skip
+    assert "3 unchanged" in run("get", "tree", "out", "--links", "keep").err
 
 
 def test_a_repeated_get_fetches_only_what_is_missing_or_damaged(run: Run) -> None:
