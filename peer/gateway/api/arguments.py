@@ -19,13 +19,16 @@ from atoll.errors import Invalid, UnknownArgument, invalid_argument
 from peer.base.shapes import NOT_NULL
 from peer.gateway.api.context import Call
 from peer.gateway.http.bodies import Body
+from peer.gateway.http.digests import md5_in, sha256_in
 from peer.gateway.http.urls import parse_int
 
 
 async def read_body(call: Call, limit: int) -> bytes:
-    """Return the whole body. Raises Invalid if it exceeds `limit` bytes, or if the client disconnects or stalls."""
-    data = bytearray()
+    """Return the whole body. Raises Invalid if it exceeds `limit` bytes or does not have the hashes that the
+    client gave, or if the client disconnects or stalls."""
+    data, headers = bytearray(), call.request.headers
     with Body(call.request, call.context.transfers, limit) as body:
+        body.expect(md5_in(headers), sha256_in(headers))
         while piece := await body.read():
             data += piece
             if len(data) > limit:

@@ -42,6 +42,9 @@ LINKS: Final = "/s/"
 """The path prefix of share links, whose token replaces credentials."""
 _AS_JSON: Final = {"Content-Type": f"{JSON}; charset=utf-8"}
 
+_CONDITIONS: Final = ("If-Match", "If-None-Match", "If-Unmodified-Since")
+_DIGESTS: Final = ("Content-MD5", "Content-Digest")
+
 
 class Header(NamedTuple):
     """Documents a request or response header. Handlers read and set headers themselves."""
@@ -178,6 +181,16 @@ class Route:
     def _required(self) -> list[Parameter]:
         return [param for param in self.signature.query.values() if param.required]
 
+    @cached_property
+    def _refused_headers(self) -> tuple[str, ...]:
+        """A write that ignored a condition or a hash would do what its client has tried to prevent. A handler that takes
+        one header of a group judges them all, and the hashes of JSON are checked where it is read."""
+        if self.method in ("GET", "HEAD") or self.is_open:
+            return ()
+        taken = {header.name for header in self.headers}
+        groups = (_CONDITIONS,) if self.raw is None else (_CONDITIONS, _DIGESTS)
+        return tuple(name for group in groups if taken.isdisjoint(group) for name in group)
+
     async def serve(self, call: Call, parts: tuple[Any, ...] = ()) -> web.StreamResponse:
         """Check permissions, decode the request, run the handler, and encode its result. `parts` are the path parameters."""
         if self.in_tenant and _TENANT.name in call.query:
@@ -189,6 +202,11 @@ class Route:
                 call.permit = await call.need(self.action, parts[0])
             else:
                 call.permit = await call.need(self.action, parts[0], parts[1], call.query.get("version"))
+        for name in self._refused_headers:
+            if name in call.request.headers:
+                raise invalid_argument(
+                    f"this request cannot honour {name}, so nothing was done; leave it out"
+                )
         arguments = self._query(call) if call.query or self._required else {}
         if self.audit:
             call.audit(self.audit, *parts[:1])
